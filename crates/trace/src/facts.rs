@@ -2,17 +2,20 @@
 //!
 //! The report types describe objects and kinds as strings. Decisions use the types here instead.
 
+use std::collections::BTreeMap;
+
 use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
 use crate::cluster::references::Referrer;
 use crate::consumers::Holder;
 use crate::copies::OtherCopy;
+use crate::health::Vacancy;
 use crate::judge::Conclusion;
 use crate::restart::Decision;
 use crate::secret::Owner;
 use crate::source::External;
-use crate::{AtRest, Consumer, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict};
+use crate::{AtRest, Consumer, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict, Workload};
 
 /// Everything that was gathered about one Secret.
 #[derive(Default)]
@@ -25,6 +28,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) holders: Vec<Holder<'a>>,
     /// One for each workload of `holders`, in the order of the workloads.
     pub(crate) decisions: Vec<Decision<'a>>,
+    pub(crate) vacancies: Vec<Vacancy<'a>>,
     pub(crate) referrers: Vec<Referrer<'a>>,
     pub(crate) copies: Vec<OtherCopy>,
     pub(crate) searched: Vec<Search>,
@@ -71,7 +75,7 @@ impl Trace {
             warnings: lines(Severity::Warning),
             findings,
             not_checked,
-            workloads: facts.decisions.into_iter().map(Into::into).collect(),
+            workloads: workloads(facts.decisions, &facts.vacancies),
             references: facts.referrers.iter().map(Into::into).collect(),
             copies: facts.copies.into_iter().map(Into::into).collect(),
             searched: facts.searched,
@@ -89,8 +93,20 @@ impl Trace {
 
     /// Whether a consumer is unknown or possibly stale, and reading the containers was not requested.
     pub fn needs_verification(&self) -> bool {
-        !self.verify && self.life.consumers.iter().any(|it| !it.certain && it.verdict != Verdict::Current)
+        let is_open = |it: &Consumer| !it.certain && it.verdict != Verdict::Current && !it.is_unhealthy();
+        !self.verify && self.life.consumers.iter().any(is_open)
     }
+}
+
+fn workloads(decisions: Vec<Decision<'_>>, vacancies: &[Vacancy<'_>]) -> Vec<Workload> {
+    let mut all: BTreeMap<_, Workload> = decisions.into_iter().map(|it| (it.workload, it.into())).collect();
+    for Vacancy { workload, .. } in vacancies {
+        let listed = all
+            .entry(*workload)
+            .or_insert_with(|| Workload { name: workload.to_string(), ..Workload::default() });
+        listed.verdict = listed.verdict.max(Verdict::Unknown);
+    }
+    all.into_values().collect()
 }
 
 /// The reports on several Secrets.

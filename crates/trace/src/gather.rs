@@ -17,7 +17,7 @@ use crate::facts::Facts;
 use crate::judge::Judge;
 use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
-use crate::{AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, source};
+use crate::{AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, health, source};
 
 /// The number of other Secrets with the same remote key that are compared, unless copies are followed.
 const MAX_SIBLINGS: usize = 20;
@@ -206,6 +206,8 @@ impl Tracer<'_> {
         if timeline.is_some_and(|secret| secret.immutable) && facts.holders.iter().any(inferred) {
             facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
+        facts.holders = facts.holders.into_iter().map(|it| it.with_health(local, self.options)).collect();
+        facts.vacancies = health::vacancies(local, &facts.referrers, &evaluator.uses);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
         facts

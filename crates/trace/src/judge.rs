@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::Severity::{Problem, Undetermined, Warning};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
+use crate::consumers::Holder;
 use crate::copies::CopyKind;
 use crate::facts::Facts;
 use crate::gather::Subject;
@@ -76,6 +77,7 @@ impl Judge<'_> {
         self.secret(facts, found.of(Part::Secret));
         self.at_rest(&facts.at_rest, found.of(Part::AtRest));
         self.consumers(facts, found.of(Part::Workload));
+        self.health(facts, found.of(Part::Workload));
         self.elsewhere(facts, found.of(Part::Elsewhere));
         let Findings { all: findings, mut not_checked, .. } = found;
         not_checked.extend(facts.not_checked.iter().cloned().chain(unsearched(&facts.searched)));
@@ -246,6 +248,7 @@ impl Judge<'_> {
                 false => format!("{workload} ({}, {usage})", count(group.len(), "pod")),
             };
             match first.state {
+                State::Current | State::Unknown if first.is_unhealthy() => {}
                 State::Current if first.evidence == Evidence::SyncPeriod => {
                     found.skipped("the content of mounted files")
                 }
@@ -277,8 +280,35 @@ impl Judge<'_> {
         }
     }
 
+    /// One finding for each workload and verdict, however many uses its pods have.
+    fn health(&self, facts: &Facts<'_>, found: &mut Findings) {
+        let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for Holder { pod, consumer, .. } in facts.holders.iter().filter(|it| it.consumer.is_unhealthy()) {
+            groups.entry((&pod.workload, consumer.verdict)).or_default().insert(&pod.name, consumer);
+        }
+        for ((workload, verdict), pods) in groups {
+            let Some(first) = pods.values().next() else { continue };
+            let who = match workload.kind == kinds::PODS.kind {
+                true => format!("pod {}", first.pod),
+                false => format!("{workload} ({})", count(pods.len(), "pod")),
+            };
+            let severity = if verdict == Verdict::Stale { Problem } else { Undetermined };
+            let describe = self.command("kubectl describe pod", &[&first.pod]);
+            found.with_fix(
+                severity,
+                format!("{who} is {}: {}", first.label(), first.message),
+                "see",
+                &describe,
+            );
+        }
+        for vacancy in &facts.vacancies {
+            let describe = self.command("kubectl describe", &[&vacancy.workload.to_string()]);
+            found.with_fix(Undetermined, vacancy.to_string(), "see", &describe);
+        }
+    }
+
     fn elsewhere(&self, facts: &Facts<'_>, found: &mut Findings) {
-        for Referrer { object, usage, missing } in &facts.referrers {
+        for Referrer { object, usage, missing, .. } in &facts.referrers {
             let mut pods = facts.holders.iter().filter(|it| it.pod.workload == **object);
             if let Some(missing) = missing
                 && !pods.any(|it| it.consumer.state == State::Missing)
@@ -323,7 +353,8 @@ fn groups<'a, T>(items: &'a [T], consumer: impl Fn(&'a T) -> &'a Consumer) -> Ve
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for item in items {
         let it = consumer(item);
-        groups.entry((&it.workload, &it.kind, &it.place, it.state as u8, it.certain)).or_default().push(item);
+        let result = (it.state as u8, it.verdict, it.certain);
+        groups.entry((&it.workload, &it.kind, &it.place, result)).or_default().push(item);
     }
     groups.into_values().collect()
 }

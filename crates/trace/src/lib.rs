@@ -1,8 +1,8 @@
 //! Traces Secrets from their external source to their consumers, and restarts the stale consumers.
 //!
 //! [`gather::report`] reports on named Secrets and [`overview`] on all. `cluster` lists the objects, `secret` dates
-//! each key, `consumers` and `source` give their verdicts, `judge` concludes, and `facts` builds the report. Values
-//! are compared in memory: no report has a value or a digest. This crate prints nothing.
+//! each key, `consumers`, `health` and `source` give their verdicts, `judge` concludes, and `facts` builds the
+//! report. Values are compared in memory: no report has a value or a digest. This crate prints nothing.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -28,6 +28,7 @@ mod consumers;
 mod copies;
 mod facts;
 pub mod gather;
+mod health;
 mod judge;
 mod links;
 mod overview;
@@ -75,6 +76,8 @@ pub struct Options {
     pub follow_copies: bool,
     /// Whether processes are assumed to read mounted files only when they start.
     pub files_read_once: bool,
+    /// How long a container without a readiness probe must have run before its pod counts as ready.
+    pub probation: Duration,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
     /// A certificate that expires within this time is reported.
@@ -96,6 +99,7 @@ impl Options {
             verify: false,
             follow_copies: false,
             files_read_once: false,
+            probation: Duration::ZERO,
             kubelet_sync_period: Duration::from_secs(60),
             expiry_warning: Duration::from_secs(30 * 86_400),
             at_rest: BTreeMap::new(),

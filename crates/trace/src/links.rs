@@ -51,6 +51,16 @@ impl Life {
                 let known = worst.entry(name(consumer)).or_insert(ranked);
                 *known = ranked.max(*known);
             }
+            // Only a workload without live pods is worse than all its uses.
+            for it in
+                self.workloads.iter().filter(|it| part == Part::Workload && it.verdict == Verdict::Unknown)
+            {
+                let vacant = (2, (Verdict::Unknown, "no pod runs"));
+                let known = worst.entry((it.name.as_str(), "")).or_insert(vacant);
+                if known.0 < vacant.0 {
+                    *known = vacant;
+                }
+            }
             let mut worst = Vec::from_iter(worst);
             worst.sort_by_key(|(_, ranked)| std::cmp::Reverse(*ranked));
             links.extend(worst.into_iter().map(|((object, parent), (_, it))| link(part, object, parent, it)));
@@ -97,7 +107,12 @@ impl Life {
 impl Consumer {
     /// The verdict for people.
     pub fn label(&self) -> &'static str {
-        if self.state == State::Missing { "missing" } else { self.verdict.label(self.certain) }
+        match self.verdict {
+            _ if self.state == State::Missing => "missing",
+            Verdict::Stale if self.is_unhealthy() => "failing",
+            Verdict::Unknown if self.is_unhealthy() => "not ready",
+            verdict => verdict.label(self.certain),
+        }
     }
 }
 
@@ -152,7 +167,7 @@ fn at_rest(copy: &AtRest) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Entry, SecretFacts};
+    use crate::{Entry, SecretFacts, Workload};
 
     fn labels(life: &Life) -> Vec<String> {
         life.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
@@ -184,6 +199,22 @@ mod tests {
             "a-1: presumed current",
         ];
         assert_eq!(labels(&Life { consumers: consumers.to_vec(), ..Life::default() }), expected);
+    }
+
+    #[test]
+    fn unhealthy_pods_and_workloads_without_pods_are_not_current() {
+        let consumers = [("a-1", Verdict::Stale), ("a-2", Verdict::Unknown)].map(|(pod, verdict)| Consumer {
+            workload: "a".to_owned(),
+            pod: pod.to_owned(),
+            state: State::Current,
+            evidence: Evidence::Pod,
+            verdict,
+            ..Consumer::default()
+        });
+        let workloads =
+            vec![Workload { name: "b".to_owned(), verdict: Verdict::Unknown, ..Workload::default() }];
+        let life = Life { consumers: consumers.to_vec(), workloads, ..Life::default() };
+        assert_eq!(labels(&life)[2..], ["a: failing", "b: no pod runs", "a-1: failing", "a-2: not ready"]);
     }
 
     #[test]

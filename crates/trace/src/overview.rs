@@ -1,6 +1,7 @@
 //! One row for each Secret of a cluster. No request is made per object, and no external store is read.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_runtime::api::{NAMESPACES, ObjectKey, SECRETS};
 use futures::future::BoxFuture;
@@ -11,7 +12,7 @@ use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::secret::{self, Secret, Timeline};
 use crate::text::{self, count};
-use crate::{Options, Overview, Row, Search, State, Verdict, judge};
+use crate::{Options, Overview, Row, Search, State, Verdict, health, judge};
 
 /// The types of Secrets that are used without being named by an object.
 const SELF_CONTAINED: [&str; 3] =
@@ -86,6 +87,7 @@ fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
     let evaluator = Evaluator::new(inventory, options, key, timeline.as_ref());
+    let vacancies = health::vacancies(inventory, &references, &evaluator.uses);
     let mut missing: BTreeSet<_> =
         references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
     missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
@@ -97,7 +99,8 @@ fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option
     } else if secret.is_none() {
         row.note(if sync.is_none() { Verdict::Current } else { Verdict::Stale }, "does not exist");
     }
-    row.check_pods(&evaluator);
+    row.check_pods(&evaluator, inventory, options);
+    vacancies.iter().for_each(|vacancy| row.note(Verdict::Unknown, vacancy.to_string()));
     if let Some(expiry) = secret.and_then(Secret::certificate_expiry) {
         row.certificate_expires = text::time(expiry);
         if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
@@ -189,30 +192,28 @@ impl Row {
         sync
     }
 
-    fn check_pods(&mut self, evaluator: &Evaluator<'_, '_>) {
-        let (mut outdated, mut certain) = (0, true);
+    fn check_pods(&mut self, evaluator: &Evaluator<'_, '_>, inventory: &Inventory, options: &Options) {
+        // The number of pods and whether all are certain, by verdict and the label of their health.
+        let mut groups = BTreeMap::new();
         for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
-            let consumers = uses.iter().map(|(pod, usage)| evaluator.infer(pod, usage).consumer);
+            let consumers = uses
+                .iter()
+                .map(|(pod, usage)| evaluator.infer(pod, usage).with_health(inventory, options).consumer);
             let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
             self.pods += 1;
             self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
             self.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
-            if worst.state == State::Stale
-                || (worst.state == State::Missing && self.verdict != Verdict::Stale)
-            {
-                outdated += 1;
-                certain &= worst.certain;
+            let is_noted = worst.state == State::Missing && self.verdict == Verdict::Stale;
+            if worst.verdict != Verdict::Current && !is_noted {
+                let health = worst.is_unhealthy().then(|| worst.label());
+                let group = groups.entry((Reverse(worst.verdict), health)).or_insert((0, true));
+                *group = (group.0 + 1, group.1 && worst.certain);
             }
         }
-        for (number, verdict) in [(outdated, Verdict::Stale), (self.unknown_pods, Verdict::Unknown)] {
-            if 0 < number {
-                let certain = certain && verdict == Verdict::Stale;
-                self.note_as(
-                    verdict,
-                    certain,
-                    format!("{} {}", count(number, "pod"), verdict.label(certain)),
-                );
-            }
+        for ((Reverse(verdict), health), (number, certain)) in groups {
+            let certain = certain && verdict == Verdict::Stale;
+            let label = health.unwrap_or(verdict.label(certain));
+            self.note_as(verdict, certain, format!("{} {label}", count(number, "pod")));
         }
     }
 }

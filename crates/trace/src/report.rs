@@ -294,7 +294,7 @@ pub struct Consumer {
     pub container: String,
     /// The keys that it uses.
     pub keys: Vec<String>,
-    /// The state, reduced to three values.
+    /// The state, reduced to three values, or the pod's health if that is worse.
     pub verdict: Verdict,
     /// False for "possibly stale", "presumed current" and unknown.
     pub certain: bool,
@@ -321,6 +321,16 @@ pub enum State {
     /// The evidence does not decide.
     #[default]
     Unknown,
+}
+
+impl State {
+    pub(crate) fn verdict(self) -> Verdict {
+        match self {
+            Self::Current => Verdict::Current,
+            Self::Silent | Self::Unknown => Verdict::Unknown,
+            Self::Stale | Self::Missing => Verdict::Stale,
+        }
+    }
 }
 
 /// The result of a check, ordered from best to worst.
@@ -379,7 +389,7 @@ pub struct Workload {
     pub name: String,
     /// The names of its consuming pods.
     pub pods: Vec<String>,
-    /// The worst verdict of their uses.
+    /// The worst verdict of their uses. At best unknown if it should have pods and none runs.
     pub verdict: Verdict,
     /// The command that replaces its stale pods, or "".
     pub fix: String,
@@ -481,9 +491,9 @@ pub struct Row {
     pub certain: bool,
     /// The number of pods that use it.
     pub pods: usize,
-    /// The number of those that are stale, possibly stale or lack a key.
+    /// The number of those that are stale, possibly stale or failing, or lack a key.
     pub stale_pods: usize,
-    /// The number of those that are undetermined.
+    /// The number of those that are undetermined or not ready.
     pub unknown_pods: usize,
     /// The number of references by other objects.
     pub references: usize,

@@ -9,6 +9,9 @@ use crate::{Overview, Traces, Verdict};
 /// The pause grows by a second after each attempt, up to this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+/// The [`crate::Options::probation`] of a wait: time for a program to crash on a value that it cannot use.
+pub const PROBATION: Duration = Duration::from_secs(10);
+
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

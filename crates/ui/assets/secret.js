@@ -149,6 +149,17 @@ function findings(all) {
     card("findings", "Findings", h("ul.findings", {}, all.slice(0, ROWS).map(item)), omitted(all));
 }
 
+/**
+ * A verdict that is worse than the state of the value comes from the pod's health.
+ * @param {Consumer} use
+ */
+function useBadge(use) {
+  if (use.state === "missing") return badge(use.verdict, use.state);
+  if (use.verdict === "stale" && use.state !== "stale") return badge(use.verdict, "failing");
+  if (use.verdict === "unknown" && use.state === "current") return badge(use.verdict, "not ready");
+  return verdictBadge(use);
+}
+
 /** @param {Life} life */
 function consumers(life) {
   const same = (/** @type {Consumer} */ it) =>
@@ -157,7 +168,7 @@ function consumers(life) {
     ...Map.groupBy(life.consumers.filter((it) => it.verdict === verdict), same).values(),
   ]);
   const rows = groups.slice(0, ROWS).map(([use, ...others]) => [
-    use.state === "missing" ? badge(use.verdict, use.state) : verdictBadge(use),
+    useBadge(use),
     [
       use.workload,
       h("div.muted.mono", {}, use.pod, others.length > 0 && ` and ${number(others.length)} more`),

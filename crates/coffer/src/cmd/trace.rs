@@ -23,7 +23,9 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let server = client::connect(global).await?;
     let names = secret_names(&server, &targets).await?;
     let mut options = with_source(options(global, &flags.consumers), &flags.source);
-    options.follow_copies = flags.wait;
+    if flags.wait {
+        (options.follow_copies, options.probation) = (true, wait::PROBATION);
+    }
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
     let request = Request { global, flags, server, names, single, options };
     if flags.wait {

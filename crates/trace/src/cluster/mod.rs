@@ -130,6 +130,11 @@ impl Inventory {
         }
     }
 
+    /// The workload under which the pods of `controller` are listed.
+    pub(crate) fn workload<'a>(&'a self, controller: &'a ObjectRef) -> &'a ObjectRef {
+        self.replica_set_owners.get(controller).and_then(Option::as_ref).unwrap_or(controller)
+    }
+
     /// The pods that use a Secret.
     pub(crate) fn users(&self, secret: &ObjectKey) -> Vec<&Pod> {
         self.users.get(secret).into_iter().flatten().map(|index| &self.pods[*index]).collect()

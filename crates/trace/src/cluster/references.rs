@@ -10,7 +10,7 @@ use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS};
 use super::object::{Object, filled, items, members, string};
 use crate::consumers::uses;
 use crate::secret::{self, Timeline};
-use crate::{Reference, UseKind};
+use crate::{Reference, UseKind, health};
 
 /// An object other than a pod that names the traced Secret.
 pub(crate) struct Referrer<'a> {
@@ -18,6 +18,8 @@ pub(crate) struct Referrer<'a> {
     pub(crate) usage: &'a Usage,
     /// Names the required Secret or keys that do not exist.
     pub(crate) missing: Option<String>,
+    /// The number of pods that it should have.
+    pub(crate) wanted: usize,
 }
 
 impl From<&Referrer<'_>> for Reference {
@@ -80,12 +82,14 @@ pub(crate) struct Mention {
     usage: Usage,
     /// The keys that must exist. `None` if the Secret itself is optional.
     pub(crate) required: Option<Vec<String>>,
+    /// The number of pods that the object should have.
+    wanted: usize,
 }
 
 impl Mention {
     pub(super) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
         let missing = self.required.as_ref().and_then(|keys| secret::missing(secret, keys));
-        Referrer { object: &self.object, usage: &self.usage, missing }
+        Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted }
     }
 
     pub(super) fn selects(&self, labels: &std::collections::BTreeMap<String, String>) -> bool {
@@ -146,6 +150,7 @@ impl Finder<'_> {
             object: self.object.reference(self.kind),
             usage,
             required: None,
+            wanted: 0,
         }
     }
 
@@ -181,10 +186,11 @@ impl Finder<'_> {
         {
             return;
         }
+        let wanted = health::wanted_pods(self.kind, object);
         let all = uses::of(&object.template()["spec"]);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let mention = self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place()));
-            self.mentions.push(Mention { required: usage.required(), ..mention });
+            self.mentions.push(Mention { required: usage.required(), wanted, ..mention });
         }
     }
 

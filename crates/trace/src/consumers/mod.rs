@@ -59,11 +59,7 @@ impl Finding {
     }
 
     fn verdict(&self) -> Verdict {
-        match self.state {
-            State::Current => Verdict::Current,
-            State::Silent | State::Unknown => Verdict::Unknown,
-            State::Stale | State::Missing => Verdict::Stale,
-        }
+        self.state.verdict()
     }
 
     /// Orders current, presumed current, unknown, possibly stale, stale.

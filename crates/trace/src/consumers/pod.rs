@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use super::uses::{self, Use, UseKind};
 use crate::cluster::kinds::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::cluster::object::{Object, filled, items, second, string};
+use crate::health::Health;
 use crate::restart::RESTARTED_AT;
 
 pub(crate) struct Pod {
@@ -25,6 +26,7 @@ pub(crate) struct Pod {
     pub(crate) restarted_at: Option<i64>,
     /// The reason to believe that its node has stopped working.
     pub(crate) silence: Option<String>,
+    pub(crate) health: Health,
     pub(crate) containers: Vec<(String, Run)>,
     pub(crate) uses: Vec<Use>,
     report: Option<Report>,
@@ -71,6 +73,8 @@ impl Pod {
             _ => None,
         };
         let uses = uses::of_running(&object.spec, started);
+        let finished = matches!(string(&status["phase"]), "Succeeded" | "Failed");
+        let terminating = !metadata.deletion_timestamp.is_null();
         Self {
             namespace: metadata.namespace.clone(),
             name: metadata.name.clone(),
@@ -79,8 +83,9 @@ impl Pod {
             deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
             workload,
             created: second(&metadata.creation_timestamp).unwrap_or_default(),
-            finished: matches!(string(&status["phase"]), "Succeeded" | "Failed"),
-            terminating: !metadata.deletion_timestamp.is_null(),
+            finished,
+            terminating,
+            health: if finished || terminating { Health::default() } else { Health::new(object) },
             restarted_at: second(&metadata.annotations[RESTARTED_AT]),
             silence: (lost || reporting["status"] == "Unknown")
                 .then(|| "its node no longer reports".to_owned()),

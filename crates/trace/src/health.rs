@@ -1,0 +1,320 @@
+//! Whether pods work, which is independent of the values that they hold. Pure. Times are Unix seconds.
+//!
+//! Health lowers the verdicts of a trace. It never reaches `restart`, which replaces only stale values. Status
+//! messages are not read, because they can quote a program's output.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use coffer_model::ObjectRef;
+use serde_json::Value as Json;
+
+use crate::cluster::object::{Object, filled, items, second, string};
+use crate::cluster::references::{Referrer, Usage};
+use crate::cluster::{Inventory, kinds};
+use crate::consumers::Holder;
+use crate::consumers::pod::Pod;
+use crate::consumers::uses::Use;
+use crate::text::count;
+use crate::{Consumer, Evidence, Options, State, UseKind, Verdict};
+
+/// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
+const LONG_RUN: i64 = 600;
+/// Seconds by which a restarted container has to outlast its failed run.
+const RECOVERY: i64 = 60;
+/// The waiting reason of Coffer's node when it only delivers Secrets. No container is meant to run there.
+const NO_RUNTIME: &str = "NoContainerRuntime";
+
+/// The signs that a pod does not work, or may not.
+#[derive(Default)]
+pub(crate) struct Health(Vec<Symptom>);
+
+enum Symptom {
+    /// No node has reported a container.
+    NotStarted,
+    NotReady,
+    /// With the container's name.
+    Container(String, Trouble),
+}
+
+enum Trouble {
+    Waiting {
+        reason: String,
+        exit_code: Option<i64>,
+    },
+    Exited(i64),
+    /// It runs, but may be between two crashes.
+    Restarted {
+        exit_code: i64,
+        until: i64,
+    },
+    /// It is ready from its start, whether or not it works.
+    Unprobed {
+        started: i64,
+    },
+}
+
+impl Health {
+    /// `pod` has not finished and is not terminating.
+    pub(crate) fn new(pod: &Object) -> Self {
+        let serves = matches!(string(&pod.spec["restartPolicy"]), "" | "Always");
+        let mut symptoms = Vec::new();
+        for (statuses, specs) in
+            [("initContainerStatuses", "initContainers"), ("containerStatuses", "containers")]
+        {
+            for status in items(&pod.status[statuses]) {
+                let probed = |it: &Json| it["name"] == status["name"] && it["readinessProbe"].is_object();
+                let unprobed = serves && !items(&pod.spec[specs]).iter().any(probed);
+                let name = || string(&status["name"]).to_owned();
+                symptoms.extend(trouble(status, unprobed).map(|it| Symptom::Container(name(), it)));
+            }
+        }
+        let containers = items(&pod.status["containerStatuses"]);
+        // A Job's pod is no longer ready once one of its containers has completed.
+        let completing = !serves && containers.iter().any(|it| it["state"]["terminated"]["exitCode"] == 0);
+        if containers.is_empty() {
+            symptoms.push(Symptom::NotStarted);
+        } else if !completing && filled(&pod.condition("Ready")["status"]).is_some_and(|it| it != "True") {
+            symptoms.push(Symptom::NotReady);
+        }
+        symptoms.shrink_to_fit();
+        Self(symptoms)
+    }
+
+    /// The first of the worst symptoms that a use of this kind can cause.
+    fn worst(&self, kind: UseKind, now: i64, probation: Duration) -> Option<(Verdict, &Symptom)> {
+        let relevant = self.0.iter().filter(|it| kind != UseKind::PullCredential || it.precedes_pull());
+        let rated = relevant.map(|symptom| (symptom.verdict(now, probation), symptom));
+        rated.rev().max_by_key(|(verdict, _)| *verdict)
+    }
+}
+
+fn trouble(status: &Json, unprobed: bool) -> Option<Trouble> {
+    let (state, last) = (&status["state"], &status["lastState"]["terminated"]);
+    let exit_code = last["exitCode"].as_i64();
+    if let Some(waiting) = state.get("waiting") {
+        let reason = string(&waiting["reason"]).to_owned();
+        return (reason != NO_RUNTIME).then_some(Trouble::Waiting { reason, exit_code });
+    }
+    if let Some(code) = state["terminated"]["exitCode"].as_i64() {
+        return (code != 0).then_some(Trouble::Exited(code));
+    }
+    let started = second(&state["running"]["startedAt"])?;
+    let lasted = second(&last["finishedAt"]).zip(second(&last["startedAt"])).map(|(end, start)| end - start);
+    // One clean exit is how some programs reload.
+    let failed = exit_code.filter(|code| *code != 0 || Some(1) < status["restartCount"].as_i64());
+    match (failed, lasted) {
+        (Some(exit_code), Some(lasted @ ..LONG_RUN)) => {
+            Some(Trouble::Restarted { exit_code, until: started + lasted + RECOVERY })
+        }
+        _ => unprobed.then_some(Trouble::Unprobed { started }),
+    }
+}
+
+impl Symptom {
+    fn verdict(&self, now: i64, probation: Duration) -> Verdict {
+        let Self::Container(_, trouble) = self else { return Verdict::Unknown };
+        match trouble {
+            Trouble::Waiting { reason, .. } if is_failure(reason) => Verdict::Stale,
+            Trouble::Exited(_) => Verdict::Stale,
+            Trouble::Waiting { .. } => Verdict::Unknown,
+            Trouble::Restarted { until, .. } if now < *until => Verdict::Unknown,
+            Trouble::Unprobed { started } if (now - started).max(0).unsigned_abs() < probation.as_secs() => {
+                Verdict::Unknown
+            }
+            Trouble::Restarted { .. } | Trouble::Unprobed { .. } => Verdict::Current,
+        }
+    }
+
+    /// Whether an image may not have been pulled yet.
+    fn precedes_pull(&self) -> bool {
+        match self {
+            Self::NotStarted => true,
+            Self::Container(_, Trouble::Waiting { reason, .. }) => {
+                reason.contains("Image") || reason == "ContainerCreating"
+            }
+            Self::NotReady | Self::Container(..) => false,
+        }
+    }
+}
+
+/// Covers `CrashLoopBackOff`, `ImagePullBackOff`, `ErrImagePull`, `CreateContainerConfigError` and the like.
+fn is_failure(reason: &str) -> bool {
+    ["BackOff", "Err", "Invalid"].iter().any(|part| reason.contains(part))
+}
+
+impl fmt::Display for Symptom {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, trouble) = match self {
+            Self::NotStarted => return formatter.write_str("no container has started"),
+            Self::NotReady => return formatter.write_str("the pod's condition Ready is not true"),
+            Self::Container(name, trouble) => (name, trouble),
+        };
+        write!(formatter, "container {name} ")?;
+        match trouble {
+            Trouble::Waiting { reason, .. } if reason.is_empty() => formatter.write_str("is waiting"),
+            Trouble::Waiting { reason, exit_code: None } => write!(formatter, "is in {reason}"),
+            Trouble::Waiting { reason, exit_code: Some(code) } => {
+                write!(formatter, "is in {reason} after exit code {code}")
+            }
+            Trouble::Exited(code) => write!(formatter, "ended with exit code {code}"),
+            Trouble::Restarted { exit_code, .. } => {
+                write!(formatter, "was restarted recently, after exit code {exit_code}")
+            }
+            Trouble::Unprobed { .. } => {
+                formatter.write_str("has no readiness probe and has only just started")
+            }
+        }
+    }
+}
+
+impl Holder<'_> {
+    /// Lowers the verdict to that of the pod's health. The state still describes the value.
+    pub(crate) fn with_health(mut self, inventory: &Inventory, options: &Options) -> Self {
+        // The status of a pod on a lost node is out of date.
+        if self.consumer.state == State::Silent {
+            return self;
+        }
+        let worst = self.pod.health.worst(self.kind, inventory.now.as_second(), options.probation);
+        if let Some((verdict, symptom)) = worst.filter(|(verdict, _)| self.consumer.verdict < *verdict) {
+            let (certain, message) = (verdict == Verdict::Stale, symptom.to_string());
+            self.consumer = Consumer { verdict, certain, evidence: Evidence::Pod, message, ..self.consumer };
+        }
+        self
+    }
+}
+
+impl Consumer {
+    /// Whether the verdict is that of the pod's health, which is worse than the state of its value.
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        self.state.verdict() < self.verdict && self.evidence == Evidence::Pod
+    }
+}
+
+/// A workload that should have pods with the Secret, and has none.
+pub(crate) struct Vacancy<'a> {
+    pub(crate) workload: &'a ObjectRef,
+    wanted: usize,
+}
+
+impl fmt::Display for Vacancy<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "{} wants {}, but none runs with the Secret",
+            self.workload,
+            count(self.wanted, "pod")
+        )
+    }
+}
+
+/// The number of pods that the controller of a workload tries to run.
+pub(crate) fn wanted_pods(kind: &str, workload: &Object) -> usize {
+    let (spec, status) = (&workload.spec, &workload.status);
+    let number = match kind {
+        _ if !workload.metadata.deletion_timestamp.is_null() => None,
+        "DaemonSet" => status["desiredNumberScheduled"].as_u64(),
+        // A Job is without pods shortly before it completes, so only one that retries counts.
+        "Job" => (spec["suspend"] != true && Some(0) < status["failed"].as_u64()).then_some(1),
+        _ => spec["replicas"].as_u64(),
+    };
+    number.and_then(|number| number.try_into().ok()).unwrap_or_default()
+}
+
+/// The workloads among `referrers` that have no live pod among `uses`.
+pub(crate) fn vacancies<'a>(
+    inventory: &'a Inventory,
+    referrers: &[Referrer<'a>],
+    uses: &[(&Pod, &Use)],
+) -> Vec<Vacancy<'a>> {
+    if inventory.failure(&kinds::PODS).is_some() {
+        return Vec::new();
+    }
+    let templates = referrers.iter().filter(|it| matches!(it.usage, Usage::PodTemplate(..)) && 0 < it.wanted);
+    let mut vacant: BTreeMap<_, _> = templates.map(|it| (inventory.workload(it.object), it.wanted)).collect();
+    for (pod, _) in uses.iter().filter(|(pod, _)| !pod.finished && !pod.terminating) {
+        vacant.remove(&pod.workload);
+    }
+    vacant.into_iter().map(|(workload, wanted)| Vacancy { workload, wanted }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::Verdict::{Current, Stale, Unknown};
+    use crate::text::time;
+
+    const NOW: i64 = 10_000;
+
+    fn verdict(policy: &str, ready: &str, containers: &[Json]) -> Verdict {
+        let pod = json!({"spec": {"restartPolicy": policy, "containers": [{"name": "probed", "readinessProbe": {}}]},
+            "status": {"conditions": [{"type": "Ready", "status": ready}], "containerStatuses": containers}});
+        let health = Health::new(&serde_json::from_value(pod).unwrap());
+        health.worst(UseKind::File, NOW, Duration::from_secs(10)).map_or(Current, |(verdict, _)| verdict)
+    }
+
+    fn running(age: i64) -> Json {
+        json!({"name": "c", "state": {"running": {"startedAt": time(NOW - age)}}})
+    }
+
+    #[test]
+    fn a_restarted_container_has_to_outlast_its_failed_run() {
+        // Its age, and the length, exit code and number of its earlier runs.
+        for (age, lasted, code, restarts, expected) in [
+            (89, 30, 1, 1, Unknown),
+            (90, 30, 1, 1, Current),
+            (20, 599, 137, 1, Unknown),
+            (20, 600, 137, 1, Current),
+            (20, 30, 0, 1, Current),
+            (20, 30, 0, 2, Unknown),
+        ] {
+            let mut container = running(age);
+            container["restartCount"] = restarts.into();
+            container["lastState"]["terminated"] =
+                json!({"exitCode": code, "startedAt": time(0), "finishedAt": time(lasted)});
+            assert_eq!(verdict("Always", "True", &[container]), expected, "{age} {lasted} {code} {restarts}");
+        }
+    }
+
+    #[test]
+    fn failures_are_problems_and_slow_starts_are_unknown() {
+        let ended = |code: i64| json!({"state": {"terminated": {"exitCode": code}}});
+        let waiting = |reason: &str| json!({"state": {"waiting": {"reason": reason}}});
+        let mut probed = running(0);
+        probed["name"] = "probed".into();
+        let cases = [
+            ("Always", "True", vec![running(9)], Unknown),
+            ("Always", "True", vec![running(10)], Current),
+            ("Always", "True", vec![probed], Current),
+            ("Never", "True", vec![running(0)], Current),
+            ("Always", "False", vec![running(99)], Unknown),
+            ("Always", "False", vec![ended(0)], Unknown),
+            ("Never", "False", vec![ended(0), running(99)], Current),
+            ("OnFailure", "False", vec![ended(0), ended(1)], Stale),
+            ("Always", "False", vec![waiting("PodInitializing"), waiting("ErrImagePull")], Stale),
+            ("Always", "", vec![waiting(NO_RUNTIME)], Current),
+            ("Always", "", vec![], Unknown),
+        ];
+        for (policy, ready, containers, expected) in cases {
+            assert_eq!(verdict(policy, ready, &containers), expected, "{policy} {ready} {containers:?}");
+        }
+    }
+
+    #[test]
+    fn only_workloads_that_should_run_want_pods() {
+        for (kind, workload, expected) in [
+            ("StatefulSet", json!({"spec": {"replicas": 3}}), 3),
+            ("Deployment", json!({"metadata": {"deletionTimestamp": time(0)}, "spec": {"replicas": 3}}), 0),
+            ("DaemonSet", json!({"status": {"desiredNumberScheduled": 2}}), 2),
+            ("CronJob", json!({"spec": {}}), 0),
+            ("Job", json!({"status": {"succeeded": 1}}), 0),
+            ("Job", json!({"status": {"failed": 2}}), 1),
+            ("Job", json!({"spec": {"suspend": true}, "status": {"failed": 2}}), 0),
+        ] {
+            assert_eq!(wanted_pods(kind, &serde_json::from_value(workload).unwrap()), expected, "{kind}");
+        }
+    }
+}

@@ -21,6 +21,8 @@ use crate::{AtRest, Consumer, Life, Search, SecretFacts, Severity, Source, UseKi
 #[derive(Default)]
 pub(crate) struct Facts<'a> {
     pub(crate) secret: Option<SecretFacts>,
+    /// Whether it does not exist, and no pod or other object needs it.
+    pub(crate) dispensable: bool,
     pub(crate) owner: Option<Owner>,
     /// The ExternalSecrets that write it, its owner first.
     pub(crate) sources: Vec<(&'a External, Source)>,

@@ -192,6 +192,7 @@ impl Tracer<'_> {
             evaluator.unreadable = true;
             facts.referrers.iter_mut().for_each(|referrer| referrer.missing = None);
         }
+        facts.dispensable = facts.sources.is_empty() && evaluator.is_dispensable(&facts.referrers);
         facts.holders = evaluator.all(self.client, secret).await;
         let mut uses = evaluator.uses.iter().zip(&facts.holders);
         if uses.any(|((_, usage), it)| {

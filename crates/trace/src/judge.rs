@@ -179,6 +179,11 @@ impl Judge<'_> {
             None if self.subject.unreadable => Some(format!(
                 "secret {key} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"
             )),
+            None if facts.dispensable => {
+                found.add(Warning, format!("secret {key} does not exist, and every use of it is optional"));
+                found.skipped("whether the Secret existed earlier");
+                None
+            }
             None if facts.sources.is_empty() && facts.holders.is_empty() && facts.referrers.is_empty() => {
                 Some(format!("secret {key} does not exist; use -n to select another namespace"))
             }

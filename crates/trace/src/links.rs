@@ -93,6 +93,7 @@ impl Life {
     fn secret_status(&self) -> Status {
         let source = self.sources().map(|source| source.verdict).max();
         match (&self.secret, source) {
+            (None, _) if self.has(Part::Secret, Severity::Warning) => (Verdict::Current, "optional"),
             (None, _) if self.at_rest == AtRest::default() => (Verdict::Stale, "missing"),
             (None, _) => (Verdict::Stale, "unreadable"),
             (Some(secret), _) if secret.deleting => (Verdict::Stale, "being deleted"),

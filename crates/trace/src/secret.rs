@@ -9,6 +9,7 @@ use coffer_resolver::compare;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Client, Error};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use crate::cluster::list;
@@ -56,12 +57,10 @@ impl Secret {
     /// The preceding versions, newest first, as far as they are not compacted and the caller may list them.
     pub(crate) async fn history(&self, client: &Client, recent: Option<&RecentReads>) -> Vec<Self> {
         let key = self.key();
-        let mut path = SECRETS.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
-        percent_encode(&key.name, &mut path);
         let mut earlier: Vec<Self> = Vec::new();
         while earlier.len() < MAX_HISTORY {
             let Ok(version @ 2..) = earlier.last().unwrap_or(self).version().parse::<u64>() else { break };
-            let path = format!("{path}&resourceVersionMatch=Exact&resourceVersion={}", version - 1);
+            let path = path_at(&key, version - 1);
             if recent.is_some_and(|recent| recent.is_unreadable(&path)) {
                 break;
             }
@@ -80,6 +79,19 @@ impl Secret {
             earlier.push(previous);
         }
         earlier
+    }
+
+    /// Whether the history has the Secret at one of `revisions`, of which an evenly spaced sample is read.
+    pub(crate) async fn existed(client: &Client, key: &ObjectKey, revisions: &BTreeSet<u64>) -> bool {
+        for revision in revisions.iter().step_by(revisions.len().div_ceil(MAX_HISTORY).max(1)) {
+            let mut found = false;
+            let listed =
+                list::each(client, &path_at(key, *revision), &mut |_: IgnoredAny| found = true).await;
+            if found || listed.as_ref().is_err_and(is_unreadable) {
+                return true;
+            }
+        }
+        false
     }
 
     pub(crate) fn key(&self) -> ObjectKey {
@@ -150,6 +162,13 @@ impl Secret {
             .filter_map(|it| Some(it.time.as_ref()?.0.as_second()))
             .max()
     }
+}
+
+/// The list that has the Secret as it was at `revision`.
+fn path_at(key: &ObjectKey, revision: u64) -> String {
+    let mut path = SECRETS.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
+    percent_encode(&key.name, &mut path);
+    format!("{path}&resourceVersionMatch=Exact&resourceVersion={revision}")
 }
 
 /// A time during which a key had one value, or was absent. It ends where the next period starts.

@@ -3,7 +3,7 @@
 use coffer_trace::restart::{Action, Report};
 use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
-    AtRest, Entry, Life, Overview, SearchResult, Severity, Source, Trace, Traces, UseKind, Verdict,
+    AtRest, Entry, Life, Overview, Part, SearchResult, Severity, Source, Trace, Traces, UseKind, Verdict,
 };
 use jiff::Timestamp;
 
@@ -156,8 +156,9 @@ impl Page {
         self.marked(&self.paint.bold("Secret"), &format!("{}/{}", life.namespace, life.name));
         let Some(secret) = &life.secret else {
             let absent = life.at_rest == AtRest::default();
+            let is_problem = life.findings_of(Severity::Problem).any(|it| it.part == Part::Secret);
             return self.painted(
-                Verdict::Stale,
+                if is_problem { Verdict::Stale } else { Verdict::Unknown },
                 if absent { "  does not exist" } else { "  is stored but cannot be read" },
             );
         };

@@ -31,6 +31,7 @@ pub(crate) struct Metadata {
     pub(crate) name: String,
     pub(crate) namespace: String,
     pub(crate) uid: String,
+    pub(crate) resource_version: String,
     pub(crate) generation: i64,
     pub(crate) creation_timestamp: Json,
     pub(crate) deletion_timestamp: Json,

@@ -18,6 +18,7 @@ use self::pod::{Pod, Run};
 use self::timing::Read;
 use self::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::Inventory;
+use crate::cluster::references::{Referrer, Usage};
 use crate::secret::{self, Secret, Timeline};
 use crate::{Consumer, Evidence, Options, State, Verdict};
 
@@ -72,9 +73,12 @@ impl Finding {
 pub(crate) struct Evaluator<'a, 's> {
     inventory: &'a Inventory,
     options: &'s Options,
+    key: ObjectKey,
     secret: Option<&'s Timeline>,
     /// Whether `secret` is `None` although the Secret exists.
     pub(crate) unreadable: bool,
+    /// Whether `secret` is `None` and the history shows that it existed alongside one of the pods.
+    deleted: bool,
     /// The keys that the Secret has or had.
     keys: Vec<&'s str>,
     pub(crate) uses: Vec<(&'a Pod, &'a Use)>,
@@ -95,8 +99,10 @@ impl<'a, 's> Evaluator<'a, 's> {
         Self {
             inventory,
             options,
+            key: key.clone(),
             secret,
             unreadable: false,
+            deleted: false,
             keys: secret.into_iter().flat_map(|secret| secret.periods.keys()).map(String::as_str).collect(),
             frozen: pods
                 .iter()
@@ -112,10 +118,25 @@ impl<'a, 's> Evaluator<'a, 's> {
     }
 
     /// One holder for each of `self.uses`, verified through exec if the options say so.
-    pub(crate) async fn all(&self, client: &Client, secret: Option<&Secret>) -> Vec<Holder<'a>> {
+    pub(crate) async fn all(&mut self, client: &Client, secret: Option<&Secret>) -> Vec<Holder<'a>> {
+        if self.secret.is_none() && !self.unreadable {
+            let optional =
+                self.uses.iter().filter(|(pod, usage)| !pod.finished && usage.required().is_none());
+            let revisions = optional.filter_map(|(pod, _)| pod.revision).collect();
+            self.deleted = Secret::existed(client, &self.key, &revisions).await;
+        }
         let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
         holders.buffered(CONCURRENT).collect().await
+    }
+
+    /// Whether the Secret does not exist, and is named only by pods and pod templates that do not need it.
+    pub(crate) fn is_dispensable(&self, referrers: &[Referrer<'_>]) -> bool {
+        self.secret.is_none()
+            && !self.unreadable
+            && !(self.uses.is_empty() && referrers.is_empty())
+            && self.uses.iter().all(|(_, usage)| usage.required().is_none())
+            && referrers.iter().all(|it| matches!(it.usage, Usage::PodTemplate(..)) && it.missing.is_none())
     }
 
     /// One holder, from the API's evidence alone.
@@ -127,6 +148,9 @@ impl<'a, 's> Evaluator<'a, 's> {
         let (pod, usage) = self.uses[index];
         let inferred = self.find(pod, usage);
         let applies = self.options.verify && !pod.finished && inferred.state != State::Missing;
+        // The variables and files that the spec names can be left over from a Secret that no longer exists.
+        let empty = Secret::default();
+        let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
         let read = match (secret.filter(|_| applies), pod.run(&usage.container)) {
             // A file does not show what a process read from it earlier.
             _ if usage.kind == UseKind::File && self.options.files_read_once => None,
@@ -218,9 +242,10 @@ impl<'a, 's> Evaluator<'a, 's> {
             return match pod.reported(usage) {
                 Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
                 Some(_) => by_node(State::Stale),
-                None => {
-                    Finding::unknown("the optional Secret does not exist, but may have when the pod started")
+                None if self.deleted => {
+                    Finding::unknown("the optional Secret was deleted, and the pod may still have its values")
                 }
+                None => Finding::likely(State::Current, Evidence::Pod, "the optional Secret does not exist"),
             };
         };
         let reported =

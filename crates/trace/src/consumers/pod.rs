@@ -14,6 +14,8 @@ pub(crate) struct Pod {
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) uid: String,
+    /// The revision of its last update, where the server uses numbers.
+    pub(crate) revision: Option<u64>,
     pub(crate) node: String,
     /// Its controller, or itself.
     pub(crate) workload: ObjectRef,
@@ -79,6 +81,7 @@ impl Pod {
             namespace: metadata.namespace.clone(),
             name: metadata.name.clone(),
             uid: metadata.uid.clone(),
+            revision: metadata.resource_version.parse().ok(),
             node: string(&object.spec["nodeName"]).to_owned(),
             deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
             workload,

@@ -119,10 +119,15 @@ fn gaps_in_the_evidence_are_never_current() {
         verdict(pod("env", 100, 101), &[applied]),
         verdict(pod("env", -50, 101), &[immutable]),
         verdict(pod("optional", 100, 101), &other),
-        verdict(pod("optional", 100, 101), &[]),
         verdict(pod("subPath", 100, 101), &other),
     ];
-    assert_eq!(found, ["unknown", "possibly stale", "unknown", "unknown", "unknown", "missing"]);
+    assert_eq!(found, ["unknown", "possibly stale", "unknown", "unknown", "missing"]);
+}
+
+#[test]
+fn only_an_optional_secret_may_be_absent() {
+    let found = ["optional", "env"].map(|kind| verdict(pod(kind, 100, 101), &[]));
+    assert_eq!(found, ["presumed current", "missing"]);
 }
 
 #[test]

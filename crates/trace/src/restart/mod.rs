@@ -135,18 +135,17 @@ pub fn run<'a>(
         for name in names {
             let Subject { key, secret, timeline, unreadable } =
                 Subject::read(client, ObjectKey::new(namespace, name)).await?;
-            if secret.is_none() {
+            let mut evaluator = Evaluator::new(&inventory, options, &key, timeline.as_ref());
+            evaluator.unreadable = unreadable;
+            let references = inventory.references(&key, timeline.as_ref());
+            if secret.is_none() && !evaluator.is_dispensable(&references) {
                 problems.push(format!(
                     "secret {key} {}",
                     if unreadable { "cannot be read" } else { "does not exist" }
                 ));
             }
-            holders.extend(
-                Evaluator::new(&inventory, options, &key, timeline.as_ref())
-                    .all(client, secret.as_ref())
-                    .await,
-            );
-            referrers.extend(inventory.references(&key, timeline.as_ref()));
+            holders.extend(evaluator.all(client, secret.as_ref()).await);
+            referrers.extend(references);
         }
         let mut decisions =
             Planner { inventory: &inventory, options, referrers: &referrers }.decide(&holders);

@@ -254,7 +254,7 @@ impl Judge<'_> {
             };
             match first.state {
                 State::Current | State::Unknown if first.is_unhealthy() => {}
-                State::Current if first.evidence == Evidence::SyncPeriod => {
+                State::Current if !first.certain && facts.secret.is_some() => {
                     found.skipped("the content of mounted files")
                 }
                 State::Current => {}

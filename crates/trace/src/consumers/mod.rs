@@ -298,14 +298,23 @@ impl<'a, 's> Evaluator<'a, 's> {
         Finding::certain(state, Evidence::NodeReport, message)
     }
 
-    fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
+    /// A read from a volume at this moment.
+    fn present(&self, pod: &Pod, usage: &Use) -> Read {
         // The kubelet adds up to half a period of jitter, and then has to do the work.
-        let lag =
-            i64::try_from(self.options.kubelet_sync_period.as_secs().saturating_mul(2)).unwrap_or(i64::MAX);
-        let (now, required) = (self.inventory.now.as_second(), usage.required().is_some());
-        let present = Read { pod_created: pod.created, at: now, volume_lag: Some(lag), required };
-        let start =
-            |at| Read { at, volume_lag: (usage.kind != UseKind::Environment).then_some(lag), ..present };
+        let lag = self.options.kubelet_sync_period.as_secs().saturating_mul(2);
+        Read {
+            pod_created: pod.created,
+            pod_started: pod.first_started,
+            at: self.inventory.now.as_second(),
+            volume_lag: Some(i64::try_from(lag).unwrap_or(i64::MAX)),
+            required: usage.required().is_some(),
+        }
+    }
+
+    fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
+        let present = self.present(pod, usage);
+        let volume_lag = present.volume_lag.filter(|_| usage.kind != UseKind::Environment);
+        let start = |at| Read { at, volume_lag, ..present };
         let worst = |verdict: &dyn Fn(&str) -> Finding| {
             let worst = self.used_keys(usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
             worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))

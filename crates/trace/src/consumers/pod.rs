@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::uses::{self, Use, UseKind};
 use crate::cluster::kinds::{DEPLOYMENTS, PODS, REPLICA_SETS};
-use crate::cluster::object::{Object, filled, items, second, string};
+use crate::cluster::object::{Object, filled, items, members, second, string};
 use crate::health::Health;
 use crate::restart::RESTARTED_AT;
 
@@ -22,6 +22,8 @@ pub(crate) struct Pod {
     /// The Deployment that the name of its ReplicaSet implies, for callers who cannot list ReplicaSets.
     pub(crate) deployment: Option<ObjectRef>,
     pub(crate) created: i64,
+    /// The earliest known time at which its volumes were mounted, unless restarts have hidden it.
+    pub(crate) first_started: Option<i64>,
     pub(crate) finished: bool,
     pub(crate) terminating: bool,
     /// The restart annotation of the template that it was created from.
@@ -86,6 +88,7 @@ impl Pod {
             deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
             workload,
             created: second(&metadata.creation_timestamp).unwrap_or_default(),
+            first_started: first_started(object),
             finished,
             terminating,
             health: if finished || terminating { Health::default() } else { Health::new(object) },
@@ -122,6 +125,20 @@ impl Pod {
             _ => false,
         })
     }
+}
+
+/// The kubelet mounts all volumes before it creates the sandbox or a container.
+fn first_started(pod: &Object) -> Option<i64> {
+    let sandbox = pod.condition("PodReadyToStartContainers");
+    if sandbox["status"] == "True" {
+        return second(&sandbox["lastTransitionTime"]);
+    }
+    let statuses = ["initContainerStatuses", "containerStatuses"].map(|list| items(&pod.status[list]));
+    let statuses = statuses.into_iter().flatten();
+    if statuses.clone().any(|it| Some(0) < it["restartCount"].as_i64()) {
+        return None;
+    }
+    statuses.flat_map(|it| members(&it["state"])).filter_map(|(_, state)| second(&state["startedAt"])).min()
 }
 
 fn run(status: &Json, is_init: bool) -> Option<Run> {

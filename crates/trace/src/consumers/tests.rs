@@ -71,6 +71,9 @@ fn the_start_is_compared_with_the_last_write() {
         ("subPath", 500, 100, 619, "possibly stale"),
         ("subPath", 500, 100, 620, "current"),
         ("subPath", 500, 501, 502, "current"),
+        ("subPath", 0, -60, 3, "presumed current"),
+        ("subPath", 0, -60, 0, "unknown"),
+        ("subPath", 0, -60, -1, "possibly stale"),
         ("file", 880, 100, 101, "presumed current"),
         ("file", 881, 100, 990, "unknown"),
         ("file", 990, 991, 992, "current"),
@@ -122,6 +125,18 @@ fn gaps_in_the_evidence_are_never_current() {
         verdict(pod("subPath", 100, 101), &other),
     ];
     assert_eq!(found, ["unknown", "possibly stale", "unknown", "unknown", "missing"]);
+}
+
+#[test]
+fn a_sandbox_that_is_older_than_the_secret_may_have_mounted_a_predecessor() {
+    let found = [-50, 2].map(|ready| {
+        let mut pod = pod("subPath", -60, 20);
+        pod["status"]["containerStatuses"][0]["restartCount"] = 1.into();
+        pod["status"]["conditions"] =
+            json!([{"type": "PodReadyToStartContainers", "status": "True", "lastTransitionTime": time(ready)}]);
+        verdict(pod, &[version(0, json!({"a": NEW}))])
+    });
+    assert_eq!(found, ["unknown", "presumed current"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | clearly after the last change | current |
 //! | clearly within an earlier period whose value is known | current or stale, by that value |
+//! | from a volume that was first mounted after the required Secret was created | presumed current |
 //! | just after the Secret was created, so that it may have hit a predecessor | unknown |
 //! | before or just after the last change | possibly stale |
 //! | of a key without a time | unknown |
@@ -23,6 +24,8 @@ const ROUNDING: i64 = 2;
 pub(super) struct Read {
     /// Nothing is read for a pod before it exists.
     pub(super) pod_created: i64,
+    /// When the pod first ran, if that is known.
+    pub(super) pod_started: Option<i64>,
     pub(super) at: i64,
     /// How far the values may lag behind the Secret if they come from a volume.
     pub(super) volume_lag: Option<i64>,
@@ -41,6 +44,11 @@ impl Read {
             None => START_MARGIN,
         };
         time.saturating_add(margin) <= self.at
+    }
+
+    /// Whether the pod seems to have waited for the Secret in order to mount it.
+    fn waited_for(&self, secret: &Timeline) -> bool {
+        self.required && self.volume_lag.is_some() && Some(secret.created) < self.pod_started
     }
 
     /// The verdict on a key that was read once, when the container started.
@@ -71,6 +79,12 @@ impl Read {
             }
             Some(false) => Finding::certain(State::Stale, Evidence::History, before),
             None if self.at < changed => Finding::likely(State::Stale, evidence, before),
+            // Not certain: the Secret may have been replaced between the mount and the start.
+            None if changed == secret.created && self.waited_for(secret) => Finding::likely(
+                State::Current,
+                evidence,
+                "the pod first started after the Secret was created",
+            ),
             None if changed == secret.created => Finding::likely(State::Unknown, evidence, close),
             None => Finding::likely(State::Stale, evidence, close),
         }

@@ -200,10 +200,13 @@ impl Tracer<'_> {
         }) {
             facts.not_checked.push("envFrom variables of keys removed earlier".to_owned());
         }
-        // A kubelet serves an immutable Secret from its cache for as long as any of its pods names it.
         let inferred = |it: &Holder<'_>| {
             !matches!(it.consumer.evidence, Evidence::Exec | Evidence::NodeReport | Evidence::Pod)
         };
+        if self.options.verify && facts.holders.iter().any(|it| it.consumer.certain && inferred(it)) {
+            facts.not_checked.push("the values in some containers".to_owned());
+        }
+        // A kubelet serves an immutable Secret from its cache for as long as any of its pods names it.
         if timeline.is_some_and(|secret| secret.immutable) && facts.holders.iter().any(inferred) {
             facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }

@@ -168,12 +168,24 @@ impl<'a, 's> Evaluator<'a, 's> {
             Some(Err(why)) => {
                 let message = format!("not verified ({why}); {}", inferred.message);
                 let proven = inferred.certain
-                    && (inferred.state == State::Stale || inferred.evidence == Evidence::NodeReport);
+                    && (inferred.state == State::Stale
+                        || inferred.evidence == Evidence::NodeReport
+                        || self.postdates_changes(pod, usage));
                 if proven { Finding { message, ..inferred } } else { Finding::unknown(message) }
             }
             None => inferred,
         };
         self.holder(pod, usage, finding)
+    }
+
+    /// Whether the pod was created after the last change of every key that it uses, which depends on no node's
+    /// clock. That proves nothing for an immutable Secret, whose predecessor a kubelet may have cached.
+    fn postdates_changes(&self, pod: &Pod, usage: &Use) -> bool {
+        let present = self.present(pod, usage);
+        self.secret.is_some_and(|secret| {
+            !secret.immutable
+                && self.used_keys(usage).iter().all(|key| present.following(key, secret).certain)
+        })
     }
 
     fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {

@@ -12,6 +12,7 @@ use crate::consumers::Holder;
 use crate::copies::OtherCopy;
 use crate::health::Vacancy;
 use crate::judge::Conclusion;
+use crate::owner::{OwnerCondition, OwnerStatus};
 use crate::restart::Decision;
 use crate::secret::Owner;
 use crate::source::External;
@@ -24,6 +25,8 @@ pub(crate) struct Facts<'a> {
     /// Whether it does not exist, and no pod or other object needs it.
     pub(crate) dispensable: bool,
     pub(crate) owner: Option<Owner>,
+    /// Of an owner that is a custom resource other than an ExternalSecret, if it could be read.
+    pub(crate) owner_status: Option<OwnerStatus>,
     /// The ExternalSecrets that write it, its owner first.
     pub(crate) sources: Vec<(&'a External, Source)>,
     pub(crate) at_rest: AtRest,
@@ -47,6 +50,9 @@ pub struct Trace {
     /// The documented fields of the report.
     #[serde(flatten)]
     pub life: Life,
+    /// The conditions of `life.owner`, if that is a custom resource other than an ExternalSecret.
+    #[serde(rename = "ownerConditions")]
+    pub owner_conditions: Vec<OwnerCondition>,
     /// The kind of each item of `life.consumers`.
     #[serde(skip)]
     kinds: Vec<UseKind>,
@@ -84,7 +90,8 @@ impl Trace {
             verdict,
             summary,
         };
-        Self { life, kinds, verify: facts.verify }
+        let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
+        Self { life, owner_conditions, kinds, verify: facts.verify }
     }
 
     /// The consumers that use the Secret in this way.

@@ -15,6 +15,7 @@ use crate::consumers::{Evaluator, Holder};
 use crate::copies::{self, CopyKind, OtherCopy};
 use crate::facts::Facts;
 use crate::judge::Judge;
+use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
 use crate::{AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, health, source};
@@ -187,6 +188,15 @@ impl Tracer<'_> {
             verify: self.options.verify,
             ..Facts::default()
         };
+        if let Some((owner, secret)) = facts.owner.as_ref().zip(secret)
+            && owner.custom_api.is_some()
+            && owner.object.kind != kinds::EXTERNAL_SECRETS.kind
+        {
+            facts.owner_status = OwnerStatus::read(self.client, owner, secret).await;
+            if facts.owner_status.is_none() {
+                facts.not_checked.push("the owner's conditions".to_owned());
+            }
+        }
         let mut evaluator = Evaluator::new(local, self.options, key, timeline);
         if subject.unreadable {
             evaluator.unreadable = true;

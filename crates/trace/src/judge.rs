@@ -71,6 +71,7 @@ impl Judge<'_> {
         for (external, source) in &facts.sources {
             self.source(external, source, found.of(Part::Sync));
         }
+        self.owner_conditions(facts, found.of(Part::Sync));
         if facts.sources.is_empty() {
             self.other_owner(facts, found.of(Part::Sync));
         }
@@ -150,6 +151,14 @@ impl Judge<'_> {
         }
         if source.entries.iter().any(|entry| entry.generated) {
             found.skipped("generated values");
+        }
+    }
+
+    fn owner_conditions(&self, facts: &Facts<'_>, found: &mut Findings) {
+        let Some((owner, status)) = facts.owner.as_ref().zip(facts.owner_status.as_ref()) else { return };
+        let describe = self.command("kubectl describe", &[&status.argument]);
+        for condition in status.conditions.iter().filter(|it| it.is_failure()) {
+            found.with_fix(Problem, format!("{} reports {condition}", owner.object), "see", &describe);
         }
     }
 

@@ -32,6 +32,7 @@ mod health;
 mod judge;
 mod links;
 mod overview;
+mod owner;
 mod recent;
 mod report;
 pub mod restart;
@@ -54,6 +55,7 @@ pub use facts::{Trace, Traces};
 pub use judge::summarize;
 pub use links::Link;
 pub use overview::overview;
+pub use owner::OwnerCondition;
 pub use recent::RecentReads;
 pub use report::{
     AtRest, Consumer, Entry, Evidence, Finding, Life, Overview, Part, Reference, Row, Search, SearchResult,

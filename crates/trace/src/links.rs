@@ -39,7 +39,9 @@ impl Life {
             links.extend(stores.into_iter().map(|it| link(Part::Store, it, external, store(source, it))));
             links.push(link(Part::Sync, external, "", sync(source)));
         }
-        if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
+        if self.source.is_none() && self.has(Part::Sync, Severity::Problem) {
+            links.push(link(Part::Sync, &self.owner, "", (Verdict::Stale, "failed")));
+        } else if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
             links.push(link(Part::Sync, &self.owner, "", (Verdict::Unknown, "not readable")));
         }
         links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));

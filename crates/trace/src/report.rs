@@ -551,6 +551,8 @@ mod tests {
         for report in [json!(life), json!(Life::default()), json!(overview), json!(restart)] {
             paths("", &report, &mut found);
         }
+        let conditions = json!({"ownerConditions": [crate::OwnerCondition::default()]});
+        paths("", &conditions, &mut found);
         let page = include_str!("../../../docs/reference/trace.md");
         let documented = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         assert_eq!(found, documented.map(str::to_owned).collect());

@@ -17,6 +17,11 @@ use crate::{Evidence, RecentReads, SecretFacts, text};
 
 /// The number of earlier versions that are read. Each takes one request.
 const MAX_HISTORY: usize = 10;
+/// The annotations that name an owner, with its API version and kind.
+const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
+    ("cert-manager.io/certificate-name", "cert-manager.io/v1", "Certificate"),
+    ("meta.helm.sh/release-name", "", "Helm release"),
+];
 
 /// One version of a Secret, with its values.
 #[derive(Default, Deserialize)]
@@ -34,6 +39,8 @@ pub(crate) struct Owner {
     pub(crate) object: ObjectRef,
     /// Whether it may take the value from elsewhere.
     pub(crate) has_source: bool,
+    /// Its API group and version, if it is a custom resource.
+    pub(crate) custom_api: Option<(String, String)>,
 }
 
 fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Error> {
@@ -114,18 +121,19 @@ impl Secret {
 
     pub(crate) fn owner(&self) -> Option<Owner> {
         let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
-        let owners = self.metadata.owner_references.iter().flatten();
-        if let Some(owner) = owners.min_by_key(|owner| owner.controller != Some(true)) {
-            let has_source =
-                owner.api_version.contains('.') && !owner.api_version.starts_with("cert-manager.io/");
-            return Some(Owner { object: ObjectRef::new(&owner.kind, namespace, &owner.name), has_source });
-        }
-        [("cert-manager.io/certificate-name", "Certificate"), ("meta.helm.sh/release-name", "Helm release")]
-            .into_iter()
-            .find_map(|(annotation, kind)| {
-                Some(ObjectRef::new(kind, namespace, self.annotation(annotation)?))
-            })
-            .map(|object| Owner { object, has_source: false })
+        let references = self.metadata.owner_references.iter().flatten();
+        let (api_version, kind, name) = match references.min_by_key(|owner| owner.controller != Some(true)) {
+            Some(owner) => (owner.api_version.as_str(), owner.kind.as_str(), owner.name.as_str()),
+            None => OWNER_ANNOTATIONS.into_iter().find_map(|(annotation, api_version, kind)| {
+                Some((api_version, kind, self.annotation(annotation)?))
+            })?,
+        };
+        let custom_api = api_version.split_once('/').filter(|(group, _)| group.contains('.'));
+        Some(Owner {
+            object: ObjectRef::new(kind, namespace, name),
+            has_source: custom_api.is_some_and(|(group, _)| group != "cert-manager.io"),
+            custom_api: custom_api.map(|(group, version)| (group.to_owned(), version.to_owned())),
+        })
     }
 
     /// The expiry of the first certificate in `tls.crt`, in Unix seconds.

@@ -20,6 +20,7 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint) -> String {
         (None, "") => page.line("  no ExternalSecret that writes it was found"),
         (None, owner) => page.line(&format!("  managed by {owner}")),
     }
+    trace.owner_conditions.iter().for_each(|condition| page.line(&format!("  {condition}")));
     page.at_rest(&life.at_rest);
     page.consumers(trace);
     page.elsewhere(life);

@@ -49,6 +49,18 @@ pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
     );
 }
 
+pub(super) fn an_ingress_in_another_namespace_is_found(ns: &Namespace<'_>) {
+    ns.secret("db");
+    let annotations = json!({"nginx.ingress.kubernetes.io/auth-tls-secret": format!("{}/db", ns.name)});
+    Namespace { name: "default", ..ns.clone() }.apply(&json!({"apiVersion": "networking.k8s.io/v1",
+        "kind": "Ingress", "metadata": {"name": "far", "annotations": annotations},
+        "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}));
+    assert_eq!(
+        rows(&ns.json("trace db", 0)["references"], &["object", "namespace"]),
+        ["Ingress/far default"]
+    );
+}
+
 pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
     let manifest = |name: &str, value: &str| {
         format!(

@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::cluster::references::Referrer;
 use crate::consumers::Holder;
 use crate::copies::OtherCopy;
+use crate::csi::Mount;
 use crate::health::Vacancy;
 use crate::judge::Conclusion;
 use crate::owner::{OwnerCondition, OwnerStatus};
@@ -126,11 +127,21 @@ pub struct Traces {
     pub verdict: Verdict,
     /// One report for each Secret.
     pub items: Vec<Trace>,
+    /// The values that the traced workloads mount without a Secret.
+    #[serde(rename = "csiMounts", skip_serializing_if = "Vec::is_empty")]
+    pub csi_mounts: Vec<Mount>,
 }
 
 impl Traces {
     pub(crate) fn new(items: Vec<Trace>) -> Self {
-        Self { verdict: items.iter().map(|it| it.life.verdict).max().unwrap_or(Verdict::Current), items }
+        let verdict = items.iter().map(|it| it.life.verdict).max().unwrap_or(Verdict::Current);
+        Self { verdict, items, csi_mounts: Vec::new() }
+    }
+
+    /// Adds the result of [`crate::csi::mounts`], which counts towards the verdict.
+    pub fn add_csi_mounts(&mut self, mounts: Vec<Mount>) {
+        self.verdict = mounts.iter().map(|it| it.verdict).fold(self.verdict, Verdict::max);
+        self.csi_mounts.extend(mounts);
     }
 }
 

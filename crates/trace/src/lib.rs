@@ -26,6 +26,7 @@
 mod cluster;
 mod consumers;
 mod copies;
+pub mod csi;
 mod facts;
 pub mod gather;
 mod health;

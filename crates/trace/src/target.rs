@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use coffer_runtime::api::{Resource, SECRETS};
 use kube::{Client, Error};
+use serde_json::Value as Json;
 
 use crate::cluster::object::Object;
 use crate::cluster::{kinds, list};
@@ -34,6 +35,16 @@ impl Target {
     /// Whether it always stands for exactly one Secret.
     pub fn is_one_secret(&self) -> bool {
         [SECRETS, kinds::EXTERNAL_SECRETS].contains(&self.resource)
+    }
+
+    async fn read(&self, client: &Client, namespace: &str) -> Result<Object, Error> {
+        list::get(client, &self.resource.path(namespace, &self.name, "")).await
+    }
+
+    /// The spec of a pod, or of a workload's pods.
+    pub(crate) async fn pod_spec(&self, client: &Client, namespace: &str) -> Result<Json, Error> {
+        let object = self.read(client, namespace).await?;
+        Ok(if self.resource == kinds::PODS { object.spec } else { object.template()["spec"].clone() })
     }
 }
 
@@ -73,17 +84,14 @@ fn resource(spelling: &str) -> Option<Resource> {
 /// If an object other than a Secret cannot be read.
 pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<String>, Error> {
     let mut names = BTreeSet::new();
-    for Target { resource, name } in targets {
-        if *resource == SECRETS {
-            names.insert(name.clone());
-            continue;
-        }
-        let object: Object = list::get(client, &resource.path(namespace, name, "")).await?;
-        if *resource == kinds::EXTERNAL_SECRETS {
-            names.insert(source::target_name(&object));
+    for target in targets {
+        if target.resource == SECRETS {
+            names.insert(target.name.clone());
+        } else if target.resource == kinds::EXTERNAL_SECRETS {
+            names.insert(source::target_name(&target.read(client, namespace).await?));
         } else {
-            let spec = if *resource == kinds::PODS { &object.spec } else { &object.template()["spec"] };
-            names.extend(uses::of(spec).into_iter().map(|usage| usage.secret));
+            let spec = target.pod_spec(client, namespace).await?;
+            names.extend(uses::of(&spec).into_iter().map(|usage| usage.secret));
         }
     }
     Ok(names.into_iter().collect())

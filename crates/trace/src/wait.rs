@@ -25,7 +25,9 @@ pub struct Progress {
 impl From<&Traces> for Progress {
     fn from(traces: &Traces) -> Self {
         let obstacle = traces.items.iter().find_map(|trace| trace.life.obstacle());
-        Self { verdict: traces.verdict, obstacle: obstacle.map(ToString::to_string).unwrap_or_default() }
+        let mount = traces.csi_mounts.iter().find(|mount| mount.verdict != Verdict::Current);
+        let obstacle = obstacle.map(ToString::to_string).or(mount.map(ToString::to_string));
+        Self { verdict: traces.verdict, obstacle: obstacle.unwrap_or_default() }
     }
 }
 

@@ -9,7 +9,7 @@ use coffer_runtime::clock::SystemClock;
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Options, Verdict, gather};
+use coffer_trace::{AtRest, Options, Verdict, csi, gather};
 
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
@@ -27,7 +27,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         (options.follow_copies, options.probation) = (true, wait::PROBATION);
     }
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
-    let request = Request { global, flags, server, names, single, options };
+    let request = Request { global, flags, server, targets, names, single, options };
     if flags.wait {
         if flags.targets.is_empty() {
             say(
@@ -89,6 +89,7 @@ struct Request<'a> {
     global: &'a Global,
     flags: &'a Trace,
     server: Server,
+    targets: Vec<Target>,
     names: Vec<String>,
     /// Whether the document is one report rather than a list.
     single: bool,
@@ -125,7 +126,9 @@ impl Request<'_> {
         }
         let (client, options) = (&self.server.client, self.with_stored_copies().await?);
         let traces = gather::report(client, client.default_namespace(), &self.names, &options).await;
-        let traces = traces.map_err(|error| failed(&self.server, &error))?;
+        let mut traces = traces.map_err(|error| failed(&self.server, &error))?;
+        let mounts = csi::mounts(client, client.default_namespace(), &self.targets, &options).await;
+        traces.add_csi_mounts(mounts.map_err(|error| failed(&self.server, &error))?);
         let text = match self.global.output {
             Output::Table => print::render_each(&traces, options.clock.now(), Paint::new(self.global.color)),
             Output::Name => {

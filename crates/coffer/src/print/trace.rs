@@ -38,16 +38,23 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint) -> String {
     page.text
 }
 
-/// The reports on several Secrets. The last line covers all of them.
+/// The reports on several Secrets, a line that covers all of them, and one for each CSI mount.
 pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint) -> String {
     let mut page = Page::new(paint);
     page.text = traces.items.iter().map(|trace| render(trace, now, paint)).collect::<Vec<_>>().join("\n");
     match traces.items.as_slice() {
-        [] => page.line("No Secret is used."),
-        [_] => {}
+        [] if traces.csi_mounts.is_empty() => page.line("No Secret is used."),
+        [] | [_] => {}
         _ => {
             page.line("");
             page.line(&traces.summary());
+        }
+    }
+    for mount in &traces.csi_mounts {
+        match mount.verdict {
+            Verdict::Current => page.line(&mount.to_string()),
+            Verdict::Unknown => page.marked("?", &mount.to_string()),
+            Verdict::Stale => page.marked(&paint.red("✗"), &mount.to_string()),
         }
     }
     page.text

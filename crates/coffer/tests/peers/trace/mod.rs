@@ -31,7 +31,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         Namespace { server: &server, etcd: &etcd, name: "default", kubeconfig: server.kubeconfig().into() };
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(shared.operator("--install-crds"));
-    let scenarios: [(&str, Scenario); 17] = [
+    let scenarios: [(&str, Scenario); 18] = [
         ("rotation", consumers::a_rotation_is_traced_per_key),
         ("hostile", consumers::cluster_text_injects_nothing),
         ("crashing", health::crashing_pods_are_not_current_and_are_not_restarted),
@@ -41,6 +41,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         ("unverified", health::a_failed_exec_leaves_a_pod_created_after_the_change_current),
         ("owner", health::the_conditions_of_the_owner_are_shown),
         ("ingress", references::an_ingress_in_another_namespace_is_found),
+        ("csi", references::the_versions_of_csi_mounts_are_compared),
         ("references", references::every_kind_of_reference_is_found),
         ("copies", references::old_copies_and_the_stored_copy_are_reported),
         ("values", sources::values_are_compared_whatever_the_versions_say),

@@ -96,3 +96,49 @@ pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
     ns.expect(&format!("trace db new --snapshot {snapshot}"), 4, &parts);
     ns.expect(&format!("trace applied --snapshot {snapshot}"), 1, &["the stored copy is plaintext"]);
 }
+
+pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
+    const GROUP: &str = "secrets-store.csi.x-k8s.io";
+    const PLURAL: &str = "secretproviderclasspodstatuses";
+    let mut spec = mount();
+    spec["volumes"] = json!([{"name": "v",
+        "csi": {"driver": "secrets-store.csi.k8s.io", "volumeAttributes": {"secretProviderClass": "vault"}}}]);
+    ns.deployment("web", json!({}), &spec);
+    let text =
+        ns.expect("trace deployment/web --skip-source", 4, &["SecretProviderClass/vault: no pod reports"]);
+    assert!(!text.contains("No Secret is used"), "{text}");
+
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    ns.apply(&json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": format!("{PLURAL}.{GROUP}")},
+        "spec": {"group": GROUP, "scope": "Namespaced",
+            "names": {"kind": "SecretProviderClassPodStatus", "plural": PLURAL},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
+    // Some providers use a digest as the version, so `Namespace::run` has to find none of these.
+    let mounted = |pod: &str, class: &str, version: &str| {
+        let object = json!({"apiVersion": format!("{GROUP}/v1"), "kind": "SecretProviderClassPodStatus",
+            "metadata": {"name": pod}, "status": {"podName": pod, "secretProviderClassName": class,
+                "mounted": true, "objects": [{"id": "db", "version": version}]}});
+        let arguments = ["apply", "--server-side", "--validate=false", "-f-", "-n", ns.name];
+        until("the CRD", || {
+            (ns.server.kubectl().run_with_input(&arguments, &object.to_string()).code == 0).then_some(())
+        });
+    };
+    for (pod, class, version) in [("a", "vault", OLD), ("b", "vault", NEW), ("c", "other", OLD)] {
+        mounted(pod, class, version);
+    }
+    ns.expect(
+        "trace deployment/web",
+        1,
+        &["✗ SecretProviderClass/vault: 2 pods have different versions of db"],
+    );
+    mounted("a", "vault", NEW);
+    assert_eq!(
+        rows(&ns.json("trace pod/web", 4)["csiMounts"], &["object", "verdict"]),
+        ["SecretProviderClass/vault unknown"]
+    );
+    ns.expect("trace deployment/web --skip-source", 0, &["the versions are equal in 2 pods"]);
+    ns.kubectl("create role pod --verb=get --resource=pods");
+    ns.kubectl(&format!("create rolebinding pod --role=pod --user={}", ns.name));
+    ns.restricted("pods").expect("trace pod/web --skip-source", 4, &["is forbidden"]);
+}

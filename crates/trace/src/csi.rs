@@ -1,0 +1,105 @@
+//! The values that the Secrets Store CSI driver mounts, which pass through no Secret.
+//!
+//! Versions are compared but never reported, because some providers use a digest of the value.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use coffer_runtime::api::{ApiError, Resource};
+use kube::{Client, Error};
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use crate::cluster::list;
+use crate::cluster::object::{Object, filled, items, string};
+use crate::target::Target;
+use crate::text::count;
+use crate::{Options, Verdict};
+
+const DRIVER: &str = "secrets-store.csi.k8s.io";
+const POD_STATUSES: Resource = Resource::namespaced(
+    "secrets-store.csi.x-k8s.io",
+    "v1",
+    "secretproviderclasspodstatuses",
+    "SecretProviderClassPodStatus",
+);
+
+/// The mounts of one SecretProviderClass in all pods of its namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Mount {
+    /// `SecretProviderClass/NAME`.
+    pub object: String,
+    /// Stale if the pods have different versions.
+    pub verdict: Verdict,
+    /// The evidence.
+    pub message: String,
+}
+
+impl fmt::Display for Mount {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.object, self.message)
+    }
+}
+
+/// One result for each SecretProviderClass that the workloads among `targets` mount.
+///
+/// # Errors
+/// If a workload cannot be read. All other failures are part of the result.
+pub async fn mounts(
+    client: &Client,
+    namespace: &str,
+    targets: &[Target],
+    options: &Options,
+) -> Result<Vec<Mount>, Error> {
+    let mut classes = BTreeMap::<String, Vec<Json>>::new();
+    for target in targets.iter().filter(|target| !target.is_one_secret()) {
+        let spec = target.pod_spec(client, namespace).await?;
+        let volumes = items(&spec["volumes"]).iter().map(|it| &it["csi"]).filter(|it| it["driver"] == DRIVER);
+        let names = volumes.filter_map(|it| filled(&it["volumeAttributes"]["secretProviderClass"]));
+        classes.extend(names.map(|name| (name.to_owned(), Vec::new())));
+    }
+    if classes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut add = |Object { status, .. }| {
+        if let Some(statuses) = classes.get_mut(string(&status["secretProviderClassName"])) {
+            statuses.push(status);
+        }
+    };
+    let path = format!("{}?{}", POD_STATUSES.path(namespace, "", ""), list::PAGED);
+    let listed = list::each(client, &path, &mut add).await.map_err(ApiError::from);
+    let failure = listed.err().filter(|error| !error.is_not_found());
+    let mounts = classes.into_iter().map(|(name, statuses)| {
+        let (verdict, message) = match &failure {
+            Some(error) => (Verdict::Unknown, error.message.clone()),
+            None => compare(&statuses, options),
+        };
+        Mount { object: format!("SecretProviderClass/{name}"), verdict, message }
+    });
+    Ok(mounts.collect())
+}
+
+fn compare(statuses: &[Json], options: &Options) -> (Verdict, String) {
+    let mut versions = BTreeMap::<_, BTreeSet<_>>::new();
+    for object in statuses.iter().flat_map(|status| items(&status["objects"])) {
+        if let Some(version) = filled(&object["version"]) {
+            versions.entry(string(&object["id"])).or_default().insert(version);
+        }
+    }
+    let differing = Vec::from_iter(versions.iter().filter(|(_, all)| 1 < all.len()).map(|(id, _)| *id));
+    let pods = count(statuses.len(), "pod");
+    if versions.is_empty() {
+        (Verdict::Unknown, "no pod reports the versions that it mounts".to_owned())
+    } else if !differing.is_empty() {
+        (Verdict::Stale, format!("{pods} have different versions of {}", differing.join(", ")))
+    } else if options.source.is_some() {
+        let advice = "trace cannot read their source; use --skip-source to check only the cluster";
+        (Verdict::Unknown, format!("the versions are equal in {pods}, but {advice}"))
+    } else {
+        (
+            Verdict::Current,
+            format!("the versions are equal in {pods}; their source and health were not checked"),
+        )
+    }
+}

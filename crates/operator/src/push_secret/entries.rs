@@ -14,7 +14,8 @@ use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
 use regex::{Captures, Regex};
 
-use super::ownership::Step;
+use super::ownership::{Rules, Step};
+use crate::object::ADOPT;
 
 /// An entry, with the data in which its `secretKey` is looked up.
 pub(super) struct Write<'a> {
@@ -79,18 +80,28 @@ impl<'d> Write<'d> {
         }
     }
 
-    /// Whether it is a whole Secret without keys.
-    pub(super) fn is_empty(&self) -> bool {
-        self.entry.route.secret_key.is_empty() && self.data.is_empty()
+    /// Whether it is a whole Secret without keys, or an empty value for which `rules` have no permission.
+    pub(super) fn is_empty(&self, rules: Rules) -> bool {
+        match self.entry.route.secret_key.as_str() {
+            "" => self.data.is_empty(),
+            key => !rules.adopt && self.data.get(key).is_some_and(|value| value.expose().is_empty()),
+        }
     }
 
-    /// A Secret is often created empty and filled later, which must not erase what the store has.
-    pub(super) fn check_content(&self, step: Step, found: Found) -> Result<(), String> {
+    /// A Secret is often created empty and filled later, and `index` renders a missing key as empty. Neither must
+    /// erase what the store has.
+    pub(super) fn check_content(&self, rules: Rules, step: Step, found: Found) -> Result<(), String> {
         let erases = matches!(found, Found::Foreign | Found::Marked { equal: false });
-        if self.is_empty() && erases && matches!(step, Step::Write(_)) {
-            return Err(format!("the source has no data, so {} keeps its value", self.entry.id()));
+        if !(self.is_empty(rules) && erases && matches!(step, Step::Write(_))) {
+            return Ok(());
         }
-        Ok(())
+        let id = self.entry.id();
+        Err(match self.data.is_empty() {
+            true => format!("the source has no data, so {id} keeps its value"),
+            false => {
+                format!("the new value is empty, so {id} keeps its value; to erase it, set {ADOPT}: \"true\"")
+            }
+        })
     }
 
     /// The source as the provider receives it.

@@ -215,7 +215,7 @@ impl Rehearsal<'_> {
             None => None,
         };
         if let Ok(found) = found
-            && (rules.without_reading(prior).is_none() || write.is_empty())
+            && (rules.without_reading(prior).is_none() || write.is_empty(rules))
             && let Some(detail) =
                 conflict::obstacle(self.cache, self.survey.object, &location, (rules, prior, found))
         {
@@ -230,7 +230,7 @@ impl Rehearsal<'_> {
             (None, Err(error)) => return self.add(Action::Unknown, &record, error),
         };
         if let (None, Ok(found)) = (&self.survey.object.origin, &found)
-            && let Err(detail) = write.check_content(step, *found)
+            && let Err(detail) = write.check_content(rules, step, *found)
         {
             return self.add(Action::Blocked, &record, &detail);
         }

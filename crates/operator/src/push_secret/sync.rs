@@ -406,7 +406,7 @@ impl<'a> Attempt<'a> {
         let unread = ((object.writes_once() || is_whole_secret) && remote.has_versions(&write.entry).await?)
             .then(String::new);
         let mut is_equal = false;
-        let step = match rules.without_reading(prior).filter(|_| !write.is_empty()) {
+        let step = match rules.without_reading(prior).filter(|_| !write.is_empty(rules)) {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
@@ -437,7 +437,7 @@ impl<'a> Attempt<'a> {
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
-                write.check_content(step, found)?;
+                write.check_content(rules, step, found)?;
                 step
             }
         };

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::Kind;
-use super::child::owner_reference;
+use super::child::{self, Child, owner_reference};
 use super::controller::{Controller, Parent};
 use super::report::Report;
 use crate::object::Meta;
@@ -91,12 +91,14 @@ impl Controller {
                 .is_some_and(|namespace| !namespace.is_deleting() && spec.selects(&namespace))
     }
 
-    /// Whether `parent` has that name for its children but selects no namespace, as after a typo.
+    /// Whether `parent` has that name or spec for its children but selects no namespace, as after a typo.
     fn may_want(&self, parent: &Parent, key: &ObjectKey) -> bool {
-        parent.spec.as_ref().is_ok_and(|(spec, _)| {
-            spec.child_name(&parent.meta) == key.name
-                && self.namespaces.select("", |_, namespace| spec.selects(namespace).then_some(())).is_empty()
-        })
+        let (Ok((spec, _)), Some(cached)) = (&parent.spec, self.children.get(key)) else { return false };
+        let name = spec.child_name(&parent.meta);
+        let has_spec =
+            |child: &Child| child.has_spec_of(&child::desired(self.kind, &parent.meta, spec, name));
+        (name == key.name || cached.as_deref().is_some_and(has_spec))
+            && self.namespaces.select("", |_, namespace| spec.selects(namespace).then_some(())).is_empty()
     }
 
     async fn change_owners(&self, key: &ObjectKey, change: Owners<'_>, report: &mut Report) {

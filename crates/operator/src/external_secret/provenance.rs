@@ -136,6 +136,12 @@ impl Provenance {
         lasting.flat_map(|record| record.generated_keys(secret, &BTreeSet::new())).collect()
     }
 
+    /// The keys with values that were generated to last under the name of `owner`.
+    pub(crate) fn lasting(secret: &Secret, owner: &ExternalSecret) -> BTreeSet<String> {
+        let record = Self::of(secret, owner).filter(|record| !record.rotates);
+        record.map(|record| record.generated_keys(secret, &BTreeSet::new())).unwrap_or_default()
+    }
+
     /// The records of other names, each with its annotation.
     fn of_others(secret: &Secret, owner: &ExternalSecret) -> Vec<(String, Self)> {
         let own = annotation(owner);

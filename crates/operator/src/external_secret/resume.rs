@@ -82,8 +82,9 @@ impl Controller {
         {
             return Ok(Evidence::default());
         }
-        if let Some(previous) =
-            object.previous_target().filter(|_| why == Why::Drifted || spec.target.immutable)
+        if let Some(previous) = object
+            .previous_target()
+            .filter(|_| why == Why::Drifted || spec.target.immutable || takeover::generates_once(spec))
             && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
         {
             let record = Provenance::of(&secret, object);

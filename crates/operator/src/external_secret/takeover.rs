@@ -222,7 +222,7 @@ impl<'a> Write<'a> {
         })
     }
 
-    /// The values of a Secret that a person or a living ExternalSecret wrote, if this one would own all of it.
+    /// The values of a Secret that a person or a living ExternalSecret wrote last, if this one would own all of it.
     fn others_values(&self) -> Vec<String> {
         let target = self.owner.target();
         let has_writer = || {
@@ -232,7 +232,8 @@ impl<'a> Write<'a> {
         };
         let applies = !self.spec.target.creation.keeps_foreign_keys()
             && self.is_takeover()
-            && (self.existing.annotation(HASH_ANNOTATION).is_none() || has_writer());
+            && (self.existing.annotation(HASH_ANNOTATION) != Some(&hash::data_hash(&self.existing.data))
+                || has_writer());
         let filled = self.existing.data.iter().filter(|(_, value)| applies && !value.expose().is_empty());
         filled.map(|(key, _)| key.clone()).collect()
     }
@@ -264,25 +265,27 @@ impl<'a> Write<'a> {
         keys.into_iter().filter(|key| self.existing.data.contains_key(key)).collect()
     }
 
-    /// The keys that were generated under another name, and whose generator this ExternalSecret lacks.
+    /// The keys whose generator this ExternalSecret lacks, and that were generated to last or under another name.
     fn left_values(&self) -> BTreeSet<String> {
         if self.is_takeover() {
             Provenance::left_by_others(self.existing, self.owner, self.spec)
-        } else {
+        } else if generates_once(self.spec) {
             BTreeSet::new()
+        } else {
+            Provenance::lasting(self.existing, self.owner)
         }
     }
 
-    /// The keys that were generated once under another name, and that a later refresh of this one would replace.
+    /// The keys that were generated once, and that a later refresh of this one would replace.
     fn endangered_values(&self) -> BTreeSet<String> {
         let (owner, spec, existing) = (self.owner, self.spec, self.existing);
-        // `protected_values` covers the policies that merge.
-        let rotates =
-            spec.has_generators() && !values_last(spec) && !spec.target.creation.keeps_foreign_keys();
-        if rotates && self.is_takeover() {
+        if !spec.has_generators() || values_last(spec) {
+            BTreeSet::new()
+        } else if self.is_takeover() && !spec.target.creation.keeps_foreign_keys() {
+            // `protected_values` covers the policies that merge.
             Provenance::lasting_of_others(existing, owner, spec)
         } else {
-            BTreeSet::new()
+            Provenance::lasting(existing, owner)
         }
     }
 

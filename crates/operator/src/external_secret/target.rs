@@ -302,6 +302,19 @@ fn take_ownership(
     Ok(())
 }
 
+/// A key that `data` lacks, and without which the API server rejects a Secret of the type of `spec`.
+pub(super) fn key_required_by_type(spec: &Spec, data: &SecretMap) -> Option<&'static str> {
+    let required: &[&str] = match spec.target.template.as_ref()?.secret_type.strip_prefix("kubernetes.io/")? {
+        "dockercfg" => &[".dockercfg"],
+        "dockerconfigjson" => &[".dockerconfigjson"],
+        "basic-auth" if !data.contains_key("username") => &["password"],
+        "ssh-auth" => &["ssh-privatekey"],
+        "tls" => &["tls.crt", "tls.key"],
+        _ => &[],
+    };
+    required.iter().copied().find(|key| !data.contains_key(*key))
+}
+
 pub(super) fn controller_reference(owner: &ExternalSecret) -> OwnerReference {
     OwnerReference {
         api_version: API_VERSION.to_owned(),

@@ -13,11 +13,11 @@ use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
-use super::origin;
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
+use super::{delete, origin};
 use crate::generator::Delivery;
 
 /// What a refresh has for the Secret.
@@ -124,25 +124,25 @@ impl Controller {
         }
     }
 
-    /// Fails if the Secret under the earlier name has keys that may be the ones that the store lacks.
+    /// Fails if the Secret under the earlier name would be deleted with keys of others, or with ones that the store
+    /// may lack.
     async fn check_rename(&self, object: &ExternalSecret, fetched: &Fetched<'_>) -> Result<(), End> {
-        let lacks_entries = (fetched.is_empty || fetched.is_partial) && !takeover::is_adopted(object);
-        let (Some(key), Ok(content)) = (object.previous_target().filter(|_| lacks_entries), &fetched.content)
-        else {
-            return Ok(());
-        };
+        let previous = object.previous_target().filter(|_| !takeover::is_adopted(object));
+        let (Some(key), Ok(content)) = (previous, &fetched.content) else { return Ok(()) };
         let earlier = self.shared.api.get::<Secret>(&SECRETS, &key).await;
         let earlier = earlier.map_err(|error| failed(Ending::WriteFailed, error.message))?;
-        let is_whole = |earlier: &Secret| earlier.data.keys().all(|key| content.data.contains_key(key));
-        if earlier.is_none_or(|it| !target::is_controlled_by(&it, object) || is_whole(&it)) {
+        let Some(earlier) = earlier.filter(|it| delete::may_delete(object, it)) else { return Ok(()) };
+        let own = managed::Owned::of(object, &earlier).data;
+        let mut lost = earlier.data.keys().filter(|key| !content.data.contains_key(*key)).peekable();
+        let (ending, why) = if (fetched.is_empty || fetched.is_partial) && lost.peek().is_some() {
+            (Ending::FetchFailed, "keys that the store may lack. Check the remote keys")
+        } else if !own.is_empty() && lost.any(|key| !own.contains(key)) {
+            (Ending::Guarded, "keys of others. Remove those keys")
+        } else {
             return Ok(());
-        }
-        let why = format!(
-            "the store lacks entries, and the renamed target would lack keys of secret {}. Check the remote keys, \
-             or delete that secret",
-            key.name
-        );
-        Err(failed(Ending::FetchFailed, &why).saying(format!(": {why}")))
+        };
+        let why = format!("the rename would delete secret {} with {why}, or restore target.name", key.name);
+        Err(failed(ending, &why).saying(format!(": {why}")))
     }
 
     /// Restores the owner reference and the labels of a Secret whose values are in order.
@@ -313,8 +313,16 @@ impl Controller {
             Ok(content) => content,
         };
         write.inspect(|write| write.keep_merged(&mut content.data));
+        let lacking = target::key_required_by_type(spec, &content.data);
         let wanted =
-            target::build(object, spec, content, current).map_err(|refusal| refused(object, refusal))?;
+            target::build(object, spec, content, current).map_err(|refusal| match (refusal, lacking) {
+                // The owner's deletion would take this one for able to create the Secret.
+                (Refusal::OwnedByExternalSecret(_), Some(key)) => {
+                    let why = format!("its type needs the key {key}");
+                    rejected(Ending::TemplateFailed, why.clone()).saying(format!(": {why}"))
+                }
+                (refusal, _) => refused(object, refusal),
+            })?;
         let Some(write) = write else { return Ok((wanted, None)) };
         let replaced = write.check(&wanted, keeps_values).map_err(|blocked| {
             let (ending, verb) = match blocked {

@@ -855,12 +855,14 @@ async fn the_last_policy_of_a_parent_applies_to_a_child_that_the_collector_delet
 
 #[tokio::test]
 async fn a_value_that_is_generated_once_passes_to_a_parent_with_a_misspelled_selector() {
-    for (kind, fields) in generated_once() {
+    for (index, (kind, fields)) in generated_once().into_iter().enumerate() {
         let mut family = Family::running(kind, &fields).await;
         let (api, before) = (&family.test.world.api, family.state());
         let mut spec = api.get(kind.parents, "", "app").unwrap()["spec"].take();
         spec["namespaceSelectors"] = json!([team("typo")]);
-        spec[if kind.children == ES { "externalSecretName" } else { "pushSecretName" }] = "app".into();
+        if index % 2 == 0 {
+            spec[if kind.children == ES { "externalSecretName" } else { "pushSecretName" }] = "app".into();
+        }
         api.put(kind.parents, "", "new", json!({"spec": spec}));
         family.test.world.settle().await;
         family.test.world.api.delete_object(kind.parents, "", "app");

@@ -1004,6 +1004,7 @@ async fn a_secret_is_not_deleted_for_a_successor_that_could_not_create_it() {
     for (entry, target, ends_well) in [
         ("k=late", typed.clone(), true),
         ("k=late", frozen, true),
+        ("k=k", json!({"name": "t", "template": {"type": "kubernetes.io/tls"}}), false),
         ("k=late", json!({"name": "t", "deletionPolicy": "Delete", "template": {"type": "other"}}), false),
         ("k=late", typed, false),
         ("k=k", broken, false),
@@ -1449,4 +1450,64 @@ async fn a_renamed_target_that_lacks_entries_leaves_the_earlier_secret() {
         assert!(world.secret("new") == before && world.secret("t").is_none());
         operator.end().await;
     }
+}
+
+#[tokio::test]
+async fn a_lasting_password_outlasts_another_spec_under_the_same_name() {
+    let target = json!({"name": "t", "creationPolicy": "Orphan"});
+    for new in [rotating(target.clone()), reading(target.clone())] {
+        for is_recreated in [false, true] {
+            let world = setting();
+            world.api.put(ES, "ns", "es", password(target.clone()));
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("t");
+            if is_recreated {
+                world.api.delete_object(ES, "ns", "es");
+                world.settle().await;
+                world.api.put(ES, "ns", "es", new.clone());
+            } else {
+                world.api.edit(ES, "ns", "es", |es| es["spec"] = new["spec"].clone());
+            }
+            world.pass(seconds(8000)).await;
+            assert!(world.secret("t") == before && state(&world, "es") == FAILED, "{is_recreated} {new}");
+            adopt(&world).await;
+            world.pass(seconds(4000)).await;
+            assert!(world.secret("t") != before && state(&world, "es") == SYNCED, "{is_recreated} {new}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_target_keeps_its_password_and_waits_for_keys_of_others() {
+    for policy in ["OnChange", "CreatedOnce"] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", with(password(json!({"name": "t"})), "refreshPolicy", json!(policy)));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "typo".into());
+        world.pass(seconds(60)).await;
+        assert!(world.secret("typo") == before && world.secret("t").is_none(), "{policy}");
+        operator.end().await;
+        world.api.edit(SECRETS, "ns", "typo", |it| it["data"]["added"] = encode("by hand").into());
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "t".into());
+        let operator = world.start("operator", |_| {}).await;
+        assert!(world.secret("typo").is_some_and(|it| it.contains_key("added")), "{policy}");
+        assert_eq!(state(&world, "es"), FAILED);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_was_entered_into_a_left_secret_is_not_overwritten() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", reading(json!({"name": "t", "creationPolicy": "Orphan"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.delete_object(ES, "ns", "old");
+    world.settle().await;
+    world.api.edit(SECRETS, "ns", "t", |it| it["data"]["k"] = encode("entered").into());
+    world.api.put(ES, "ns", "es", reading(json!({"name": "t"})));
+    world.settle().await;
+    assert_eq!((shown(world.secret("t")).as_str(), state(&world, "es").as_str()), ("k=entered", FAILED));
+    operator.end().await;
 }

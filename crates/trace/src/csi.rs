@@ -10,8 +10,8 @@ use kube::{Client, Error};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, string};
+use crate::cluster::{kinds, list};
 use crate::target::Target;
 use crate::text::count;
 use crate::{Options, Verdict};
@@ -54,7 +54,11 @@ pub async fn mounts(
 ) -> Result<Vec<Mount>, Error> {
     let mut classes = BTreeMap::<String, Vec<Json>>::new();
     for target in targets.iter().filter(|target| !target.is_one_secret()) {
-        let spec = target.pod_spec(client, namespace).await?;
+        let spec = match target.pod_spec(client, namespace).await {
+            // A rotation replaces the pod that a wait began with.
+            Err(Error::Api(status)) if status.code == 404 => continue,
+            result => result?,
+        };
         let volumes = items(&spec["volumes"]).iter().map(|it| &it["csi"]).filter(|it| it["driver"] == DRIVER);
         let names = volumes.filter_map(|it| filled(&it["volumeAttributes"]["secretProviderClass"]));
         classes.extend(names.map(|name| (name.to_owned(), Vec::new())));
@@ -62,8 +66,19 @@ pub async fn mounts(
     if classes.is_empty() {
         return Ok(Vec::new());
     }
+    // The status of a finished pod stays until the pod is deleted. If this list fails, all statuses count.
+    let mut finished = BTreeSet::new();
+    let mut note = |pod: Object| {
+        if matches!(string(&pod.status["phase"]), "Succeeded" | "Failed") {
+            finished.insert(pod.metadata.name);
+        }
+    };
+    _ = list::each(client, &format!("{}?{}", kinds::PODS.path(namespace, "", ""), list::PAGED), &mut note)
+        .await;
     let mut add = |Object { status, .. }| {
-        if let Some(statuses) = classes.get_mut(string(&status["secretProviderClassName"])) {
+        if let Some(statuses) = classes.get_mut(string(&status["secretProviderClassName"]))
+            && !finished.contains(string(&status["podName"]))
+        {
             statuses.push(status);
         }
     };

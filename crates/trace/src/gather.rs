@@ -188,11 +188,11 @@ impl Tracer<'_> {
             verify: self.options.verify,
             ..Facts::default()
         };
-        if let Some((owner, secret)) = facts.owner.as_ref().zip(secret)
+        if let Some(owner) = facts.owner.as_ref().filter(|_| secret.is_some())
             && owner.custom_api.is_some()
             && owner.object.kind != kinds::EXTERNAL_SECRETS.kind
         {
-            facts.owner_status = OwnerStatus::read(self.client, owner, secret).await;
+            facts.owner_status = OwnerStatus::read(self.client, owner).await;
             if facts.owner_status.is_none() {
                 facts.not_checked.push("the owner's conditions".to_owned());
             }

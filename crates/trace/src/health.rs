@@ -65,7 +65,7 @@ impl Health {
         {
             for status in items(&pod.status[statuses]) {
                 let probed = |it: &Json| it["name"] == status["name"] && it["readinessProbe"].is_object();
-                let unprobed = serves && !items(&pod.spec[specs]).iter().any(probed);
+                let unprobed = !items(&pod.spec[specs]).iter().any(probed);
                 let name = || string(&status["name"]).to_owned();
                 symptoms.extend(trouble(status, unprobed).map(|it| Symptom::Container(name(), it)));
             }
@@ -289,7 +289,7 @@ mod tests {
             ("Always", "True", vec![running(9)], Unknown),
             ("Always", "True", vec![running(10)], Current),
             ("Always", "True", vec![probed], Current),
-            ("Never", "True", vec![running(0)], Current),
+            ("Never", "True", vec![running(0)], Unknown),
             ("Always", "False", vec![running(99)], Unknown),
             ("Always", "False", vec![ended(0)], Unknown),
             ("Never", "False", vec![ended(0), running(99)], Current),

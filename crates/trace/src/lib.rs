@@ -81,6 +81,8 @@ pub struct Options {
     pub files_read_once: bool,
     /// How long a container without a readiness probe must have run before its pod counts as ready.
     pub probation: Duration,
+    /// The names of the Secrets that are known to have existed, so that their absence is not neutral.
+    pub awaited: Vec<String>,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
     /// A certificate that expires within this time is reported.
@@ -103,6 +105,7 @@ impl Options {
             follow_copies: false,
             files_read_once: false,
             probation: Duration::ZERO,
+            awaited: Vec::new(),
             kubelet_sync_period: Duration::from_secs(60),
             expiry_warning: Duration::from_secs(30 * 86_400),
             at_rest: BTreeMap::new(),

@@ -1,4 +1,5 @@
-//! The conditions of the custom resource that manages a Secret.
+//! The conditions of the custom resource that manages a Secret. Their messages are not read, because they can quote
+//! an earlier value or a part of one.
 
 use std::fmt;
 
@@ -9,14 +10,12 @@ use serde_json::Value as Json;
 
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, string};
-use crate::secret::{Owner, Secret};
+use crate::secret::Owner;
 
 /// The types that report a failure when they are false.
 const GOOD: [&str; 5] = ["Ready", "Synced", "Available", "Healthy", "Reconciled"];
 /// The types that report a failure when they are true.
 const BAD: [&str; 4] = ["Failed", "Error", "Degraded", "Stalled"];
-/// Shorter values occur in messages by chance.
-const SHORTEST_VALUE: usize = 4;
 
 /// One condition in the status of a Secret's owner.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -29,8 +28,6 @@ pub struct OwnerCondition {
     pub status: String,
     /// Its reason, or "".
     pub reason: String,
-    /// Its message; "" if there is none, or if it quotes a value of the Secret.
-    pub message: String,
 }
 
 impl OwnerCondition {
@@ -43,15 +40,12 @@ impl OwnerCondition {
     }
 }
 
-/// `TYPE=STATUS (REASON): MESSAGE`, without the empty parts.
+/// `TYPE=STATUS (REASON)`, without an empty reason.
 impl fmt::Display for OwnerCondition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}={}", self.condition_type, self.status)?;
         if !self.reason.is_empty() {
             write!(formatter, " ({})", self.reason)?;
-        }
-        if !self.message.is_empty() {
-            write!(formatter, ": {}", self.message)?;
         }
         Ok(())
     }
@@ -66,7 +60,7 @@ pub(crate) struct OwnerStatus {
 
 impl OwnerStatus {
     /// Returns `None` if the owner or its API cannot be read.
-    pub(crate) async fn read(client: &Client, owner: &Owner, secret: &Secret) -> Option<Self> {
+    pub(crate) async fn read(client: &Client, owner: &Owner) -> Option<Self> {
         let (group, version) = owner.custom_api.as_ref()?;
         let api = path(&["apis", group, version])?;
         let discovery: Json = list::get(client, &api).await.ok()?;
@@ -83,10 +77,6 @@ impl OwnerStatus {
             condition_type: string(&it["type"]).to_owned(),
             status: string(&it["status"]).to_owned(),
             reason: string(&it["reason"]).to_owned(),
-            message: filled(&it["message"])
-                .filter(|text| !quotes(text, secret))
-                .unwrap_or_default()
-                .to_owned(),
         });
         Some(Self { argument: format!("{plural}.{group}/{name}"), conditions: conditions.collect() })
     }
@@ -103,9 +93,4 @@ fn path(segments: &[&str]) -> Option<String> {
         percent_encode(segment, &mut path);
     }
     Some(path)
-}
-
-fn quotes(message: &str, secret: &Secret) -> bool {
-    let values = secret.data.values().filter_map(|value| str::from_utf8(value.expose()).ok());
-    values.map(str::trim).any(|value| SHORTEST_VALUE <= value.len() && message.contains(value))
 }

@@ -88,13 +88,15 @@ impl Secret {
         earlier
     }
 
-    /// Whether the history has the Secret at one of `revisions`, of which an evenly spaced sample is read.
+    /// Whether the history has the Secret at one of `revisions`, or cannot be read for another reason than a
+    /// compaction. An evenly spaced sample is read.
     pub(crate) async fn existed(client: &Client, key: &ObjectKey, revisions: &BTreeSet<u64>) -> bool {
         for revision in revisions.iter().step_by(revisions.len().div_ceil(MAX_HISTORY).max(1)) {
             let mut found = false;
             let listed =
                 list::each(client, &path_at(key, *revision), &mut |_: IgnoredAny| found = true).await;
-            if found || listed.as_ref().is_err_and(is_unreadable) {
+            if found || listed.is_err_and(|error| !matches!(error, Error::Api(status) if status.code == 410))
+            {
                 return true;
             }
         }

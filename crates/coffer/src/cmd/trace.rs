@@ -25,6 +25,8 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let mut options = with_source(options(global, &flags.consumers), &flags.source);
     if flags.wait {
         (options.follow_copies, options.probation) = (true, wait::PROBATION);
+        let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
+        options.awaited = secret_names(&server, &named).await?;
     }
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
     let request = Request { global, flags, server, targets, names, single, options };

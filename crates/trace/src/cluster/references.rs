@@ -180,13 +180,14 @@ impl Finder<'_> {
         let covered =
             owner.as_ref().is_some_and(|it| it.kind == DEPLOYMENTS.kind || it.kind == CRON_JOBS.kind);
         let retired = self.kind == "ReplicaSet" && owner.is_some() && object.spec["replicas"] == 0;
-        if covered
+        let wanted = health::wanted_pods(self.kind, object);
+        // A CronJob does not show that its Job is retrying.
+        if covered && !(self.kind == "Job" && 0 < wanted)
             || retired
             || ["Complete", "Failed"].iter().any(|end| object.condition(end)["status"] == "True")
         {
             return;
         }
-        let wanted = health::wanted_pods(self.kind, object);
         let all = uses::of(&object.template()["spec"]);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let mention = self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place()));

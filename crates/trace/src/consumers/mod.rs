@@ -123,7 +123,9 @@ impl<'a, 's> Evaluator<'a, 's> {
             let optional =
                 self.uses.iter().filter(|(pod, usage)| !pod.finished && usage.required().is_none());
             let revisions = optional.filter_map(|(pod, _)| pod.revision).collect();
-            self.deleted = Secret::existed(client, &self.key, &revisions).await;
+            // A compaction during a wait would otherwise end it.
+            self.deleted = self.options.awaited.contains(&self.key.name)
+                || Secret::existed(client, &self.key, &revisions).await;
         }
         let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
@@ -164,6 +166,12 @@ impl<'a, 's> Evaluator<'a, 's> {
             _ => None,
         };
         let finding = match read {
+            // It may as well be a default from the image or a ConfigMap, which no restart removes.
+            Some(Ok(finding)) if self.secret.is_none() && finding.verdict() == Verdict::Stale => {
+                Finding::unknown(
+                    "the container has a value where the absent optional Secret would provide one",
+                )
+            }
             Some(Ok(finding)) => finding,
             Some(Err(why)) => {
                 let message = format!("not verified ({why}); {}", inferred.message);
@@ -254,9 +262,9 @@ impl<'a, 's> Evaluator<'a, 's> {
             return match pod.reported(usage) {
                 Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
                 Some(_) => by_node(State::Stale),
-                None if self.deleted => {
-                    Finding::unknown("the optional Secret was deleted, and the pod may still have its values")
-                }
+                None if self.deleted => Finding::unknown(
+                    "the optional Secret may have been deleted, and the pod may still have its values",
+                ),
                 None => Finding::likely(State::Current, Evidence::Pod, "the optional Secret does not exist"),
             };
         };

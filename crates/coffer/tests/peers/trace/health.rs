@@ -61,6 +61,14 @@ pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     ns.kubectl("scale deployment web --replicas=0");
     ns.expect("trace db", 0, &[]);
 
+    let mut spec = variable(&["db"], "a");
+    spec["restartPolicy"] = "Never".into();
+    ns.apply(&json!({"apiVersion": "batch/v1", "kind": "Job", "spec": {"template": {"spec": spec}},
+        "metadata": {"name": "run", "ownerReferences": owned_by("batch/v1", "CronJob", "nightly")}}));
+    ns.status("job/run", json!({"failed": 1, "startTime": time(0)}));
+    ns.expect("trace db", 4, &["wants 1 pod"]);
+    ns.kubectl("delete job run");
+
     ns.pod(json!({"name": "new"}), &variable(&["db"], "a"));
     report(ns, "new", false, json!({"state": {"waiting": {"reason": "ContainerCreating"}}}));
     let text = ns.expect("trace db", 4, &["pod new is not ready: container c is in ContainerCreating"]);
@@ -88,12 +96,13 @@ pub(super) fn an_optional_secret_is_neutral_unless_it_existed(ns: &Namespace<'_>
     ns.expect("trace deployment/server --verify", 0, &parts);
     ns.expect("trace --all", 0, &["does not exist"]);
     ns.expect("restart db", 0, &["not needed"]);
+    ns.expect("trace db --wait --timeout 2s", 124, &[]);
     ns.expect("trace misspelt", 1, &["does not exist"]);
 
     ns.secret("db");
     ns.pod(json!({"name": "holder"}), &spec);
     ns.kubectl("delete secret db");
-    ns.expect("trace db", 4, &["the optional Secret was deleted"]);
+    ns.expect("trace db", 4, &["the optional Secret may have been deleted"]);
     ns.pod(json!({"name": "strict"}), &mount());
     ns.expect("trace db", 1, &["✗ secret optional/db does not exist"]);
 }
@@ -153,10 +162,9 @@ pub(super) fn the_conditions_of_the_owner_are_shown(ns: &Namespace<'_>) {
     };
     ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "stringData": {"a": OLD},
         "metadata": {"name": "db", "ownerReferences": owned_by("owners.example.com/v1", "Safe", "s")}}));
-    own("False", "no key could decrypt it");
-    let finding = "✗ Safe/s reports Synced=False (Why): no key could decrypt it";
+    own("False", &format!("cannot use {NEW}"));
+    let finding = "✗ Safe/s reports Synced=False (Why)";
     ns.expect("trace db", 1, &[finding, "kubectl describe -n owner vaults.owners.example.com/s"]);
-    own("False", &format!("cannot parse {OLD}"));
     ns.expect("trace db --skip-source", 1, &["Synced=False (Why)"]);
     own("True", "");
     let conditions = rows(&ns.json("trace db --skip-source", 0)["ownerConditions"], &["type", "status"]);

@@ -133,6 +133,9 @@ pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
         &["✗ SecretProviderClass/vault: 2 pods have different versions of db"],
     );
     mounted("a", "vault", NEW);
+    ns.pod(json!({"name": "done"}), &spec);
+    ns.status("pod/done", json!({"phase": "Succeeded"}));
+    mounted("done", "vault", OLD);
     assert_eq!(
         rows(&ns.json("trace pod/web", 4)["csiMounts"], &["object", "verdict"]),
         ["SecretProviderClass/vault unknown"]

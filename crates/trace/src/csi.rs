@@ -42,29 +42,37 @@ impl fmt::Display for Mount {
     }
 }
 
-/// One result for each SecretProviderClass that the workloads among `targets` mount.
+/// The names of the SecretProviderClasses that the workloads among `targets` mount. Read them once before a wait,
+/// because a rotation replaces pods.
 ///
 /// # Errors
-/// If a workload cannot be read. All other failures are part of the result.
-pub async fn mounts(
+/// If a workload cannot be read.
+pub async fn classes(
     client: &Client,
     namespace: &str,
     targets: &[Target],
-    options: &Options,
-) -> Result<Vec<Mount>, Error> {
-    let mut classes = BTreeMap::<String, Vec<Json>>::new();
+) -> Result<BTreeSet<String>, Error> {
+    let mut classes = BTreeSet::new();
     for target in targets.iter().filter(|target| !target.is_one_secret()) {
-        let spec = match target.pod_spec(client, namespace).await {
-            // A rotation replaces the pod that a wait began with.
-            Err(Error::Api(status)) if status.code == 404 => continue,
-            result => result?,
-        };
+        let spec = target.pod_spec(client, namespace).await?;
         let volumes = items(&spec["volumes"]).iter().map(|it| &it["csi"]).filter(|it| it["driver"] == DRIVER);
         let names = volumes.filter_map(|it| filled(&it["volumeAttributes"]["secretProviderClass"]));
-        classes.extend(names.map(|name| (name.to_owned(), Vec::new())));
+        classes.extend(names.map(str::to_owned));
     }
+    Ok(classes)
+}
+
+/// One result for each of `classes`. Failures are part of the result.
+pub async fn mounts(
+    client: &Client,
+    namespace: &str,
+    classes: &BTreeSet<String>,
+    options: &Options,
+) -> Vec<Mount> {
+    let mut classes: BTreeMap<&str, Vec<Json>> =
+        classes.iter().map(|name| (name.as_str(), Vec::new())).collect();
     if classes.is_empty() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     // The status of a finished pod stays until the pod is deleted. If this list fails, all statuses count.
     let mut finished = BTreeSet::new();
@@ -92,7 +100,7 @@ pub async fn mounts(
         };
         Mount { object: format!("SecretProviderClass/{name}"), verdict, message }
     });
-    Ok(mounts.collect())
+    mounts.collect()
 }
 
 fn compare(statuses: &[Json], options: &Options) -> (Verdict, String) {

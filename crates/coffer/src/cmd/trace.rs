@@ -1,5 +1,6 @@
 //! `coffer trace`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -29,7 +30,9 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         options.awaited = secret_names(&server, &named).await?;
     }
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
-    let request = Request { global, flags, server, targets, names, single, options };
+    let classes = csi::classes(&server.client, server.client.default_namespace(), &targets).await;
+    let classes = classes.map_err(|error| failed(&server, &error))?;
+    let request = Request { global, flags, server, classes, names, single, options };
     if flags.wait {
         if flags.targets.is_empty() {
             say(
@@ -91,7 +94,8 @@ struct Request<'a> {
     global: &'a Global,
     flags: &'a Trace,
     server: Server,
-    targets: Vec<Target>,
+    /// The SecretProviderClasses that the targets mount.
+    classes: BTreeSet<String>,
     names: Vec<String>,
     /// Whether the document is one report rather than a list.
     single: bool,
@@ -129,8 +133,8 @@ impl Request<'_> {
         let (client, options) = (&self.server.client, self.with_stored_copies().await?);
         let traces = gather::report(client, client.default_namespace(), &self.names, &options).await;
         let mut traces = traces.map_err(|error| failed(&self.server, &error))?;
-        let mounts = csi::mounts(client, client.default_namespace(), &self.targets, &options).await;
-        traces.add_csi_mounts(mounts.map_err(|error| failed(&self.server, &error))?);
+        let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
+        traces.add_csi_mounts(mounts);
         let text = match self.global.output {
             Output::Table => print::render_each(&traces, options.clock.now(), Paint::new(self.global.color)),
             Output::Name => {

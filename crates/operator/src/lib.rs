@@ -106,6 +106,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let shared = Arc::new(Shared {
         view: options::view(&config, &options, api, metrics.clone()),
         metrics,
+        child_names: parking_lot::Mutex::default(),
         probes: Probes { health, registry: config.metrics.clone(), clock: clock.clone() },
         recorder,
         idle: tokio::sync::watch::Sender::new(options.idle_on_standby),

@@ -1,5 +1,6 @@
 //! What all controllers share. This module imports no controller.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::ops::Deref;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 
 use coffer_runtime::events::Recorder;
 use coffer_runtime::queue::{QueueConfig, WorkQueue};
+use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
 use crate::probes::Probes;
@@ -19,6 +21,8 @@ pub(crate) const FIELD_MANAGER: &str = "external-secrets";
 pub(crate) struct Shared {
     pub(crate) view: View,
     pub(crate) metrics: Arc<Metrics>,
+    /// The name that each ClusterExternalSecret gives its children.
+    pub(crate) child_names: Mutex<BTreeMap<String, String>>,
     pub(crate) probes: Probes,
     pub(crate) recorder: Recorder,
     /// Pauses every queue.

@@ -98,6 +98,17 @@ impl Controller {
         let parse = |meta, object: &Json| Parent::parse(self.kind, meta, object);
         let parents = watches.run(&self.kind.parent, &self.parents, parse, |change| {
             needed.cancel();
+            if self.kind.is_external_secret() {
+                let (mut names, parent) = (self.shared.child_names.lock(), &change.key.name);
+                match change
+                    .new
+                    .as_ref()
+                    .and_then(|new| Some(new.spec.as_ref().ok()?.0.child_name(&new.meta)))
+                {
+                    Some(name) => names.insert(parent.clone(), name.to_owned()),
+                    None => names.remove(parent),
+                };
+            }
             self.enqueue(&change.key.name);
         });
         let dependents = async {
@@ -188,15 +199,14 @@ impl Controller {
             return Ok(Outcome::Done);
         }
         let (mut report, mut children) = (Report::default(), self.children_of(object));
-        for child in &mut children {
-            if parent.has_finalizer("orphan") {
-                child.has_only_copy = false;
-            } else if self.kind.is_external_secret() {
-                child.has_only_copy = self.has_only_copy(child, &mut report).await?;
-            }
+        // An orphaning deletion destroys nothing, so no child needs a parent that may have a typo.
+        let guesses = !parent.has_finalizer("orphan");
+        for child in children.iter_mut().filter(|_| guesses && self.kind.is_external_secret()) {
+            child.has_only_copy = self.has_only_copy(child, &mut report).await?;
         }
+        let unwanted = self.pass_on(parent, children, |child| &child.key, &mut report).await?;
         let unwanted =
-            self.pass_on(parent, children, |child| (&child.key, child.has_only_copy), &mut report).await?;
+            if guesses { self.pass_on_misspelled(parent, unwanted, &mut report).await? } else { unwanted };
         if !self.kind.is_external_secret() {
             for child in unwanted.iter().filter(|child| child.is_too_destructive) {
                 self.leave_values(&child.key, &mut report).await;
@@ -284,7 +294,7 @@ impl Controller {
                 self.leave_values(key, &mut report).await;
             }
         }
-        for removal in self.pass_on(meta, decision.removals, |it| (it.key(), false), &mut report).await? {
+        for removal in self.pass_on(meta, decision.removals, Removal::key, &mut report).await? {
             self.delete_child(removal, &mut report).await;
         }
         if let Some(selectors) = decision.record {

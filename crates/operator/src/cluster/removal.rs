@@ -123,7 +123,9 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
             None => decision.removals.push(Removal { orphans: orphans || child.is_too_destructive, child }),
         }
     }
-    if !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {
+    // The terms of a new parent stay new until one matches, because it may yet inherit children.
+    let has_matched = recorded.is_some() || namespaces.values().any(|namespace| spec.selects(namespace));
+    if has_matched && !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {
         let digests: BTreeSet<String> = terms.iter().map(Term::digest).collect();
         let value = Vec::from_iter(digests).join(",");
         decision.record = (recorded != Some(value.as_str())).then_some(value);

@@ -14,6 +14,7 @@ use serde_json::{Value as Json, json};
 use super::Kind;
 use super::child::{self, Child, owner_reference};
 use super::controller::{Controller, Parent};
+use super::removal::Existing;
 use super::report::Report;
 use crate::object::Meta;
 use crate::shared::FIELD_MANAGER;
@@ -48,12 +49,39 @@ impl Controller {
     }
 
     /// Passes the `children` that `parent` gives up to their successors, and returns those that have none.
-    /// `describe` gives a child's key, and whether it has the only copy of a value.
     pub(super) async fn pass_on<T>(
         &self,
         parent: &Meta,
         children: Vec<T>,
-        describe: fn(&T) -> (&ObjectKey, bool),
+        key: fn(&T) -> &ObjectKey,
+        report: &mut Report,
+    ) -> Result<Vec<T>, ApiError> {
+        self.pass_on_if(parent, children, key, |other, child| self.wants(other, key(child)), report).await
+    }
+
+    /// Like [`Self::pass_on`], for parents that select no namespace, as after a typo. They hold the children back.
+    pub(super) async fn pass_on_misspelled(
+        &self,
+        parent: &Meta,
+        children: Vec<Existing>,
+        report: &mut Report,
+    ) -> Result<Vec<Existing>, ApiError> {
+        self.pass_on_if(
+            parent,
+            children,
+            |child| &child.key,
+            |other, child| self.may_want(other, child),
+            report,
+        )
+        .await
+    }
+
+    async fn pass_on_if<T>(
+        &self,
+        parent: &Meta,
+        children: Vec<T>,
+        key: fn(&T) -> &ObjectKey,
+        takes: impl Fn(&Parent, &T) -> bool,
         report: &mut Report,
     ) -> Result<Vec<T>, ApiError> {
         let mut unwanted = Vec::new();
@@ -63,12 +91,10 @@ impl Controller {
         let mut living = all_parents(&self.shared.api, self.kind).await?;
         living.retain(|parent| !parent.meta.is_deleting());
         for child in children {
-            let (key, has_only_copy) = describe(&child);
-            let misspelled = || living.iter().find(|other| has_only_copy && self.may_want(other, key));
-            match living.iter().find(|other| self.wants(other, key)).or_else(misspelled) {
+            match living.iter().find(|other| takes(other, &child)) {
                 Some(successor) => {
                     let change = Owners::Passed { from: &parent.name, to: &successor.meta };
-                    self.change_owners(key, change, report).await;
+                    self.change_owners(key(&child), change, report).await;
                 }
                 None => unwanted.push(child),
             }
@@ -91,13 +117,15 @@ impl Controller {
                 .is_some_and(|namespace| !namespace.is_deleting() && spec.selects(&namespace))
     }
 
-    /// Whether `parent` has that name or spec for its children but selects no namespace, as after a typo.
-    fn may_want(&self, parent: &Parent, key: &ObjectKey) -> bool {
-        let (Ok((spec, _)), Some(cached)) = (&parent.spec, self.children.get(key)) else { return false };
+    /// Whether `parent` selects no namespace, and has the spec of `child`, or the name of one with an only copy.
+    fn may_want(&self, parent: &Parent, child: &Existing) -> bool {
+        let (Ok((spec, _)), Some(cached)) = (&parent.spec, self.children.get(&child.key)) else {
+            return false;
+        };
         let name = spec.child_name(&parent.meta);
         let has_spec =
             |child: &Child| child.has_spec_of(&child::desired(self.kind, &parent.meta, spec, name));
-        (name == key.name || cached.as_deref().is_some_and(has_spec))
+        (child.has_only_copy && name == child.key.name || cached.as_deref().is_some_and(has_spec))
             && self.namespaces.select("", |_, namespace| spec.selects(namespace).then_some(())).is_empty()
     }
 

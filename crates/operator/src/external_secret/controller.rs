@@ -272,9 +272,10 @@ impl Controller {
         }
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
-        // Any other Secret is simply written again by a parent's child.
+        // A child can write any other Secret again, so the cache is enough to spare most deletions the requests.
+        let is_wanted = self.shared.child_names.lock().values().any(|name| *name == object.key.name);
         if !orphans
-            && takeover::has_generated_values(object, None)
+            && (is_wanted || takeover::has_generated_values(object, None))
             && cluster::make_way(&self.shared, &EXTERNAL_SECRETS, &object.key, &object.uid, FINALIZER).await?
         {
             return Ok(Outcome::Done);

@@ -110,6 +110,16 @@ impl Controller {
                 self.event(successor, Severity::Normal, "HandedOver", text);
                 return Ok(());
             }
+            if *key != object.target()
+                && takeover::has_only_copy(object, Some(&secret))
+                && !self.waiting_for(&object.target()).is_empty()
+            {
+                self.update_metadata(object, key, &released).await?;
+                let text =
+                    format!("secret {} stays, because its generated values have not been moved", key.name);
+                self.event(object, Severity::Warning, "Released", text);
+                return Ok(());
+            }
             if origin::must_stay(object, &secret) {
                 return self.give_back(object, key, secret).await;
             }
@@ -222,14 +232,9 @@ impl Controller {
 
 /// Whether the last refresh of `successor` ended before it came to the Secret, or there has been none.
 fn lacks_values(successor: &ExternalSecret) -> bool {
-    let status = &successor.status;
-    if successor.spec.as_deref().is_ok_and(|spec| spec.target.creation == CreationPolicy::Owner) {
-        return !machine::says(status, Ending::OwnedByExternalSecret)
-            && !machine::says(status, Ending::Immutable);
-    }
-    // The other policies may write to the Secret as it is, and a failed template has the condition of a failed write.
-    !matches!(status.ready(), "True" | "False")
-        || [Ending::FetchFailed, Ending::Retained].into_iter().any(|ending| machine::says(status, ending))
+    ![Ending::OwnedByExternalSecret, Ending::Immutable]
+        .into_iter()
+        .any(|it| machine::says(&successor.status, it))
 }
 
 /// Also removes the references that were left for earlier successors.

@@ -108,7 +108,7 @@ impl Controller {
             }
             Step::Delete => self.delete_target(object, &key).await,
             Step::Write { create, sweep } => {
-                if sweep && let Err(end) = self.check_rename(object, &fetched).await {
+                if sweep && let Err(end) = self.check_rename(object, spec, &fetched).await {
                     return end;
                 }
                 let (end, delivery) = match self.write(object, spec, fetched, version, create).await {
@@ -124,20 +124,29 @@ impl Controller {
         }
     }
 
-    /// Fails if the Secret under the earlier name would be deleted with keys of others, or with ones that the store
-    /// may lack.
-    async fn check_rename(&self, object: &ExternalSecret, fetched: &Fetched<'_>) -> Result<(), End> {
+    /// Fails if the Secret under the earlier name would be deleted with keys of others, with ones that the store
+    /// may lack, or with lasting values.
+    async fn check_rename(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        fetched: &Fetched<'_>,
+    ) -> Result<(), End> {
         let previous = object.previous_target().filter(|_| !takeover::is_adopted(object));
         let (Some(key), Ok(content)) = (previous, &fetched.content) else { return Ok(()) };
         let earlier = self.shared.api.get::<Secret>(&SECRETS, &key).await;
         let earlier = earlier.map_err(|error| failed(Ending::WriteFailed, error.message))?;
         let Some(earlier) = earlier.filter(|it| delete::may_delete(object, it)) else { return Ok(()) };
         let own = managed::Owned::of(object, &earlier).data;
+        let differs = |key: &String| earlier.data.get(key) != content.data.get(key);
         let mut lost = earlier.data.keys().filter(|key| !content.data.contains_key(*key)).peekable();
         let (ending, why) = if (fetched.is_empty || fetched.is_partial) && lost.peek().is_some() {
             (Ending::FetchFailed, "keys that the store may lack. Check the remote keys")
-        } else if !own.is_empty() && lost.any(|key| !own.contains(key)) {
+        } else if lost.any(|key| !own.contains(key)) {
             (Ending::Guarded, "keys of others. Remove those keys")
+        } else if !takeover::generates_once(spec) && Provenance::lasting(&earlier, object).iter().any(differs)
+        {
+            (Ending::Guarded, "values that were generated once. Undo the edit")
         } else {
             return Ok(());
         };

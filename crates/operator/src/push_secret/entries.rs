@@ -90,8 +90,16 @@ impl<'d> Write<'d> {
 
     /// A Secret is often created empty and filled later, and `index` renders a missing key as empty. Neither must
     /// erase what the store has.
-    pub(super) fn check_content(&self, rules: Rules, step: Step, found: Found) -> Result<(), String> {
-        let erases = matches!(found, Found::Foreign | Found::Marked { equal: false });
+    /// A store that is not `comparing` would also report a value that was always empty as another.
+    pub(super) fn check_content(
+        &self,
+        rules: Rules,
+        step: Step,
+        found: Found,
+        comparing: bool,
+    ) -> Result<(), String> {
+        let is_proven = comparing || self.data.is_empty();
+        let erases = found == Found::Marked { equal: false } || found == Found::Foreign && is_proven;
         if !(self.is_empty(rules) && erases && matches!(step, Step::Write(_))) {
             return Ok(());
         }

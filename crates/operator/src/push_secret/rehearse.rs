@@ -230,7 +230,7 @@ impl Rehearsal<'_> {
             (None, Err(error)) => return self.add(Action::Unknown, &record, error),
         };
         if let (None, Ok(found)) = (&self.survey.object.origin, &found)
-            && let Err(detail) = write.check_content(rules, step, *found)
+            && let Err(detail) = write.check_content(rules, step, *found, remote.compares())
         {
             return self.add(Action::Blocked, &record, &detail);
         }

@@ -99,6 +99,11 @@ impl Remote {
         receipt.map(|receipt| self.qualify(receipt.address)).map_err(|error| self.write_failed(write, &error))
     }
 
+    /// Whether the store is known to return the values that were pushed.
+    pub(super) fn compares(&self) -> bool {
+        self.writer.version_prefix().is_some()
+    }
+
     /// Whether the store's versions can show a later write to the remote secret of `entry`.
     pub(super) async fn has_versions(&self, entry: &Entry) -> Result<bool, String> {
         if self.writer.version_prefix().is_none() {

@@ -437,7 +437,7 @@ impl<'a> Attempt<'a> {
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
-                write.check_content(rules, step, found)?;
+                write.check_content(rules, step, found, remote.compares())?;
                 step
             }
         };

@@ -929,3 +929,35 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
         assert_eq!(pending().await, "ns/app remove, other/app create");
     }
 }
+
+#[tokio::test]
+async fn a_secret_from_a_store_outlasts_a_faulty_parent_that_takes_its_place() {
+    let stored = |key| json!({"dataFrom": null, "secretStoreRef": {"name": "r"}, "data": [{"secretKey": "k", "remoteRef": {"key": key}}]});
+    for is_plain in [false, true] {
+        let family = Family::new(PULL, &stored(if is_plain { "typo" } else { "k" }));
+        let world = &family.test.world;
+        world.store("r", json!({}));
+        world.remote.set("k", "v");
+        if is_plain {
+            world.api.put(ES, "ns", "app", json!({"spec": stored("k")}));
+        }
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(30)).await;
+        if is_plain {
+            world.api.delete_object(ES, "ns", "app");
+        } else {
+            let mut spec = family.parent("app")["spec"].take();
+            spec["namespaceSelectors"] = json!([team("typo")]);
+            world.api.put(PULL.parents, "", "new", json!({"spec": spec}));
+            world.settle().await;
+            world.api.delete_object(PULL.parents, "", "app");
+        }
+        for _ in 0..2 {
+            world.pass_collecting(seconds(30)).await;
+        }
+        assert_eq!(shown(world.secret("app")), "k=v", "{is_plain}");
+        let status = family.parent(if is_plain { "app" } else { "new" })["status"].take();
+        assert_eq!(status["conditions"][0]["status"], "False", "{status}");
+        operator.end().await;
+    }
+}

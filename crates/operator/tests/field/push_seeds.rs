@@ -370,6 +370,7 @@ async fn a_failing_new_address_does_not_rotate_the_password_at_the_others() {
 #[tokio::test]
 async fn an_empty_value_replaces_another_only_with_the_annotation() {
     let test = Pushing::new();
+    test.store("s", json!({"versions": "all"}));
     test.start().await;
     let template = |key| json!({"data": {"u": format!("{{{{ index . \"{key}\" }}}}")}});
     test.apply("p", with(push_secret(&["u>k"]), "template", template("a"))).await;
@@ -378,4 +379,15 @@ async fn an_empty_value_replaces_another_only_with_the_annotation() {
     test.expect_message("p", "is empty");
     test.adopt("p").await;
     assert_eq!(test.backends.shown(), "main/k=");
+}
+
+#[tokio::test]
+async fn a_value_that_was_always_empty_is_pushed_again_to_a_store_that_cannot_compare() {
+    let test = Pushing::new();
+    test.store("s", json!({"blind": true}));
+    test.source("");
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.world.pass(seconds(8000)).await;
+    test.expect_message("p", "synced successfully");
 }

@@ -1004,6 +1004,11 @@ async fn a_secret_is_not_deleted_for_a_successor_that_could_not_create_it() {
     for (entry, target, ends_well) in [
         ("k=late", typed.clone(), true),
         ("k=late", frozen, true),
+        (
+            "k=k",
+            json!({"name": "t", "creationPolicy": "Orphan", "template": {"type": "kubernetes.io/tls"}}),
+            false,
+        ),
         ("k=k", json!({"name": "t", "template": {"type": "kubernetes.io/tls"}}), false),
         ("k=late", json!({"name": "t", "deletionPolicy": "Delete", "template": {"type": "other"}}), false),
         ("k=late", typed, false),
@@ -1015,7 +1020,7 @@ async fn a_secret_is_not_deleted_for_a_successor_that_could_not_create_it() {
         replace_old(&world, with(external_secret("s", "1h", &[entry]), "target", target.clone())).await;
         world.pass_collecting(seconds(600)).await;
         assert_eq!(shown(world.secret("t")), "k=v", "{target}");
-        assert!(world.events("old").contains("until ExternalSecret es"), "{}", world.events("old"));
+        assert!(world.events("old").contains("until ExternalSecret es"), "{target}: {}", world.events("es"));
         if ends_well {
             world.remote.set("late", "new");
         } else {
@@ -1509,5 +1514,53 @@ async fn a_value_that_was_entered_into_a_left_secret_is_not_overwritten() {
     world.api.put(ES, "ns", "es", reading(json!({"name": "t"})));
     world.settle().await;
     assert_eq!((shown(world.secret("t")).as_str(), state(&world, "es").as_str()), ("k=entered", FAILED));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_rename_that_also_starts_a_rotation_keeps_a_lasting_password() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    world.api.edit(ES, "ns", "es", |es| es["spec"] = rotating(json!({"name": "new"}))["spec"].take());
+    world.pass(seconds(60)).await;
+    assert!(world.secret("t") == before);
+    assert!(message(&world, "es").contains("generated once"), "{}", message(&world, "es"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn another_refresh_policy_alone_keeps_a_password() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    for (policy, expected) in [("Periodic", FAILED), ("OnChange", SYNCED), ("CreatedOnce", SYNCED)] {
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshPolicy"] = policy.into());
+        world.pass(seconds(8000)).await;
+        assert!(world.secret("t") == before && state(&world, "es") == expected, "{policy}");
+    }
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_password_that_has_not_moved_yet_outlasts_a_rename_of_its_external_secret() {
+    let world = setting();
+    let named = |name, key| {
+        with(
+            password(json!({"name": name})),
+            "data",
+            json!([{"secretKey": "k", "remoteRef": {"key": key},
+            "sourceRef": {"storeRef": {"name": "s"}}}]),
+        )
+    };
+    world.api.put(ES, "ns", "old", named("a", "k"));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("a");
+    world.api.edit(ES, "ns", "old", |es| es["spec"] = named("b", "typo")["spec"].take());
+    replace_old(&world, named("b", "typo")).await;
+    assert!(before.is_some() && world.secret("a") == before);
+    assert!(world.events("old").contains("secret a stays"), "{}", world.events("old"));
     operator.end().await;
 }

@@ -317,6 +317,7 @@ impl SecretWriter for Writer {
             match () {
                 () if stored.is_empty() => Found::Absent,
                 () if object.marked => Found::Marked { equal },
+                () if self.spec["blind"] == true => Found::Foreign,
                 () if equal && self.spec["marker"] != true => Found::Equal,
                 () => Found::Foreign,
             }

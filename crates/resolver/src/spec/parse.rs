@@ -78,6 +78,7 @@ fn without_policies(spec: &Json) -> Json {
     let mut fields = spec.as_object().cloned().unwrap_or_default();
     let mut target = spec["target"].as_object().cloned().unwrap_or_default();
     target.retain(|name, _| name != "creationPolicy" && name != "deletionPolicy");
+    fields.remove("refreshPolicy");
     fields.insert("target".to_owned(), Json::Object(target));
     Json::Object(fields)
 }

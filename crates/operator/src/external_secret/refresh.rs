@@ -112,7 +112,7 @@ impl Controller {
                     (since @ Some(_), Ok(cleared)) => {
                         Some(End { since, ..self.complete(object, spec, cleared).boxed().await })
                     }
-                    (None, Ok(cleared)) if why == Why::Changed => {
+                    (None, Ok(cleared)) if matches!(why, Why::Changed | Why::Drifted) => {
                         let sync = self.sync(object, spec, why, cleared, cancelled).boxed();
                         let end;
                         (end, waiting) = self.pending(object, sync).boxed().await;

@@ -1,6 +1,7 @@
 //! Deletes the values of stale records, where there is proof.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::events::Severity;
@@ -11,6 +12,7 @@ use super::ownership::Reason;
 use super::review::{self, Review, Verdict};
 use super::sync::{Attempt, summary};
 
+const EDITED: &str = "the PushSecret was edited meanwhile";
 pub(super) const LEFT: &str = "LeftInStore";
 const HANDED_OVER: &str = "HandedOver";
 
@@ -137,7 +139,15 @@ impl Attempt<'_> {
         if self.journal.current.meta.generation == self.survey.object.meta.generation {
             Ok(())
         } else {
-            Err("the PushSecret was edited meanwhile".to_owned())
+            Err(EDITED.to_owned())
+        }
+    }
+
+    /// Ends when the spec has changed. A person may set the policy None while a deletion waits for its store.
+    async fn edited(&self) {
+        let (controller, meta) = (self.controller, &self.survey.object.meta);
+        while controller.cache.get(&meta.key()).is_none_or(|now| now.meta.generation <= meta.generation) {
+            controller.shared.clock.sleep(Duration::from_millis(200)).await;
         }
     }
 
@@ -178,7 +188,12 @@ impl Attempt<'_> {
                 self.retracted = true;
                 let mut errors = Vec::new();
                 for remote in routes? {
-                    match remote.retract(&proof).await {
+                    let retracted = tokio::select! {
+                        biased;
+                        () = self.edited() => return Err(EDITED.to_owned()),
+                        retracted = remote.retract(&proof) => retracted,
+                    };
+                    match retracted {
                         Ok(Some(left)) => return Ok(Some((LEFT, left.to_string()))),
                         Ok(None) => {
                             errors.clear();

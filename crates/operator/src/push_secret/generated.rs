@@ -18,6 +18,8 @@ use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, Step};
 
 const FORCE_SYNC: [&str; 2] = ["force-sync", "external-secrets.io/force-sync"];
+/// Takes the place of the digest of force-sync while a replacement has yet to reach a value.
+const OUTDATED: &str = "outdated";
 
 /// What a generated value was made from. Nothing in it depends on the value.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -62,6 +64,11 @@ impl Origin {
         Self { run, ..self }
     }
 
+    /// Notes that the value has to be replaced, even if the request is withdrawn.
+    pub(super) fn outdate(&mut self) {
+        OUTDATED.clone_into(&mut self.forced);
+    }
+
     /// The origin of a value that stays. It remembers the last force-sync, so that its return is no new request.
     pub(super) fn continuing(self, earlier: Option<&Self>) -> Self {
         let Some(Self { forced, run, .. }) = earlier.cloned() else { return self };
@@ -78,7 +85,7 @@ impl Origin {
     pub(super) fn replaces(&self, record: &Record) -> bool {
         match &record.origin {
             _ if record.stale => false,
-            Some(old) => !(self.forced.is_empty() || self.forced == old.forced),
+            Some(old) => old.forced == OUTDATED || !(self.forced.is_empty() || self.forced == old.forced),
             // The value came from a Secret, or the object was edited before its origin could be recorded.
             None => Standing::Legacy <= record.standing,
         }

@@ -309,6 +309,12 @@ impl Ledger {
         }
     }
 
+    /// Notes that the generated values that were written are about to be replaced. Returns their number.
+    pub(super) fn outdate(&mut self) -> usize {
+        let written = self.0.values_mut().filter(|record| !record.stale && record.standing.is_receipt());
+        written.filter_map(|record| record.origin.as_mut()).map(Origin::outdate).count()
+    }
+
     /// Notes that all records come from a backup.
     pub(super) fn mark_restored(&mut self) {
         self.0

@@ -174,6 +174,10 @@ impl PushSecret {
             false => ("this object never pushed its current spec in full", "correct spec.selector"),
             // The deletion would come at any later time, with an unrelated edit.
             true if interval(spec) == Ok(Duration::ZERO) => ("refreshInterval is 0", "restore it"),
+            // The source may have had other values since the push.
+            true if spec.update_policy == UpdatePolicy::IfNotExists => {
+                ("updatePolicy is IfNotExists", "restore it")
+            }
             true => return Ok(()),
         };
         Err(format!(

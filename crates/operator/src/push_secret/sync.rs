@@ -173,6 +173,7 @@ impl<'a> Attempt<'a> {
         if new.is_some() {
             summary(unresolved.clone())?;
         }
+        self.announce_replacement(rules).await?;
         let mut pushed = self.push_all(&new.unwrap_or_default(), &secrets, rules).await;
         if pushed.is_ok() {
             pushed = self.push_all(&known, &secrets, rules).await;
@@ -224,6 +225,20 @@ impl<'a> Attempt<'a> {
             moved.contains(&id) || !object.ledger.records().any(has_value)
         });
         Ok((Some(new), known))
+    }
+
+    /// Records that force-sync replaces several generated values. Otherwise, if it were undone and the operator
+    /// stopped between two writes, the values would stay different.
+    async fn announce_replacement(&mut self, rules: Rules) -> Result<(), String> {
+        let (object, mut ledger) = (self.survey.object, self.survey.ledger.clone());
+        let is_forced =
+            object.origin.as_ref().is_some_and(|it| ledger.records().any(|record| it.replaces(record)));
+        if !is_forced || rules.leaves_values() || ledger.outdate() < 2 {
+            return Ok(());
+        }
+        self.survey.ledger = ledger;
+        let saved = self.save(json!({"syncedResourceVersion": null})).await;
+        saved.map_err(|error| format!("could not record the replacement before it began: {error}"))
     }
 
     async fn render(&mut self, spec: &Spec, secrets: &mut [SourceSecret]) -> Result<(), String> {

@@ -146,7 +146,7 @@ async fn force_sync_replaces_kept_values_that_have_no_record_of_their_origin() {
 }
 
 #[tokio::test]
-async fn a_replacement_that_is_withdrawn_halfway_is_no_success() {
+async fn a_replacement_that_is_withdrawn_halfway_is_completed() {
     let test = setting();
     test.start().await;
     test.apply("p", once(&["token>t", "token>u"])).await;
@@ -158,12 +158,10 @@ async fn a_replacement_that_is_withdrawn_halfway_is_no_success() {
     test.world.pass(seconds(1)).await;
     test.backends.fail(|_| Fault::None);
     annotate(&test, json!({"chart": "2"})).await;
-    test.expect_message("p", "hold values from different runs");
-    assert_eq!(test.backends.shown(), "main/t=2 main/u=1");
-
-    annotate(&test, json!({"force-sync": "again"})).await;
-    let objects = test.backends.objects.lock();
-    assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
+    test.expect_message("p", "synced successfully");
+    assert_eq!(test.backends.shown(), "main/t=3 main/u=3");
+    annotate(&test, json!({"chart": "3"})).await;
+    assert_eq!(test.backends.shown(), "main/t=3 main/u=3");
 }
 
 #[tokio::test]
@@ -404,4 +402,24 @@ async fn a_push_that_a_shutdown_interrupted_is_not_taken_for_a_harmless_edit() {
     test.start().await;
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/t=3 second/t=3");
+}
+
+#[tokio::test]
+async fn an_interrupted_replacement_is_completed_although_its_request_was_undone() {
+    for interval in ["0s", "720h"] {
+        let test = setting();
+        test.store("z", json!({"backend": "second"}));
+        let (_, operator) = test.start().await;
+        let object = with(once(&["token>t"]), "secretStoreRefs", json!([{"name": "s"}, {"name": "z"}]));
+        test.apply("p", with(object, "refreshInterval", json!(interval))).await;
+        test.backends
+            .fail(|call| if call.verb == Verb::Write { Fault::Slow(seconds(5)) } else { Fault::None });
+        annotate(&test, json!({"force-sync": "1"})).await;
+        operator.abort();
+        annotate(&test, json!({})).await;
+        assert_eq!(test.backends.shown(), "main/t=2 second/t=1");
+        test.start().await;
+        test.world.pass(seconds(120)).await;
+        assert_eq!(test.backends.shown(), "main/t=3 second/t=3", "{interval}");
+    }
 }

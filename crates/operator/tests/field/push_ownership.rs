@@ -406,13 +406,13 @@ async fn an_injected_provider_that_requires_its_marker_keeps_a_value_that_lost_i
 #[tokio::test]
 async fn a_deleted_source_removes_what_was_written_and_reports_the_rest() {
     let test = Pushing::new();
-    test.backends.set("main/theirs", "", "x");
+    test.backends.set("main/theirs", "", "1");
     test.start().await;
-    test.apply("p", if_not_exists(&["a>theirs", "b>ours"])).await;
+    test.apply("p", push_secret(&["a>theirs", "b>ours"])).await;
     test.remove("/api/v1/namespaces/ns/secrets/source").await;
     test.world.pass(seconds(8000)).await;
     test.expect_message("p", "source secret deleted; some provider secrets were not deleted");
-    assert_eq!(test.backends.shown(), "main/theirs=x");
+    assert_eq!(test.backends.shown(), "main/theirs=1");
 }
 
 #[tokio::test]

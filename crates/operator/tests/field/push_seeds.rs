@@ -391,3 +391,31 @@ async fn a_value_that_was_always_empty_is_pushed_again_to_a_store_that_cannot_co
     test.world.pass(seconds(8000)).await;
     test.expect_message("p", "synced successfully");
 }
+
+#[tokio::test]
+async fn the_policy_none_stops_a_deletion_that_waits_for_its_store() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true, "versions": "all"}));
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+    test.backends.fail(|call| if call.verb == Verb::Read { Fault::Slow(seconds(10)) } else { Fault::None });
+    test.delete("p").await;
+    test.edit("p", "deletionPolicy", json!("None")).await;
+    test.world.pass(seconds(120)).await;
+    assert_eq!((test.backends.shown().as_str(), test.get("p")), ("main/k=1", Json::Null));
+}
+
+#[tokio::test]
+async fn a_value_of_if_not_exists_outlasts_its_source() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+    test.source("newer");
+    test.world.pass(seconds(60)).await;
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    test.world.pass(seconds(8000)).await;
+    test.expect_message("p", "nothing is deleted");
+    test.source("newer");
+    test.world.pass(seconds(600)).await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+}

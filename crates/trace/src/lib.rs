@@ -1,6 +1,6 @@
 //! Traces Secrets from their external source to their consumers, and restarts the stale consumers.
 //!
-//! [`gather::report`] reports on named Secrets and [`overview`] on all. `cluster` lists the objects, `secret` dates
+//! [`gather::report`] reports on named Secrets and [`listing`] on all. `cluster` lists the objects, `secret` dates
 //! each key, `consumers`, `health` and `source` give their verdicts, `judge` concludes, and `facts` builds the
 //! report. Values are compared in memory: no report has a value or a digest. This crate prints nothing.
 //!
@@ -37,6 +37,7 @@ mod owner;
 mod recent;
 mod report;
 pub mod restart;
+mod row;
 mod secret;
 mod source;
 pub mod target;
@@ -55,13 +56,14 @@ pub use consumers::uses::UseKind;
 pub use facts::{Trace, Traces};
 pub use judge::summarize;
 pub use links::Link;
-pub use overview::overview;
+pub use overview::{listing, overview};
 pub use owner::OwnerCondition;
 pub use recent::RecentReads;
 pub use report::{
     AtRest, Consumer, Entry, Evidence, Finding, Life, Overview, Part, Reference, Row, Search, SearchResult,
     SecretFacts, Severity, Source, State, ValueCopy, Verdict, Workload,
 };
+pub use row::{ListedSecret, Listing};
 
 /// The settings of a trace.
 #[derive(Clone)]

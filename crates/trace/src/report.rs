@@ -543,7 +543,8 @@ mod tests {
             searched: vec![Search::default()],
             ..Life::default()
         };
-        let overview = Overview { secrets: vec![Row::default()], ..Overview::default() };
+        let overview =
+            crate::Listing::from(Overview { secrets: vec![Row::default()], ..Overview::default() });
         let step = Step { name: text(), action: Action::Manual, message: text(), fix: text() };
         let restart =
             Report { namespace: text(), verdict: Verdict::Stale, workloads: vec![step], problems: vec![] };

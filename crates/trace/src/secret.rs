@@ -227,6 +227,11 @@ impl Timeline {
         }
     }
 
+    /// The latest time at which any key can have changed.
+    pub(crate) fn last_change(&self) -> Option<i64> {
+        self.periods.values().filter_map(|periods| periods.first()?.since).max()
+    }
+
     /// Forgets the writes that are known only from `managedFields`, and so may have changed just a label. Without
     /// a history, those at or after `watched` stay: they are the only sign of a change that happened since.
     pub(crate) fn forget_unproven_changes(&mut self, watched: i64) {

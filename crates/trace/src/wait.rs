@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coffer_types::time::Clock;
 
-use crate::{Overview, Traces, Verdict};
+use crate::{Listing, Overview, Traces, Verdict};
 
 /// The pause grows by a second after each attempt, up to this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -34,6 +34,12 @@ impl From<&Traces> for Progress {
 impl From<&Overview> for Progress {
     fn from(overview: &Overview) -> Self {
         Self { verdict: overview.verdict, obstacle: overview.summary.clone() }
+    }
+}
+
+impl From<&Listing> for Progress {
+    fn from(listing: &Listing) -> Self {
+        Self { verdict: listing.verdict, obstacle: listing.summary.clone() }
     }
 }
 

@@ -149,12 +149,13 @@ impl Request<'_> {
     async fn overview(&self) -> Result<(String, Progress), Failure> {
         let client = &self.server.client;
         let namespace = if self.flags.all_namespaces { "" } else { client.default_namespace() };
-        let overview = coffer_trace::overview(client, namespace, &self.options).await;
+        let overview = coffer_trace::listing(client, namespace, &self.options).await;
         let overview = overview.map_err(|error| failed(&self.server, &error))?;
         let text = match self.global.output {
             Output::Table => print::overview(&overview, Paint::new(self.global.color)),
             Output::Name => {
-                let affected = overview.secrets.iter().filter(|row| row.verdict != Verdict::Current);
+                let affected =
+                    overview.secrets.iter().map(|it| &it.row).filter(|row| row.verdict != Verdict::Current);
                 affected.map(|row| printable(&format!("{}/{}", row.namespace, row.name)) + "\n").collect()
             }
             format => document(&overview, format)?,

@@ -3,7 +3,7 @@
 use coffer_trace::restart::{Action, Report};
 use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
-    AtRest, Entry, Life, Overview, Part, SearchResult, Severity, Source, Trace, Traces, UseKind, Verdict,
+    AtRest, Entry, Life, Listing, Part, SearchResult, Severity, Source, Trace, Traces, UseKind, Verdict,
 };
 use jiff::Timestamp;
 
@@ -61,9 +61,9 @@ pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint) -> Stri
 }
 
 /// One row for each Secret.
-pub(crate) fn overview(overview: &Overview, paint: Paint) -> String {
+pub(crate) fn overview(overview: &Listing, paint: Paint) -> String {
     let mut page = Page::new(paint);
-    let rows = overview.secrets.iter().map(|row| {
+    let rows = overview.secrets.iter().map(|it| &it.row).map(|row| {
         let (pods, references, findings) =
             (row.pods.to_string(), row.references.to_string(), row.findings.join("; "));
         let sync = if row.sync.is_empty() { "-" } else { row.sync };

@@ -1,0 +1,247 @@
+//! The verdict on one Secret from the lists alone, as a row of a [`Listing`]. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_runtime::api::ObjectKey;
+use serde::Serialize;
+
+use crate::cluster::{Inventory, kinds};
+use crate::consumers::Evaluator;
+use crate::secret::{self, Secret, Timeline};
+use crate::text::{self, count};
+use crate::{Options, Overview, Row, Search, State, Verdict, health, judge};
+
+/// The types of Secrets that are used without being named by an object.
+const SELF_CONTAINED: [&str; 3] =
+    ["helm.sh/release.v1", "kubernetes.io/service-account-token", "bootstrap.kubernetes.io/token"];
+
+/// Every Secret of a cluster or namespace: an [`Overview`] whose rows have more fields.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Listing {
+    /// The worst verdict.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The list requests.
+    pub searched: Vec<Search>,
+    /// The Secrets that exist or are referenced, by namespace and name.
+    pub secrets: Vec<ListedSecret>,
+}
+
+/// One Secret in a [`Listing`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ListedSecret {
+    /// The fields that an [`Overview`] has too.
+    #[serde(flatten)]
+    pub row: Row,
+    /// The time of its creation in RFC 3339, or "".
+    pub created: String,
+    /// The latest time at which a key can have changed, in RFC 3339, or "".
+    pub changed: String,
+    /// `KIND/NAME` of the object that manages it, or "".
+    pub owner: String,
+    /// Whether an object requires the Secret or a key, and it does not exist.
+    pub missing: bool,
+    /// The number of the stale pods that fail, rather than hold an old value.
+    pub failing_pods: usize,
+    /// The number of the unknown pods that are not ready.
+    pub unready_pods: usize,
+}
+
+impl From<Listing> for Overview {
+    fn from(Listing { verdict, summary, not_checked, searched, secrets }: Listing) -> Self {
+        Self {
+            verdict,
+            summary,
+            not_checked,
+            searched,
+            secrets: secrets.into_iter().map(|it| it.row).collect(),
+        }
+    }
+}
+
+impl From<Overview> for Listing {
+    fn from(Overview { verdict, summary, not_checked, searched, secrets }: Overview) -> Self {
+        let secrets =
+            secrets.into_iter().map(|row| ListedSecret { row, ..ListedSecret::default() }).collect();
+        Self { verdict, summary, not_checked, searched, secrets }
+    }
+}
+
+pub(crate) fn row(
+    inventory: &Inventory,
+    options: &Options,
+    key: &ObjectKey,
+    secret: Option<&Secret>,
+) -> ListedSecret {
+    let timeline = secret.map(|secret| Timeline::new(secret, &[]));
+    let references = inventory.references(key, timeline.as_ref());
+    let mut row = Row {
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        secret_type: secret.map(|secret| secret.secret_type.clone()).unwrap_or_default(),
+        exists: secret.is_some(),
+        verdict: Verdict::Current,
+        certain: true,
+        references: references.len(),
+        ..Row::default()
+    };
+    let sync = row.check_sync(inventory, key, secret);
+    row.sync = sync.map_or("", SyncState::name);
+    let evaluator = Evaluator::new(inventory, options, key, timeline.as_ref());
+    let vacancies = health::vacancies(inventory, &references, &evaluator.uses);
+    let mut missing: BTreeSet<_> =
+        references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
+    missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
+        Some((&pod.workload, secret::missing(timeline.as_ref(), &usage.required()?)?))
+    }));
+    let is_missing = !missing.is_empty() || secret.is_none() && sync.is_some();
+    if let Some((object, what)) = missing.pop_first() {
+        let more = if missing.is_empty() { String::new() } else { format!(" (and {} more)", missing.len()) };
+        row.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
+    } else if secret.is_none() {
+        row.note(if sync.is_none() { Verdict::Current } else { Verdict::Stale }, "does not exist");
+    }
+    let (failing_pods, unready_pods) = row.check_pods(&evaluator, inventory, options);
+    vacancies.iter().for_each(|vacancy| row.note(Verdict::Unknown, vacancy.to_string()));
+    if let Some(expiry) = secret.and_then(Secret::certificate_expiry) {
+        row.certificate_expires = text::time(expiry);
+        if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
+            row.note(verdict, finding);
+        }
+    }
+    if secret.is_some_and(|secret| secret.metadata.deletion_timestamp.is_some()) {
+        row.note(Verdict::Stale, "being deleted");
+    }
+    if inventory.failure(&kinds::PODS).is_some() {
+        row.note(Verdict::Unknown, "pods cannot be listed");
+    } else if row.exists
+        && row.pods + row.references == 0
+        && !SELF_CONTAINED.contains(&row.secret_type.as_str())
+    {
+        row.note(Verdict::Current, "no reference found");
+    }
+    ListedSecret {
+        row,
+        created: timeline.as_ref().map(|it| text::time(it.created)).unwrap_or_default(),
+        changed: timeline.as_ref().and_then(Timeline::last_change).map(text::time).unwrap_or_default(),
+        owner: secret.and_then(Secret::owner).map(|it| it.object.to_string()).unwrap_or_default(),
+        missing: is_missing,
+        failing_pods,
+        unready_pods,
+    }
+}
+
+/// The state of the ExternalSecrets that write a Secret.
+#[derive(Clone, Copy)]
+enum SyncState {
+    Synced,
+    Failed,
+    Overdue,
+    Outdated,
+    Edited,
+}
+
+impl SyncState {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Synced => "synced",
+            Self::Failed => "failed",
+            Self::Overdue => "overdue",
+            Self::Outdated => "outdated",
+            Self::Edited => "edited",
+        }
+    }
+}
+
+impl Row {
+    fn note(&mut self, verdict: Verdict, finding: impl Into<String>) {
+        self.note_as(verdict, verdict != Verdict::Unknown, finding);
+    }
+
+    fn note_as(&mut self, verdict: Verdict, certain: bool, finding: impl Into<String>) {
+        (self.verdict, self.certain) = (self.verdict, self.certain).max((verdict, certain));
+        self.findings.push(finding.into());
+    }
+
+    /// Returns `None` without an ExternalSecret.
+    fn check_sync(
+        &mut self,
+        inventory: &Inventory,
+        key: &ObjectKey,
+        secret: Option<&Secret>,
+    ) -> Option<SyncState> {
+        let mut sync = None;
+        for external in inventory.writers(key) {
+            let source = &external.source;
+            let problems = [
+                (!source.ready, SyncState::Failed, "failed to sync"),
+                (source.overdue, SyncState::Overdue, "is overdue"),
+                (source.outdated, SyncState::Outdated, "was changed after its last sync"),
+                (external.was_edited(secret), SyncState::Edited, "wrote other data"),
+            ];
+            match problems.into_iter().find(|(applies, ..)| *applies) {
+                Some((_, state, problem)) => {
+                    sync = Some(state);
+                    self.note(Verdict::Stale, format!("{} {problem}", external.object));
+                }
+                None => {
+                    sync = sync.or(Some(SyncState::Synced));
+                    if external.may_hide_edit(secret) {
+                        let finding = format!(
+                            "changed since {} merged into it; its values were not checked",
+                            external.object
+                        );
+                        self.note(Verdict::Current, finding);
+                    }
+                }
+            }
+        }
+        if sync.is_none() && secret.and_then(Secret::is_edited).is_some() {
+            self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
+        }
+        sync
+    }
+
+    /// Returns the numbers of pods that fail and that are not ready.
+    fn check_pods(
+        &mut self,
+        evaluator: &Evaluator<'_, '_>,
+        inventory: &Inventory,
+        options: &Options,
+    ) -> (usize, usize) {
+        let (mut failing, mut unready) = (0, 0);
+        // The number of pods and whether all are certain, by verdict and the label of their health.
+        let mut groups = BTreeMap::new();
+        for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
+            let consumers = uses
+                .iter()
+                .map(|(pod, usage)| evaluator.infer(pod, usage).with_health(inventory, options).consumer);
+            let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
+            self.pods += 1;
+            self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
+            self.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
+            failing += usize::from(worst.is_unhealthy() && worst.verdict == Verdict::Stale);
+            unready += usize::from(worst.is_unhealthy() && worst.verdict == Verdict::Unknown);
+            let is_noted = worst.state == State::Missing && self.verdict == Verdict::Stale;
+            if worst.verdict != Verdict::Current && !is_noted {
+                let health = worst.is_unhealthy().then(|| worst.label());
+                let group = groups.entry((Reverse(worst.verdict), health)).or_insert((0, true));
+                *group = (group.0 + 1, group.1 && worst.certain);
+            }
+        }
+        for ((Reverse(verdict), health), (number, certain)) in groups {
+            let certain = certain && verdict == Verdict::Stale;
+            let label = health.unwrap_or(verdict.label(certain));
+            self.note_as(verdict, certain, format!("{} {label}", count(number, "pod")));
+        }
+        (failing, unready)
+    }
+}

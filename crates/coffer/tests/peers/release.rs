@@ -29,6 +29,10 @@ const RELEASES: [(&str, &[(&str, &str)]); 2] = [
     ("df2d590", &[("rotate", "key_3 key_2 key_1"), ("rollback", "key_2 key_3 key_1")]),
 ];
 
+/// The commands whose recorded exit code 0 was wrong, with the right one. Their Deployment wants a pod and has none.
+const CORRECTED: [(&str, i32); 2] =
+    [("trace secret/db secret/generated --skip-source", 4), ("trace secret/generated", 4)];
+
 /// For how many seconds the recorded CA is used. It expires after ten years; without one, the server creates its own.
 const CA_IN_USE: i64 = 9 * 365 * 24 * 3600;
 
@@ -223,7 +227,8 @@ fn released_json_fields_and_exit_codes_still_exist() {
             let line =
                 etcds.iter().fold(command.to_owned(), |line, (word, etcd)| line.replace(*word, etcd.url()));
             let output = release.run(&format!("{line} -o json"));
-            assert_eq!(output.code, *code, "{command}: {}", output.stderr);
+            let corrected = CORRECTED.iter().find(|(name, _)| *name == command).map(|(_, code)| code);
+            assert_eq!(output.code, *corrected.unwrap_or(code), "{command}: {}", output.stderr);
             assert_kept(
                 command,
                 &fields("", old),

@@ -172,6 +172,34 @@ impl<T> Informer<T> {
         }
     }
 
+    /// Feeds the cache until `events` end or fail, for a caller that has to know when it is current. Unlike in
+    /// [`Self::run`], `changed` hears of every listed object, even an unchanged one. `complete` is called after
+    /// each list.
+    ///
+    /// # Errors
+    /// The first failure of the list or the watch. The cache keeps its content.
+    pub async fn follow<K>(
+        &self,
+        events: impl Stream<Item = watcher::Result<Event<K>>>,
+        keep: impl Fn(K) -> Option<Kept<T>>,
+        changed: impl Fn(Change<'_, T>),
+        complete: impl Fn(),
+    ) -> Result<(), ApiError> {
+        let (mut events, mut listed) = (pin!(events), None);
+        while let Some(event) = events.next().await {
+            let event = event.map_err(|error| explain(error).1)?;
+            if matches!(event, Event::Init) {
+                self.objects.write().values_mut().for_each(|(version, _)| version.clear());
+            }
+            let is_last = matches!(event, Event::InitDone);
+            self.apply(event, &mut listed, &keep, &changed);
+            if is_last {
+                complete();
+            }
+        }
+        Ok(())
+    }
+
     fn apply<K>(
         &self,
         event: Event<K>,
@@ -395,6 +423,20 @@ mod tests {
         for (name, events, expected) in cases {
             assert_eq!(feed(&Informer::default(), events), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn following_reports_whole_lists_and_ends_at_a_failure() {
+        use Event::{Apply, Init, InitApply, InitDone};
+        let (informer, heard) = (Informer::default(), Mutex::new(Vec::new()));
+        feed(&informer, vec![Apply("a@1=x"), Apply("b@1=y")]);
+        let failure = Err(watcher::Error::NoResourceVersion);
+        let events = [Ok(Init), Ok(InitApply("a@1=x")), Ok(InitDone), failure, Ok(Apply("c@2=z"))];
+        let changed = |it: Change<'_, _>| heard.lock().push(format!("{} {}", it.key, it.new.is_some()));
+        let complete = || heard.lock().push("complete".to_owned());
+        let followed = informer.follow(futures::stream::iter(events), keep, changed, complete);
+        assert!(futures::FutureExt::now_or_never(followed).unwrap().is_err());
+        assert_eq!(heard.into_inner(), ["ns/a true", "ns/b false", "complete"]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub(crate) mod go_flags;
 pub(crate) mod keys;
 pub(crate) mod kms_plugin;
 pub(crate) mod kube_flags;
+pub(crate) mod monitor;
 pub(crate) mod node;
 pub(crate) mod operator;
 pub(crate) mod rotation;
@@ -139,6 +140,8 @@ pub(crate) enum Command {
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value of a Secret
     Restart(Restart),
+    /// Watch Secrets and their consumers, and export the verdicts as Prometheus metrics
+    Monitor(Box<monitor::Monitor>),
     /// Serve a read-only console for Secrets, rotations and keys on this machine
     Ui(Box<ui::Ui>),
     /// Rotate, derive and recover the keys that encrypt stored objects

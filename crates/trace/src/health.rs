@@ -27,9 +27,10 @@ const RECOVERY: i64 = 60;
 const NO_RUNTIME: &str = "NoContainerRuntime";
 
 /// The signs that a pod does not work, or may not.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Health(Vec<Symptom>);
 
+#[derive(Clone)]
 enum Symptom {
     /// No node has reported a container.
     NotStarted,
@@ -38,6 +39,7 @@ enum Symptom {
     Container(String, Trouble),
 }
 
+#[derive(Clone)]
 enum Trouble {
     Waiting {
         reason: String,

@@ -32,6 +32,7 @@ pub mod gather;
 mod health;
 mod judge;
 mod links;
+pub mod monitor;
 mod overview;
 mod owner;
 mod recent;

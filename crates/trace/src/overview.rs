@@ -37,7 +37,7 @@ pub fn listing<'a>(
         let mut visit = |secret: Secret| {
             let key = secret.key();
             absent.remove(&key);
-            rows.push(row(&inventory, options, &key, Some(&secret)));
+            rows.push(row(&inventory, options, &key, Some(&secret.outline())));
         };
         list::each(client, &format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED), &mut visit)
             .await?;

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
-use crate::secret::{self, Secret, Timeline};
+use crate::secret::{self, Outline};
 use crate::text::{self, count};
 use crate::{Options, Overview, Row, Search, State, Verdict, health, judge};
 
@@ -79,10 +79,10 @@ pub(crate) fn row(
     inventory: &Inventory,
     options: &Options,
     key: &ObjectKey,
-    secret: Option<&Secret>,
+    secret: Option<&Outline>,
 ) -> ListedSecret {
-    let timeline = secret.map(|secret| Timeline::new(secret, &[]));
-    let references = inventory.references(key, timeline.as_ref());
+    let timeline = secret.map(|secret| &secret.timeline);
+    let references = inventory.references(key, timeline);
     let mut row = Row {
         namespace: key.namespace.clone(),
         name: key.name.clone(),
@@ -95,13 +95,17 @@ pub(crate) fn row(
     };
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
-    let evaluator = Evaluator::new(inventory, options, key, timeline.as_ref());
+    let evaluator = Evaluator::new(inventory, options, key, timeline);
     let vacancies = health::vacancies(inventory, &references, &evaluator.uses);
     let mut missing: BTreeSet<_> =
         references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
-    missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
-        Some((&pod.workload, secret::missing(timeline.as_ref(), &usage.required()?)?))
-    }));
+    missing.extend(
+        evaluator
+            .uses
+            .iter()
+            .filter(|(pod, _)| !pod.finished)
+            .filter_map(|(pod, usage)| Some((&pod.workload, secret::missing(timeline, &usage.required()?)?))),
+    );
     let is_missing = !missing.is_empty() || secret.is_none() && sync.is_some();
     if let Some((object, what)) = missing.pop_first() {
         let more = if missing.is_empty() { String::new() } else { format!(" (and {} more)", missing.len()) };
@@ -111,13 +115,13 @@ pub(crate) fn row(
     }
     let (failing_pods, unready_pods) = row.check_pods(&evaluator, inventory, options);
     vacancies.iter().for_each(|vacancy| row.note(Verdict::Unknown, vacancy.to_string()));
-    if let Some(expiry) = secret.and_then(Secret::certificate_expiry) {
+    if let Some(expiry) = secret.and_then(|secret| secret.certificate_expiry) {
         row.certificate_expires = text::time(expiry);
         if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
             row.note(verdict, finding);
         }
     }
-    if secret.is_some_and(|secret| secret.metadata.deletion_timestamp.is_some()) {
+    if secret.is_some_and(|secret| secret.deleting) {
         row.note(Verdict::Stale, "being deleted");
     }
     if inventory.failure(&kinds::PODS).is_some() {
@@ -130,9 +134,9 @@ pub(crate) fn row(
     }
     ListedSecret {
         row,
-        created: timeline.as_ref().map(|it| text::time(it.created)).unwrap_or_default(),
-        changed: timeline.as_ref().and_then(Timeline::last_change).map(text::time).unwrap_or_default(),
-        owner: secret.and_then(Secret::owner).map(|it| it.object.to_string()).unwrap_or_default(),
+        created: timeline.map(|it| text::time(it.created)).unwrap_or_default(),
+        changed: timeline.and_then(|it| it.last_change()).map(text::time).unwrap_or_default(),
+        owner: secret.map(|secret| secret.owner.clone()).unwrap_or_default(),
         missing: is_missing,
         failing_pods,
         unready_pods,
@@ -176,14 +180,14 @@ impl Row {
         &mut self,
         inventory: &Inventory,
         key: &ObjectKey,
-        secret: Option<&Secret>,
+        secret: Option<&Outline>,
     ) -> Option<SyncState> {
         let mut sync = None;
         for external in inventory.writers(key) {
             let source = &external.source;
             let problems = [
                 (!source.ready, SyncState::Failed, "failed to sync"),
-                (source.overdue, SyncState::Overdue, "is overdue"),
+                (external.is_overdue(inventory.now), SyncState::Overdue, "is overdue"),
                 (source.outdated, SyncState::Outdated, "was changed after its last sync"),
                 (external.was_edited(secret), SyncState::Edited, "wrote other data"),
             ];
@@ -204,7 +208,7 @@ impl Row {
                 }
             }
         }
-        if sync.is_none() && secret.and_then(Secret::is_edited).is_some() {
+        if sync.is_none() && secret.is_some_and(|secret| secret.edited.is_some()) {
             self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
         }
         sync

@@ -13,6 +13,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use crate::cluster::list;
+use crate::cluster::object::members;
 use crate::{Evidence, RecentReads, SecretFacts, text};
 
 /// The number of earlier versions that are read. Each takes one request.
@@ -32,6 +33,32 @@ pub(crate) struct Secret {
     #[serde(default, rename = "type")]
     pub(crate) secret_type: String,
     immutable: Option<bool>,
+}
+
+/// What a row needs to know about a Secret. It has no value and no digest.
+pub(crate) struct Outline {
+    pub(crate) timeline: Timeline,
+    pub(crate) secret_type: String,
+    pub(crate) deleting: bool,
+    /// See [`compare::is_edited`].
+    pub(crate) edited: Option<bool>,
+    pub(crate) certificate_expiry: Option<i64>,
+    /// `KIND/NAME`, or "".
+    pub(crate) owner: String,
+}
+
+impl Outline {
+    /// Takes the names of the keys from `managedFields`, and presumes that no value was edited.
+    pub(crate) fn from_metadata(metadata: ObjectMeta) -> Self {
+        let fields = metadata.managed_fields.iter().flatten().filter_map(|entry| entry.fields_v1.as_ref());
+        let names = fields.flat_map(|it| members(&it.0["f:data"]).chain(members(&it.0["f:stringData"])));
+        let keys = names.filter_map(|(name, _)| name.strip_prefix("f:"));
+        let data = keys.map(|key| (key.to_owned(), Vec::new().into())).collect();
+        let mut outline = Secret { metadata, data, ..Secret::default() }.outline();
+        outline.edited = outline.edited.and(Some(false));
+        outline.timeline.metadata_only = true;
+        outline
+    }
 }
 
 /// The object that manages a Secret.
@@ -145,6 +172,17 @@ impl Secret {
         Some(first.parse_x509().ok()?.validity().not_after.timestamp())
     }
 
+    pub(crate) fn outline(&self) -> Outline {
+        Outline {
+            timeline: Timeline::new(self, &[]),
+            secret_type: self.secret_type.clone(),
+            deleting: self.metadata.deletion_timestamp.is_some(),
+            edited: self.is_edited(),
+            certificate_expiry: self.certificate_expiry(),
+            owner: self.owner().map(|owner| owner.object.to_string()).unwrap_or_default(),
+        }
+    }
+
     pub(crate) fn facts(&self, timeline: &Timeline) -> SecretFacts {
         let changed =
             |key: &String| Some((key.clone(), text::time(timeline.periods.get(key)?.first()?.since?)));
@@ -198,6 +236,8 @@ pub(crate) struct Timeline {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) version: String,
     pub(crate) keys: BTreeSet<String>,
+    /// Whether the data was not read, so that `keys` may be incomplete.
+    pub(crate) metadata_only: bool,
     /// The periods of present and removed keys, newest first.
     pub(crate) periods: BTreeMap<String, Vec<Period>>,
     /// The keys that have changed since each earlier resource version.
@@ -222,6 +262,7 @@ impl Timeline {
             labels: secret.metadata.labels.clone().unwrap_or_default(),
             version: secret.version().to_owned(),
             keys: secret.data.keys().cloned().collect(),
+            metadata_only: false,
             periods: names.iter().map(|key| ((*key).clone(), periods(key, &versions))).collect(),
             changed_since: earlier.iter().map(changed).collect(),
         }
@@ -245,7 +286,7 @@ impl Timeline {
 }
 
 fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {
-    let mut periods: Vec<Period> = Vec::new();
+    let mut periods: Vec<Period> = Vec::with_capacity(versions.len());
     let mut previous: Option<&Secret> = None;
     for (version, changes) in versions.iter().rev() {
         let (value, change) = (version.data.get(key), changes.get(key));
@@ -281,7 +322,7 @@ pub(crate) fn missing(secret: Option<&Timeline>, required: &[String]) -> Option<
     let Some(secret) = secret else { return Some("the Secret".to_owned()) };
     let absent: Vec<&str> =
         required.iter().map(String::as_str).filter(|key| !secret.keys.contains(*key)).collect();
-    (!absent.is_empty()).then(|| text::keys(&absent))
+    (!absent.is_empty() && !secret.metadata_only).then(|| text::keys(&absent))
 }
 
 #[cfg(test)]

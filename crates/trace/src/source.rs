@@ -23,10 +23,11 @@ use crate::cluster::object::{Object, members, string};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::recent::Outcome;
-use crate::secret::Secret;
+use crate::secret::{Outline, Secret};
 use crate::{Entry, Options, Search, Source, Verdict, text};
 
 /// An ExternalSecret.
+#[derive(Clone)]
 pub(crate) struct External {
     pub(crate) object: ObjectRef,
     /// Its `secretStoreRef`.
@@ -127,22 +128,28 @@ impl External {
         Some((target, Self { object: reference, store, source, merges, checked }))
     }
 
-    pub(crate) fn was_edited(&self, secret: Option<&Secret>) -> bool {
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        compare::is_overdue(&self.checked, now)
+    }
+
+    pub(crate) fn was_edited(&self, secret: Option<&Outline>) -> bool {
         let Some(secret) = secret else { return false };
         match self.merges {
             // A target that appeared after the sync has no hash, and none of the keys.
             true => {
-                secret.is_edited() != Some(false)
+                let keys = secret.timeline.keys.iter().map(|key| (key.clone(), Vec::new().into()));
+                secret.edited != Some(false)
                     && self.source.ready
-                    && compare::lacks_named_key(&self.checked, &secret.data)
+                    && !secret.timeline.metadata_only
+                    && compare::lacks_named_key(&self.checked, &keys.collect())
             }
-            false => secret.is_edited() == Some(true),
+            false => secret.edited == Some(true),
         }
     }
 
     /// Whether an edit of its values would look like one of the keys that others write.
-    pub(crate) fn may_hide_edit(&self, secret: Option<&Secret>) -> bool {
-        self.merges && secret.is_some_and(|secret| secret.is_edited() != Some(false))
+    pub(crate) fn may_hide_edit(&self, secret: Option<&Outline>) -> bool {
+        self.merges && secret.is_some_and(|secret| secret.edited != Some(false))
     }
 
     /// Introduces the command that forces a refresh, with what else that would change.
@@ -187,9 +194,9 @@ pub(crate) async fn check<'a>(
 ) -> Vec<(&'a External, Source)> {
     let (key, secret) = (&subject.key, subject.secret.as_ref());
     let hides_stores = |search: &Search| search.resource.ends_with("secretstores") && search.is_incomplete();
-    let mut sources = Vec::new();
+    let (mut sources, outline) = (Vec::new(), secret.map(Secret::outline));
     for external in inventory.writers(key) {
-        let mut source = Source { edited: external.was_edited(secret), ..external.source.clone() };
+        let mut source = Source { edited: external.was_edited(outline.as_ref()), ..external.source.clone() };
         source.provider = match external.store.as_ref().and_then(|store| inventory.stores.get(store)) {
             Some(store) => store.description.clone(),
             None if external.store.is_none() => String::new(),

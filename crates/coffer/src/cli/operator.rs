@@ -334,6 +334,7 @@ impl super::Command {
             Self::Operator(flags) => flags.process.loglevel,
             Self::Webhook(flags) => flags.process.loglevel,
             Self::Certcontroller(flags) => flags.process.loglevel,
+            Self::Monitor(flags) => flags.process.loglevel,
             _ => None,
         }
     }

@@ -9,6 +9,7 @@ mod generate;
 mod inspect;
 mod keys;
 mod kms_plugin;
+mod monitor;
 mod node;
 mod operator;
 mod providers;
@@ -41,6 +42,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Run(flags) => run::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
+        Command::Monitor(flags) => monitor::run(&cli.global, &flags).await,
         Command::Ui(flags) => ui::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,
         Command::Sync(command) => sync::run(&cli.global, &command).await,

@@ -134,8 +134,14 @@ fn the_metrics_reference_is_current() {
     // A synced Secret shows that every component has started.
     coffer.kubectl().apply(readme_block("yaml"));
     coffer.kubectl().ok(&["wait", "--for=condition=Ready", "externalsecret/app", "--timeout=2m"]);
-    coffer.end();
     let home = tempfile::tempdir().expect("a directory");
+    let mut command = loud();
+    command
+        .args(["monitor", "--metrics-addr=0", "--healthz-addr=0", "--kubeconfig"])
+        .arg(coffer.kubeconfig());
+    let monitor = Process::start("monitor", &mut command, home.path());
+    until("the monitor", || monitor.log().contains("the monitor watches").then_some(()));
+    coffer.end();
     let mut command = loud();
     command.args(["webhook", "--bind-address=127.0.0.1", "--port=0", "--metrics-addr=0", "--healthz-addr=0"]);
     let webhook = Process::start("webhook", command.arg("--cert-dir").arg(home.path()), home.path());
@@ -143,13 +149,13 @@ fn the_metrics_reference_is_current() {
     let line = r#"registered a metric name="(\w+)" kind=(\w+).* labels="(.*)" help="(.*)""#;
     let rows: BTreeSet<String> = Regex::new(line)
         .expect("a pattern")
-        .captures_iter(&(coffer.log() + &webhook.log()))
+        .captures_iter(&(coffer.log() + &webhook.log() + &monitor.log()))
         .map(|found| {
             format!("| `{}` | {} | {} | {} |\n", &found[1], found[2].to_lowercase(), &found[3], &found[4])
         })
         .collect();
     let mut page = "# Metrics\n\nGenerated from the metrics that the components register.\n\
-        The API server serves `/metrics` on its HTTPS port. The operator's and the webhook's metrics, such as\n\
+        The API server serves `/metrics` on its HTTPS port. The metrics of the operator, the webhook and the monitor, such as\n\
         `controller_runtime_*`, `externalsecret_*` and `workqueue_*`, are on `--metrics-addr` of their own commands.\n\
         Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\
         The [key manager](../keys.md) and the [replicator](../sync.md) list theirs on their own pages.\n\n\

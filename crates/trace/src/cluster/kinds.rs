@@ -15,7 +15,7 @@ pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cron
 pub(crate) const EXTERNAL_SECRETS: Resource =
     Resource::namespaced(ESO, "v1", "externalsecrets", "ExternalSecret");
 pub(crate) const PUSH_SECRETS: Resource = Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret");
-pub(super) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
+pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
 pub(crate) const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS];

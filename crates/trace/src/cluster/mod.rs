@@ -3,7 +3,9 @@
 pub(crate) mod kinds;
 pub(crate) mod list;
 pub(crate) mod object;
+pub(crate) mod reduced;
 pub(crate) mod references;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -15,7 +17,8 @@ use kube::Client;
 use parking_lot::Mutex;
 
 use self::list::Discovery;
-use self::object::{Object, filled, second, string};
+use self::object::Object;
+use self::reduced::{Reduced, Role};
 use self::references::{Mention, Referrer};
 use crate::consumers::pod::Pod;
 use crate::restart::Controller;
@@ -62,31 +65,57 @@ impl Inventory {
         let searches =
             futures::stream::iter(0..resources.len()).map(|at| lister.search(resources[at], namespace));
         let searched: Vec<Search> = searches.buffered(CONCURRENT).concat().await;
+        let has_nodes = searched
+            .iter()
+            .any(|it| it.resource == kinds::NODES.plural && it.result == SearchResult::Searched);
         let mut inventory = Self { searched, ..lister.inventory.into_inner() };
-        inventory.link_pods();
+        inventory.link_pods(has_nodes);
+        inventory
+    }
+
+    /// The inventory of one Secret, from the objects that concern it. Without `has_nodes`, a node that is not
+    /// among them may still exist.
+    pub(crate) fn of<'a>(
+        secret: &ObjectKey,
+        objects: impl Iterator<Item = &'a Reduced>,
+        has_nodes: bool,
+    ) -> Self {
+        let mut inventory = Self::default();
+        objects.for_each(|object| inventory.insert(object.about(secret)));
+        // The order of a list.
+        inventory
+            .externals
+            .values_mut()
+            .for_each(|all| all.sort_by(|one, other| one.object.cmp(&other.object)));
+        inventory.link_pods(has_nodes);
         inventory
     }
 
     pub(crate) fn add(&mut self, resource: &Resource, object: &Object) {
-        let metadata = &object.metadata;
         let key = || object.reference(resource.kind);
         match resource.kind {
-            "Pod" => self.add_pod(Pod::new(object)),
-            "Node" => self.nodes.extend([(metadata.name.clone(), silence(object))]),
-            "Event" => self.add_failed_mount(object),
-            "ReplicaSet" => self.replica_set_owners.extend([(key(), object.controller())]),
             "Deployment" | "StatefulSet" | "DaemonSet" => {
                 self.controllers.insert(key(), Controller::new(*resource, object));
             }
             "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
-            "ExternalSecret" => {
-                if let Some((target, external)) = External::new(object, self.now) {
-                    self.externals.entry(target).or_default().push(external);
-                }
-            }
             _ => {}
         }
-        for mention in references::of(resource, object) {
+        self.insert(Reduced::new(resource, object, self.now));
+    }
+
+    fn insert(&mut self, Reduced { role, mentions }: Reduced) {
+        match role {
+            Role::Pod(pod) => self.add_pod(*pod),
+            Role::Node { name, silence } => self.nodes.extend([(name, silence)]),
+            Role::FailedMount { pod_uid, volume, time } => {
+                let last = self.failed_mounts.entry((pod_uid, volume)).or_default();
+                *last = time.max(*last);
+            }
+            Role::ReplicaSet(set) => self.replica_set_owners.extend([*set]),
+            Role::External(target, external) => self.externals.entry(target).or_default().push(*external),
+            Role::None => {}
+        }
+        for mention in mentions {
             self.mentions.entry(mention.secret.clone()).or_default().push(mention);
         }
     }
@@ -101,23 +130,8 @@ impl Inventory {
         self.pods.push(pod);
     }
 
-    /// The kubelet's message starts with `MountVolume.SetUp failed for volume "NAME"`.
-    fn add_failed_mount(&mut self, event: &Object) {
-        if let Some((volume, time)) =
-            string(&event.message).split('"').nth(1).zip(second(&event.last_timestamp))
-        {
-            let key = (string(&event.involved_object["uid"]).to_owned(), volume.to_owned());
-            let last = self.failed_mounts.entry(key).or_default();
-            *last = time.max(*last);
-        }
-    }
-
     /// Completes each pod with its ReplicaSet's owner and its node's state.
-    fn link_pods(&mut self) {
-        let has_nodes = self
-            .searched
-            .iter()
-            .any(|it| it.resource == kinds::NODES.plural && it.result == SearchResult::Searched);
+    fn link_pods(&mut self, has_nodes: bool) {
         for pod in &mut self.pods {
             let listed = self.replica_set_owners.get(&pod.workload);
             if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
@@ -173,13 +187,6 @@ impl Inventory {
         let search = self.searched.iter().rfind(|search| search.resource == resource.plural)?;
         search.is_incomplete().then_some(search.message.as_str())
     }
-}
-
-fn silence(node: &Object) -> Option<String> {
-    let ready = node.condition("Ready");
-    let status = filled(&ready["status"]).filter(|status| *status != "True")?;
-    let why: Vec<&str> = [&ready["reason"], &ready["message"]].into_iter().filter_map(filled).collect();
-    Some(format!("node {} no longer reports, its Ready is {status} ({})", node.metadata.name, why.join(": ")))
 }
 
 struct Lister<'a> {

@@ -74,6 +74,7 @@ impl fmt::Display for Usage {
 }
 
 /// One mention of a Secret.
+#[derive(Clone)]
 pub(crate) struct Mention {
     /// An empty namespace matches every namespace. An empty name matches by `selector`.
     pub(super) secret: ObjectKey,

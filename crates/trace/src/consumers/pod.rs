@@ -10,6 +10,7 @@ use crate::cluster::object::{Object, filled, items, members, second, string};
 use crate::health::Health;
 use crate::restart::RESTARTED_AT;
 
+#[derive(Clone)]
 pub(crate) struct Pod {
     pub(crate) namespace: String,
     pub(crate) name: String,

@@ -5,7 +5,7 @@ mod install;
 mod notify;
 mod plan;
 pub(super) mod process;
-mod start;
+pub(super) mod start;
 pub(super) mod webhook;
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the operator, the webhook and the certcontroller share: probes, metrics, elections and shutdown.
+//! What the operator, the webhook, the certcontroller and the monitor share: probes, metrics, elections and shutdown.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -25,18 +25,18 @@ use crate::signals::{self, Signals};
 use crate::{client, say};
 
 /// A long-running command.
-pub(super) struct Process<'a> {
+pub(crate) struct Process<'a> {
     global: &'a Global,
     flags: &'a ProcessFlags,
     signals: Signals,
-    pub(super) health: Arc<Health>,
-    pub(super) stop: CancellationToken,
+    pub(crate) health: Arc<Health>,
+    pub(crate) stop: CancellationToken,
     /// Ends the probes and metrics, which are still served while the work drains.
     ended: CancellationToken,
 }
 
 impl<'a> Process<'a> {
-    pub(super) fn new(global: &'a Global, flags: &'a ProcessFlags) -> Result<Self, Failure> {
+    pub(crate) fn new(global: &'a Global, flags: &'a ProcessFlags) -> Result<Self, Failure> {
         if flags.metrics_auth && !flags.metrics_secure {
             return Err(Failure::usage(
                 "--metrics-auth requires --metrics-secure, so that tokens are encrypted",
@@ -52,7 +52,7 @@ impl<'a> Process<'a> {
     }
 
     /// Reports the flags that only the operator uses.
-    pub(super) fn ignore_rate_limit(&self) {
+    pub(crate) fn ignore_rate_limit(&self) {
         let flags = self.flags;
         for (name, given) in [("qps", flags.client_qps.is_some()), ("burst", flags.client_burst.is_some())] {
             if given {
@@ -64,7 +64,7 @@ impl<'a> Process<'a> {
     }
 
     /// Starts the metrics and the probes, whose address came from `flag`. Returns their URLs for the user.
-    pub(super) async fn listen(
+    pub(crate) async fn listen(
         &self,
         registry: Arc<Registry>,
         probes: ListenAddress,
@@ -117,7 +117,7 @@ impl<'a> Process<'a> {
     }
 
     /// Runs `work` to its end. A signal cancels [`Self::stop`].
-    pub(super) async fn run(
+    pub(crate) async fn run(
         mut self,
         work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<Exit, Failure> {

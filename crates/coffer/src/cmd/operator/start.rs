@@ -28,7 +28,7 @@ const REQUIRED: [Resource; 3] = [
 ];
 
 /// Fails unless the API server responds and accepts the credentials: waiting cures no wrong configuration.
-pub(super) async fn connect(config: &Config, clock: &dyn Clock) -> Result<Server, Failure> {
+pub(crate) async fn connect(config: &Config, clock: &dyn Clock) -> Result<Server, Failure> {
     let server = Server::of(config.clone()).await?;
     let url = &server.url;
     let response = tokio::select! {

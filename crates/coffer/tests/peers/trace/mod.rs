@@ -3,6 +3,7 @@
 
 mod consumers;
 mod health;
+mod monitor;
 mod references;
 mod restarts;
 mod sources;

@@ -1,0 +1,44 @@
+//! `coffer monitor`.
+
+use std::sync::Arc;
+
+use coffer_runtime::metrics::Registry;
+use coffer_trace::monitor::{Monitor, Settings};
+use coffer_trace::text::printable;
+
+use super::operator::process::Process;
+use super::operator::start;
+use crate::cli::{Global, monitor};
+use crate::exit::{Exit, Failure};
+use crate::{client, say};
+
+/// Runs until a signal arrives.
+pub(crate) async fn run(global: &Global, flags: &monitor::Monitor) -> Result<Exit, Failure> {
+    let process = Process::new(global, &flags.process)?;
+    process.ignore_rate_limit();
+    let mut options = super::trace::inferring(global, &flags.inference);
+    options.expiry_warning = flags.expires_within;
+    let server = start::connect(&client::configuration(global)?, &*options.clock).await?;
+    let mut settings = Settings::default();
+    settings.namespace = global.namespace.clone().unwrap_or_default();
+    settings.metadata_only = flags.metadata_only;
+    (settings.max_secrets, settings.max_namespaces) = (flags.max_secrets, flags.max_namespaces);
+    let scope = match settings.namespace.as_str() {
+        "" => "all namespaces".to_owned(),
+        namespace => format!("namespace {}", printable(namespace)),
+    };
+    let monitor = Monitor::new(server.client, options, settings);
+    if monitor.lacks_namespace().await {
+        return Err(Failure::unreachable(format!("{scope} does not exist")).next("check --namespace"));
+    }
+    let registry = Arc::<Registry>::default();
+    monitor.export(&registry, &process.health);
+    let endpoints = process.listen(registry, flags.healthz_addr, "--healthz-addr").await?;
+    say(&format!("coffer: the monitor watches {scope} of {} until Ctrl-C; {endpoints}", server.url));
+    let stop = process.stop.clone();
+    let work = async {
+        stop.run_until_cancelled(monitor.run()).await;
+        Ok(())
+    };
+    process.run(work).await
+}

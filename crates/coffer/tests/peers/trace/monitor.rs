@@ -1,0 +1,212 @@
+//! `coffer monitor`, compared with `coffer trace -A`. It has its own server, which it stops.
+
+use std::collections::BTreeMap;
+
+use coffer_sim::pages;
+use coffer_sim::peers::{free_port, request};
+
+use super::*;
+
+/// Short, so that a mounted file becomes current without an event, and long enough to be seen as unknown.
+const INFERENCE: &str = "--kubelet-sync-period=4s";
+
+/// Series without the prefix `coffer_monitor_` and the quotes of their labels, if they are not 0.
+type Series = BTreeMap<String, i64>;
+
+struct Monitor {
+    process: Process,
+    metrics: String,
+    health: String,
+    _directory: tempfile::TempDir,
+}
+
+impl Monitor {
+    fn start(ns: &Namespace<'_>, flags: &[&str]) -> Self {
+        let [metrics, health] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let (mut command, directory) = (crate::loud(), tempfile::tempdir().expect("a directory"));
+        command
+            .args(["monitor", INFERENCE, "--metrics-addr", &metrics, "--healthz-addr", &health])
+            .args(flags);
+        let process = Process::start("monitor", command.env("KUBECONFIG", &ns.kubeconfig), directory.path());
+        until("the monitor", || process.log().contains("until Ctrl-C").then_some(()));
+        Self { process, metrics, health, _directory: directory }
+    }
+
+    fn series(&self) -> Series {
+        let text =
+            request(&format!("http://{}", self.metrics), "GET", "/metrics", &[], "").expect("metrics").body;
+        [OLD, NEW].iter().for_each(|value| Mark::new(value).assert_absent("the metrics", &text));
+        let lines = text.lines().filter_map(|line| line.strip_prefix("coffer_monitor_")?.rsplit_once(' '));
+        let series = lines.map(|(name, value)| (name.replace('"', ""), value.parse().expect("an integer")));
+        series.filter(|(_, value)| *value != 0).collect()
+    }
+
+    fn probe(&self, path: &str) -> u16 {
+        request(&format!("http://{}", self.health), "GET", path, &[], "").expect("a response").status
+    }
+
+    /// Waits until all `names` are present.
+    fn await_series(&self, names: &[&str]) -> Series {
+        let has_all = |series: &Series| names.iter().all(|name| series.contains_key(*name));
+        until(&names.join(" and "), || Some(self.series()).filter(has_all))
+    }
+
+    /// Waits until the series `name` is present and all gauges equal the rows of `trace -A`.
+    fn await_agreement(&self, ns: &Namespace<'_>, name: &str) {
+        let mut attempts = 0;
+        until(&format!("agreement on {name}"), || {
+            let mut actual = self.await_series(&["complete", name]);
+            actual.retain(|name, _| {
+                !["complete", "watch", "evaluations"].iter().any(|it| name.starts_with(it))
+            });
+            let listing = ns.run(&format!("trace -A -o json {INFERENCE}")).stdout;
+            let expected = gauges(&serde_json::from_str(&listing).expect("JSON"));
+            // The two differ for a moment after each change. The last attempt shows how.
+            attempts += 1;
+            assert!(
+                actual == expected || attempts < 30,
+                "the monitor has {actual:#?}, trace has {expected:#?}"
+            );
+            (actual == expected).then_some(())
+        });
+    }
+}
+
+/// The gauges that `docs/monitor.md` promises for a listing in which every certificate is near its expiry.
+fn gauges(listing: &Value) -> Series {
+    let mut series = Series::new();
+    for row in listing["secrets"].as_array().expect("rows") {
+        let text = |field: &str| row[field].as_str().expect(field);
+        let number = |field: &str| row[field].as_i64().expect(field);
+        let second = |field: &str| text(field).parse().map_or(0, jiff::Timestamp::as_second);
+        let (verdict, expiry) = (text("verdict"), second("certificateExpires"));
+        let (missing, unsynced) = (row["missing"] == true, !["", "synced"].contains(&text("sync")));
+        let mut totals = vec![
+            ("secrets", format!(",verdict={verdict}"), 1),
+            ("missing_secrets", String::new(), missing.into()),
+            ("sync_problems", String::new(), unsynced.into()),
+            ("expiring_certificates", String::new(), expiry.min(1)),
+        ];
+        let mut details = vec![
+            ("verdict", format!(",verdict={verdict}"), 1),
+            ("missing", String::new(), missing.into()),
+            ("sync_problem", format!(",reason={}", text("sync")), unsynced.into()),
+            ("changed_timestamp_seconds", String::new(), second("changed")),
+            ("expiry_timestamp_seconds", String::new(), expiry),
+        ];
+        for (state, pods) in [
+            ("stale", number("stalePods") - number("failingPods")),
+            ("failing", number("failingPods")),
+            ("unready", number("unreadyPods")),
+            ("unknown", number("unknownPods") - number("unreadyPods")),
+        ] {
+            totals.push(("consumers", format!(",state={state}"), pods));
+            details.push(("consumers", format!(",state={state}"), pods));
+        }
+        let (namespace, name) = (text("namespace"), text("name"));
+        for (metric, labels, value) in totals {
+            *series.entry(format!("{metric}{{namespace={namespace}{labels}}}")).or_default() += value;
+        }
+        for (metric, labels, value) in details.into_iter().filter(|_| verdict != "current" || expiry != 0) {
+            series.insert(format!("secret_{metric}{{namespace={namespace},secret={name}{labels}}}"), value);
+        }
+    }
+    series.retain(|_, value| *value != 0);
+    series
+}
+
+#[test]
+fn the_monitors_gauges_equal_trace_through_a_rotation_and_an_outage() {
+    let etcd = Etcd::start();
+    // Otherwise open watches delay its exit.
+    let more = ["--shutdown-watch-termination-grace-period=1s".to_owned()];
+    let mut server =
+        KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
+    let ns = admin(&server, &etcd);
+    let monitor = Monitor::start(&ns, &[]);
+    a_rotation(&ns, &monitor);
+    other_problems(&ns, &monitor);
+    metadata_only(&ns);
+    a_forbidden_watch(&ns);
+    assert_eq!(Namespace { name: "misspelt", ..ns }.run("monitor --metrics-addr=0 --healthz-addr=0").code, 3);
+
+    server.end();
+    let series = monitor.await_series(&["watch{resource=pods,state=failed}"]);
+    assert!(!series.keys().any(|name| name == "complete" || name.contains("current")), "{series:?}");
+    assert_eq!([monitor.probe("/readyz"), monitor.probe("/healthz")], [500, 200]);
+    etcd.ctl(&["del", "/registry/secrets/default/db"]);
+    server.restart();
+    monitor.await_agreement(&admin(&server, &etcd), "secret_missing{namespace=default,secret=db}");
+    [OLD, NEW].iter().for_each(|value| Mark::new(value).assert_absent("the log", monitor.process.log()));
+}
+
+fn admin<'a>(server: &'a KubeApiserver, etcd: &'a Etcd) -> Namespace<'a> {
+    Namespace { server, etcd, name: "default", kubeconfig: server.kubeconfig().into() }
+}
+
+fn a_rotation(ns: &Namespace<'_>, monitor: &Monitor) {
+    let consumers = |state: &str| format!("secret_consumers{{namespace=default,secret=db,state={state}}}");
+    ns.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    ns.secret("db");
+    next_second();
+    ns.deployment("web", json!({}), &variable(&["db"], "a"));
+    ns.pod(json!({"name": "files"}), &mount());
+    monitor.await_agreement(ns, "secrets{namespace=default,verdict=current}");
+    assert_eq!(monitor.probe("/readyz"), 200);
+
+    next_second();
+    ns.rotate("db");
+    monitor.await_series(&[&consumers("stale"), &consumers("unknown")]);
+    monitor.await_agreement(ns, &consumers("stale"));
+    until("the kubelet's period", || (!monitor.series().contains_key(&consumers("unknown"))).then_some(()));
+    monitor.await_agreement(ns, &consumers("stale"));
+
+    ns.kubectl("delete pod web --force");
+    monitor.await_agreement(ns, "secrets{namespace=default,verdict=unknown}");
+    ns.deployment("web", json!({}), &variable(&["db"], "a"));
+    let container = |state: Value| json!({"containerStatuses": [{"name": "c", "state": state}]});
+    for (reason, state) in [("ContainerCreating", "unready"), ("CrashLoopBackOff", "failing")] {
+        ns.status("pod/web", container(json!({"waiting": {"reason": reason}})));
+        monitor.await_agreement(ns, &consumers(state));
+    }
+    ns.status("pod/web", container(json!({"running": {"startedAt": jiff::Timestamp::now().to_string()}})));
+    monitor.await_agreement(ns, "secrets{namespace=default,verdict=current}");
+}
+
+/// An expired certificate in a second namespace, and an ExternalSecret whose CRD is newer than the monitor.
+fn other_problems(ns: &Namespace<'_>, monitor: &Monitor) {
+    monitor.await_series(&["watch{resource=externalsecrets,state=notInstalled}"]);
+    let crd = pages::path("deploy/crds/external-secrets.io_externalsecrets.yaml");
+    ns.kubectl(&format!("create --validate=false -f {}", crd.display()));
+    ns.kubectl("wait --for=condition=Established crd --all --timeout=170s");
+    ns.apply(&sources::external("synced", "store", "key"));
+
+    let mut parameters = rcgen::CertificateParams::default();
+    parameters.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let certificate = parameters.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("signed");
+    Namespace { name: "kube-public", ..ns.clone() }.apply(&json!({"apiVersion": "v1", "kind": "Secret",
+        "metadata": {"name": "tls"}, "stringData": {"tls.crt": certificate.pem()}}));
+    monitor.await_agreement(ns, "expiring_certificates{namespace=kube-public}");
+    monitor.await_agreement(ns, "secret_sync_problem{namespace=default,secret=synced,reason=failed}");
+}
+
+fn metadata_only(ns: &Namespace<'_>) {
+    let monitor = Monitor::start(ns, &["--metadata-only"]);
+    let series = monitor.await_series(&["complete", "secrets{namespace=kube-public,verdict=unchecked}"]);
+    assert!(!series.keys().any(|name| name.contains("current") || name.contains("expir")), "{series:?}");
+}
+
+/// The user may list pods but not watch them, and may not request the kinds that are not installed.
+fn a_forbidden_watch(ns: &Namespace<'_>) {
+    let user = ns.restricted("pods");
+    ns.kubectl("create role watch --verb=list,watch --resource=secrets");
+    ns.kubectl("create rolebinding watch --role=watch --user=default");
+    let monitor = Monitor::start(&user, &["-n", ns.name]);
+    let series = monitor.await_series(&[
+        "watch{resource=pods,state=forbidden}",
+        "watch{resource=gateways,state=notInstalled}",
+        "secrets{namespace=default,verdict=unknown}",
+    ]);
+    assert!(!series.keys().any(|name| name == "complete" || name.contains("current")), "{series:?}");
+    assert_eq!(monitor.probe("/readyz"), 500);
+}

@@ -1,0 +1,127 @@
+//! An object reduced to what verdicts depend on, and its links to other objects. Pure.
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_types::time::Timestamp;
+
+use super::object::{Object, filled, second, string};
+use super::references::{self, Mention};
+use crate::consumers::pod::Pod;
+use crate::source::External;
+
+/// Any object but a Secret.
+pub(crate) struct Reduced {
+    pub(super) role: Role,
+    pub(super) mentions: Vec<Mention>,
+}
+
+/// What an object contributes besides its mentions.
+#[derive(Clone)]
+pub(super) enum Role {
+    Pod(Box<Pod>),
+    /// With the reason if it is not ready.
+    Node {
+        name: String,
+        silence: Option<String>,
+    },
+    FailedMount {
+        pod_uid: String,
+        volume: String,
+        time: i64,
+    },
+    /// With its owner.
+    ReplicaSet(Box<(ObjectRef, Option<ObjectRef>)>),
+    /// With its target.
+    External(ObjectKey, Box<External>),
+    None,
+}
+
+/// Something that affects the verdicts on a pod, and that other objects describe.
+#[derive(Hash)]
+pub(crate) enum Context<'a> {
+    Node(&'a str),
+    /// By the pod's UID.
+    Mounts(&'a str),
+    Controller(&'a ObjectRef),
+}
+
+impl Reduced {
+    pub(crate) fn new(resource: &Resource, object: &Object, now: Timestamp) -> Self {
+        let role = match resource.kind {
+            "Pod" => Role::Pod(Box::new(Pod::new(object))),
+            "Node" => Role::Node { name: object.metadata.name.clone(), silence: silence(object) },
+            "Event" => failed_mount(object).unwrap_or(Role::None),
+            "ReplicaSet" => {
+                Role::ReplicaSet(Box::new((object.reference(resource.kind), object.controller())))
+            }
+            "ExternalSecret" => External::new(object, now)
+                .map_or(Role::None, |(target, external)| Role::External(target, Box::new(external))),
+            _ => Role::None,
+        };
+        let mut mentions = references::of(resource, object);
+        mentions.shrink_to_fit();
+        Self { role, mentions }
+    }
+
+    /// A copy without the mentions of other Secrets.
+    pub(super) fn about(&self, secret: &ObjectKey) -> Self {
+        let mentions = self.mentions.iter().filter(|mention| mention.secret == *secret);
+        Self { role: self.role.clone(), mentions: mentions.cloned().collect() }
+    }
+
+    /// The Secrets that it uses, writes or names, with repetitions. Mentions that match by label or in every
+    /// namespace are left out: they require nothing, so they change no verdict.
+    pub(crate) fn secrets(&self) -> Vec<ObjectKey> {
+        let mut keys = match &self.role {
+            Role::Pod(pod) => pod.uses.iter().map(|it| ObjectKey::new(&pod.namespace, &it.secret)).collect(),
+            Role::External(target, _) => vec![target.clone()],
+            _ => Vec::new(),
+        };
+        let mentioned = self.mentions.iter().map(|mention| &mention.secret);
+        keys.extend(mentioned.filter(|key| !key.namespace.is_empty() && !key.name.is_empty()).cloned());
+        keys
+    }
+
+    pub(crate) fn depends_on(&self) -> Vec<Context<'_>> {
+        match &self.role {
+            Role::Pod(pod) if !pod.uses.is_empty() => {
+                vec![Context::Node(&pod.node), Context::Mounts(&pod.uid), Context::Controller(&pod.workload)]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    pub(crate) fn describes(&self) -> Option<Context<'_>> {
+        match &self.role {
+            Role::Node { name, .. } => Some(Context::Node(name)),
+            Role::FailedMount { pod_uid, .. } => Some(Context::Mounts(pod_uid)),
+            Role::ReplicaSet(set) => Some(Context::Controller(&set.0)),
+            Role::Pod(_) | Role::External(..) | Role::None => None,
+        }
+    }
+
+    /// Whether a later version of a node or a ReplicaSet says the same about its pods, as it mostly does.
+    pub(crate) fn describes_as(&self, later: &Self) -> bool {
+        match (&self.role, &later.role) {
+            (Role::Node { silence: one, .. }, Role::Node { silence: other, .. }) => one == other,
+            (Role::ReplicaSet(one), Role::ReplicaSet(other)) => one == other,
+            _ => false,
+        }
+    }
+}
+
+fn silence(node: &Object) -> Option<String> {
+    let ready = node.condition("Ready");
+    let status = filled(&ready["status"]).filter(|status| *status != "True")?;
+    let why: Vec<&str> = [&ready["reason"], &ready["message"]].into_iter().filter_map(filled).collect();
+    Some(format!("node {} no longer reports, its Ready is {status} ({})", node.metadata.name, why.join(": ")))
+}
+
+/// The kubelet's message starts with `MountVolume.SetUp failed for volume "NAME"`.
+fn failed_mount(event: &Object) -> Option<Role> {
+    Some(Role::FailedMount {
+        pod_uid: string(&event.involved_object["uid"]).to_owned(),
+        volume: string(&event.message).split('"').nth(1)?.to_owned(),
+        time: second(&event.last_timestamp)?,
+    })
+}

@@ -1,0 +1,215 @@
+//! Keeps the verdicts of a [`listing`](crate::listing) up to date from watches, and exports them as metrics.
+//!
+//! `index` finds the objects that concern a Secret, `status` evaluates them, `state` decides when, and `metrics`
+//! exports the results. Only this file does I/O. It writes nothing, and reduces each Secret as it arrives to an
+//! outline without values.
+
+mod index;
+mod metrics;
+mod state;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_runtime::health::Health;
+use coffer_runtime::informer::{Change, Kept};
+use coffer_runtime::metrics::Registry;
+use coffer_types::time::Timestamp;
+use futures::future::{BoxFuture, join_all};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::{DynamicObject, PartialObjectMeta};
+use kube::{Client, Error};
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use self::state::State;
+use crate::Options;
+use crate::cluster::reduced::Reduced;
+use crate::cluster::watch::{self, Phase, Watch};
+use crate::cluster::{kinds, list};
+use crate::secret::{Outline, Secret};
+
+/// Changes are collected for this time.
+const TICK: Duration = Duration::from_secs(1);
+/// The pause between two requests for the API server's time, and the limit of each.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+/// The name under which those requests appear among the watches.
+const DISCOVERY: &str = "discovery";
+
+/// The monitor's scope and limits.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The namespace, or "" for all. Nothing outside a namespace is watched.
+    pub namespace: String,
+    /// Whether only the metadata of Secrets is requested.
+    pub metadata_only: bool,
+    /// The number of Secrets that can have series of their own.
+    pub max_secrets: usize,
+    /// The number of namespaces that can have series of their own.
+    pub max_namespaces: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { namespace: String::new(), metadata_only: false, max_secrets: 1000, max_namespaces: 1000 }
+    }
+}
+
+/// The watches and their verdicts.
+pub struct Monitor {
+    client: Client,
+    options: Options,
+    settings: Settings,
+    /// Those besides Secrets.
+    resources: Vec<Resource>,
+    state: Arc<Mutex<State>>,
+    /// The milliseconds by which the API server's clock is ahead.
+    skew: AtomicI64,
+}
+
+impl Monitor {
+    /// A monitor that has seen nothing yet.
+    pub fn new(client: Client, options: Options, settings: Settings) -> Self {
+        let mut resources = kinds::all();
+        resources.retain(|resource| resource.namespaced || settings.namespace.is_empty());
+        let watches = resources.iter().map(|resource| resource.plural).chain([SECRETS.plural, DISCOVERY]);
+        let state = Arc::new(Mutex::new(State::new(&settings.namespace, watches)));
+        Self { client, options, settings, resources, state, skew: AtomicI64::new(0) }
+    }
+
+    /// Whether the API server reports that the namespace does not exist. Its watches would succeed and be empty.
+    pub async fn lacks_namespace(&self) -> bool {
+        let path = NAMESPACES.path("", &self.settings.namespace, "");
+        !self.settings.namespace.is_empty()
+            && matches!(list::get::<IgnoredAny>(&self.client, &path).await, Err(Error::Api(status)) if status.code == 404)
+    }
+
+    /// Adds the metrics to `registry`, and to `health` a readiness check that fails unless all watches are current.
+    pub fn export(&self, registry: &Registry, health: &Health) {
+        let (state, settings) = (self.state.clone(), self.settings.clone());
+        let families = metrics::Families::new(registry);
+        registry.on_render(move || families.set(&state.lock(), &settings));
+        let state = self.state.clone();
+        health.add("watches", move || state.lock().is_complete());
+    }
+
+    /// Runs until it is dropped.
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let objects = join_all(self.resources.iter().map(|resource| self.watch_objects(*resource)));
+            tokio::join!(self.watch_secrets(), objects, self.heartbeat(), self.evaluate());
+        })
+    }
+
+    fn watch(&self, resource: Resource) -> Watch<'_> {
+        Watch {
+            client: &self.client,
+            clock: &*self.options.clock,
+            namespace: &self.settings.namespace,
+            resource,
+        }
+    }
+
+    fn watch_objects(&self, resource: Resource) -> BoxFuture<'_, ()> {
+        let keep = move |object| reduce(&resource, object, self.now());
+        let changed = |change: Change<'_, Reduced>| self.state.lock().replace_object(change.old, change.new);
+        let report = move |phase, error: &str| self.report(resource.plural, phase, error);
+        Box::pin(self.watch(resource).run(keep, changed, report))
+    }
+
+    fn watch_secrets(&self) -> BoxFuture<'_, ()> {
+        let changed = |change: Change<'_, Outline>| self.state.lock().replace_secret(change.key, change.new);
+        let report = |phase, error: &str| self.report(SECRETS.plural, phase, error);
+        match self.settings.metadata_only {
+            true => Box::pin(self.watch(SECRETS).run(outline_metadata, changed, report)),
+            false => Box::pin(self.watch(SECRETS).run(outline, changed, report)),
+        }
+    }
+
+    fn report(&self, resource: &'static str, phase: Phase, error: &str) {
+        if !self.state.lock().set_phase(resource, phase) {
+            return;
+        }
+        match phase {
+            Phase::Forbidden | Phase::Failed => tracing::warn!(resource, error, "cannot watch; retrying"),
+            _ => tracing::info!(resource, state = phase.name(), "a watch has changed its state"),
+        }
+    }
+
+    /// Follows the clock that dates the objects, and notices a silent server long before a watch times out.
+    async fn heartbeat(&self) {
+        let clock = &self.options.clock;
+        loop {
+            let response = tokio::select! {
+                biased;
+                response = watch::server_time(&self.client) => response,
+                () = clock.sleep(HEARTBEAT) => None,
+            };
+            if let Some(Some(time)) = response {
+                self.skew.store(time.as_millisecond() - clock.now().as_millisecond(), Ordering::Relaxed);
+            }
+            match response {
+                Some(_) => self.report(DISCOVERY, Phase::Watching, ""),
+                None => self.report(DISCOVERY, Phase::Failed, "the API server does not respond"),
+            }
+            clock.sleep(HEARTBEAT).await;
+        }
+    }
+
+    async fn evaluate(&self) {
+        loop {
+            self.options.clock.sleep(TICK).await;
+            let now = self.now().as_second();
+            // Probes and scrapes get the lock between two Secrets.
+            while self.state.lock().evaluate_next(&self.options, now) {}
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        let local = self.options.clock.now();
+        Timestamp::from_millisecond(local.as_millisecond() + self.skew.load(Ordering::Relaxed))
+            .unwrap_or(local)
+    }
+}
+
+fn kept<T>(metadata: ObjectMeta, reduce: impl FnOnce(ObjectMeta) -> T) -> Option<Kept<T>> {
+    let key = ObjectKey::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone()?);
+    Some(Kept { key, resource_version: metadata.resource_version.clone()?, object: reduce(metadata) })
+}
+
+fn reduce(resource: &Resource, object: DynamicObject, now: Timestamp) -> Option<Kept<Reduced>> {
+    let DynamicObject { metadata, mut data, .. } = object;
+    kept(metadata, |metadata| {
+        data["metadata"] = json!(ObjectMeta { managed_fields: None, ..metadata });
+        // Only the metadata of an `Object` is typed, and that has been decoded already.
+        Reduced::new(resource, &serde_json::from_value(data).unwrap_or_default(), now)
+    })
+}
+
+fn outline(DynamicObject { metadata, mut data, .. }: DynamicObject) -> Option<Kept<Outline>> {
+    kept(metadata, |metadata| {
+        data["metadata"] = json!({});
+        let Ok(mut secret) = serde_json::from_value::<Secret>(data) else {
+            return Outline::from_metadata(metadata);
+        };
+        secret.metadata = metadata;
+        without_labels(secret.outline())
+    })
+}
+
+fn outline_metadata(secret: PartialObjectMeta<DynamicObject>) -> Option<Kept<Outline>> {
+    kept(secret.metadata, |metadata| without_labels(Outline::from_metadata(metadata)))
+}
+
+/// Labels take memory and change no verdict.
+fn without_labels(mut outline: Outline) -> Outline {
+    outline.timeline.labels.clear();
+    outline
+}

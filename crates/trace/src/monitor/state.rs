@@ -1,0 +1,127 @@
+//! The status of every Secret, and the schedule of their evaluations. Pure. Times are Unix seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coffer_runtime::api::{ObjectKey, SECRETS};
+
+use super::index::Index;
+use super::status::Status;
+use crate::Options;
+use crate::cluster::reduced::Reduced;
+use crate::cluster::watch::Phase;
+use crate::cluster::{Inventory, kinds};
+use crate::secret::Outline;
+
+/// After an evaluation, a Secret rests one second for so many of its objects. That bounds the work for a Secret
+/// that all pods share, however often they change.
+pub(super) const OBJECTS_PER_SECOND: usize = 1000;
+const AT_ONCE: i64 = i64::MIN;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// "" for all.
+    namespace: String,
+    pub(super) watches: BTreeMap<&'static str, Phase>,
+    /// Whether the nodes have ever been listed.
+    has_nodes: bool,
+    /// Whether the evaluations have caught up since a watch last changed its phase.
+    caught_up: bool,
+    pub(super) index: Index,
+    /// The Secrets that exist or are expected, and those that wait for their first evaluation.
+    entries: BTreeMap<Arc<ObjectKey>, Entry>,
+    /// Each entry, by its `due`.
+    schedule: BTreeSet<(i64, Arc<ObjectKey>)>,
+    pub(super) evaluations: u64,
+}
+
+struct Entry {
+    secret: Option<Arc<Outline>>,
+    status: Option<Box<Status>>,
+    due: i64,
+    /// The earliest time of its next evaluation.
+    rested: i64,
+}
+
+impl State {
+    pub(super) fn new(namespace: &str, watches: impl Iterator<Item = &'static str>) -> Self {
+        let watches = watches.map(|name| (name, Phase::Listing)).collect();
+        Self { namespace: namespace.to_owned(), watches, ..Self::default() }
+    }
+
+    /// Whether the statuses rest on all objects.
+    pub(super) fn is_complete(&self) -> bool {
+        self.caught_up && self.watches.values().all(|phase| phase.is_complete())
+    }
+
+    pub(super) fn statuses(&self) -> impl Iterator<Item = (&ObjectKey, &Status)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((&**key, entry.status.as_deref()?)))
+    }
+
+    /// Returns whether the phase has changed.
+    pub(super) fn set_phase(&mut self, watch: &'static str, phase: Phase) -> bool {
+        if self.watches.insert(watch, phase) == Some(phase) {
+            return false;
+        }
+        self.caught_up = false;
+        if watch == kinds::NODES.plural && phase == Phase::Watching && !self.has_nodes {
+            // From now on, a pod's node can be known not to exist.
+            self.has_nodes = true;
+            Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.touch(key));
+        }
+        true
+    }
+
+    pub(super) fn replace_secret(&mut self, key: &ObjectKey, secret: Option<Arc<Outline>>) {
+        self.touch(key);
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.secret = secret;
+        }
+    }
+
+    /// `old` is the very `new` of the object's previous change.
+    pub(super) fn replace_object(&mut self, old: Option<Arc<Reduced>>, new: Option<Arc<Reduced>>) {
+        self.index.replace(old, new).iter().for_each(|key| self.touch(key));
+    }
+
+    /// Schedules an evaluation.
+    fn touch(&mut self, key: &ObjectKey) {
+        if !self.namespace.is_empty() && key.namespace != self.namespace {
+            return;
+        }
+        let known = self.entries.get_key_value(key);
+        let key = known.map_or_else(|| Arc::new(key.clone()), |(key, _)| key.clone());
+        let new = Entry { secret: None, status: None, due: AT_ONCE, rested: AT_ONCE };
+        let entry = self.entries.entry(key.clone()).or_insert(new);
+        self.schedule.remove(&(entry.due, key.clone()));
+        entry.due = entry.due.min(entry.rested);
+        self.schedule.insert((entry.due, key));
+    }
+
+    /// Evaluates one Secret. Returns false if none is due.
+    pub(super) fn evaluate_next(&mut self, options: &Options, now: i64) -> bool {
+        // A Secret that has not been seen would count as missing.
+        if self.watches.get(SECRETS.plural) != Some(&Phase::Watching) {
+            return false;
+        }
+        let is_due = self.schedule.first().is_some_and(|(due, _)| *due <= now);
+        let Some((_, key)) = is_due.then(|| self.schedule.pop_first()).flatten() else {
+            self.caught_up = true;
+            return false;
+        };
+        let secret = self.entries.remove(&key).and_then(|entry| entry.secret);
+        let objects = self.index.concerning(&key);
+        let rested = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
+            Ok(rest @ 1..) => now + rest,
+            _ => AT_ONCE,
+        };
+        let inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
+        self.evaluations += 1;
+        if secret.is_some() || inventory.expected().contains(&*key) {
+            let (status, due) = Status::forecast(inventory, options, &key, secret.as_deref(), now);
+            self.schedule.insert((due, key.clone()));
+            self.entries.insert(key, Entry { secret, status: Some(Box::new(status)), due, rested });
+        }
+        true
+    }
+}

@@ -1,0 +1,67 @@
+//! The exported part of a Secret's row, and the time for which it holds. Pure. Times are Unix seconds.
+
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+
+use crate::cluster::Inventory;
+use crate::secret::Outline;
+use crate::{ListedSecret, Options, Verdict, judge, row};
+
+/// The seconds that a forecast covers. Only a sync window can change a status and change it back within them.
+pub(super) const HORIZON: i64 = 300;
+/// The label of each of [`Status::consumers`].
+pub(super) const CONSUMER_STATES: [&str; 4] = ["stale", "failing", "unready", "unknown"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Status {
+    pub(super) verdict: Verdict,
+    /// Whether the Secret's data was not read.
+    pub(super) metadata_only: bool,
+    pub(super) consumers: [usize; CONSUMER_STATES.len()],
+    pub(super) missing: bool,
+    pub(super) sync_problem: Option<&'static str>,
+    pub(super) changed: Option<i64>,
+    /// The expiry of a certificate, if that is near or past.
+    pub(super) expiring: Option<i64>,
+}
+
+impl Status {
+    /// The status at `now`, and the time at which to evaluate it again if no object changes.
+    ///
+    /// That time is found by evaluating the future, so that no rule about time is repeated here.
+    pub(super) fn forecast(
+        mut inventory: Inventory,
+        options: &Options,
+        key: &ObjectKey,
+        secret: Option<&Outline>,
+        now: i64,
+    ) -> (Self, i64) {
+        let mut at = |second| {
+            inventory.now = Timestamp::from_second(second).unwrap_or(Timestamp::MAX);
+            Self::new(&inventory, options, key, secret)
+        };
+        let (status, mut holds, mut due) = (at(now), now, now + HORIZON);
+        if at(due) != status {
+            while holds + 1 < due {
+                let middle = holds.midpoint(due);
+                *(if at(middle) == status { &mut holds } else { &mut due }) = middle;
+            }
+        }
+        (status, due)
+    }
+
+    fn new(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option<&Outline>) -> Self {
+        let ListedSecret { row, missing, failing_pods: failing, unready_pods: unready, .. } =
+            row::row(inventory, options, key, secret);
+        let expiry = secret.and_then(|secret| secret.certificate_expiry);
+        Self {
+            verdict: row.verdict,
+            metadata_only: secret.is_some_and(|secret| secret.timeline.metadata_only),
+            consumers: [row.stale_pods - failing, failing, unready, row.unknown_pods - unready],
+            missing,
+            sync_problem: Some(row.sync).filter(|sync| !matches!(*sync, "" | "synced")),
+            changed: secret.and_then(|secret| secret.timeline.last_change()),
+            expiring: expiry.filter(|expiry| judge::certificate(*expiry, inventory, options).is_some()),
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! The state and its metrics, fed with objects as the watches feed them.
+
+use std::collections::HashMap;
+
+use coffer_runtime::api::EVENTS;
+use coffer_runtime::clock::SystemClock;
+use serde_json::Value as Json;
+
+use super::state::OBJECTS_PER_SECOND;
+use super::status::HORIZON;
+use super::*;
+use crate::cluster::kinds::{DEPLOYMENTS, EXTERNAL_SECRETS, NODES, PODS, REPLICA_SETS};
+use crate::text::time;
+
+const NOW: i64 = 10_000;
+const NODE: &str = "n";
+
+struct Cluster {
+    state: State,
+    settings: Settings,
+    objects: HashMap<(&'static str, String), Arc<Reduced>>,
+}
+
+impl Cluster {
+    fn new(settings: Settings) -> Self {
+        let watches = [SECRETS.plural, PODS.plural, NODES.plural];
+        let mut state = State::new(&settings.namespace, watches.into_iter());
+        watches.into_iter().for_each(|watch| assert!(state.set_phase(watch, Phase::Watching)));
+        let mut cluster = Self { state, settings, objects: HashMap::new() };
+        cluster.put(&NODES, NODE, json!({}));
+        cluster
+    }
+
+    fn put(&mut self, resource: &Resource, name: &str, object: Json) {
+        let object = serde_json::from_value(named("ns", name, object)).unwrap();
+        let new = Arc::new(reduce(resource, object, Timestamp::UNIX_EPOCH).unwrap().object);
+        let old = self.objects.insert((resource.plural, name.to_owned()), new.clone());
+        self.state.replace_object(old, Some(new));
+    }
+
+    fn delete(&mut self, resource: &Resource, name: &str) {
+        let old = self.objects.remove(&(resource.plural, name.to_owned()));
+        self.state.replace_object(old, None);
+    }
+
+    fn put_secret(&mut self, namespace: &str, name: &str, secret: Json) {
+        let secret = named(namespace, name, secret);
+        let kept = match self.settings.metadata_only {
+            true => outline_metadata(serde_json::from_value(secret).unwrap()),
+            false => outline(serde_json::from_value(secret).unwrap()),
+        };
+        let Kept { key, object, .. } = kept.unwrap();
+        self.state.replace_secret(&key, Some(Arc::new(object)));
+    }
+
+    /// Returns the number of evaluations.
+    fn evaluate(&mut self, now: i64) -> usize {
+        let options = Options::new(Arc::new(SystemClock::new()));
+        (0..).take_while(|_| self.state.evaluate_next(&options, now)).count()
+    }
+
+    /// The series of one metric that are not 0, without the names of their labels.
+    fn series(&mut self, now: i64, metric: &str) -> Vec<String> {
+        self.evaluate(now);
+        let registry = Registry::default();
+        metrics::Families::new(&registry).set(&self.state, &self.settings);
+        let (text, prefix) = (registry.render(), format!("coffer_monitor_{metric}{{"));
+        let lines = text.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once("} "));
+        let labels = |text: &str| text.split('"').skip(1).step_by(2).collect::<Vec<_>>().join(" ");
+        lines
+            .filter(|(_, value)| *value != "0")
+            .map(|(all, value)| format!("{}={value}", labels(all)))
+            .collect()
+    }
+}
+
+fn named(namespace: &str, name: &str, mut object: Json) -> Json {
+    for (field, value) in [("namespace", namespace), ("name", name), ("uid", name), ("resourceVersion", "1")]
+    {
+        object["metadata"][field] = value.into();
+    }
+    object
+}
+
+/// A Secret whose key `a` was written at `changed`.
+fn secret(changed: i64) -> Json {
+    json!({"data": {"a": "b2xk"}, "metadata": {"creationTimestamp": time(0),
+        "managedFields": [{"manager": "m", "time": time(changed), "fieldsV1": {"f:data": {"f:a": {}}}}]}})
+}
+
+fn pod(container: Json, volumes: Json) -> Json {
+    json!({"metadata": {"creationTimestamp": time(100)},
+        "spec": {"nodeName": NODE, "containers": [container], "volumes": volumes},
+        "status": {"containerStatuses": [{"name": "c", "state": {"running": {"startedAt": time(100)}}}]}})
+}
+
+fn with_variable(secret: &str, key: &str) -> Json {
+    let variable = json!({"name": "A", "valueFrom": {"secretKeyRef": {"name": secret, "key": key}}});
+    pod(json!({"name": "c", "env": [variable]}), json!([]))
+}
+
+fn with_file() -> Json {
+    let container = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+    pod(container, json!([{"name": "v", "secret": {"secretName": "db"}}]))
+}
+
+fn external(ready: &str) -> Json {
+    json!({"spec": {"refreshInterval": "1h", "secretStoreRef": {"name": "s"},
+            "data": [{"secretKey": "a", "remoteRef": {"key": "k"}}]},
+        "status": {"refreshTime": time(NOW), "conditions": [{"type": "Ready", "status": ready}]}})
+}
+
+fn failed_mount() -> Json {
+    json!({"involvedObject": {"uid": "p"}, "lastTimestamp": time(NOW),
+        "message": "MountVolume.SetUp failed for volume \"v\""})
+}
+
+#[test]
+fn verdicts_change_with_time_alone_at_the_right_second() {
+    let mut crashed = with_variable("db", "a");
+    crashed["status"]["containerStatuses"][0] = json!({"name": "c", "state": {"running": {"startedAt": time(NOW)}},
+        "lastState": {"terminated": {"exitCode": 1, "startedAt": time(NOW - 7), "finishedAt": time(NOW)}}});
+    let cases = [
+        ("the kubelet's period", NOW, vec![(PODS, "p", with_file())], 120, ["unknown", "current"]),
+        ("a crash", 0, vec![(PODS, "p", crashed)], 67, ["unknown", "current"]),
+        ("a sync", 0, vec![(EXTERNAL_SECRETS, "db", external("True"))], 3901, ["current", "stale"]),
+        (
+            "a mount",
+            200,
+            vec![(PODS, "p", with_file()), (EVENTS, "e", failed_mount())],
+            600,
+            ["unknown", "current"],
+        ),
+    ];
+    for (case, changed, objects, seconds, [before, after]) in cases {
+        let mut cluster = Cluster::new(Settings::default());
+        cluster.put_secret("ns", "db", secret(changed));
+        objects.into_iter().for_each(|(resource, name, object)| cluster.put(&resource, name, object));
+        let evaluations: usize = (NOW..NOW + seconds).map(|now| cluster.evaluate(now)).sum();
+        assert!(i64::try_from(evaluations).unwrap() <= 1 + seconds / HORIZON, "{case}: {evaluations}");
+        assert_eq!(cluster.series(NOW + seconds - 1, "secrets"), [format!("ns {before}=1")], "{case}");
+        assert_eq!(cluster.series(NOW + seconds, "secrets"), [format!("ns {after}=1")], "{case}");
+    }
+}
+
+#[test]
+fn a_certificate_is_reported_as_it_nears_and_passes_its_expiry() {
+    let (mut cluster, expiry) = (Cluster::new(Settings::default()), NOW + 31 * 86_400);
+    let outline = Outline { certificate_expiry: Some(expiry), ..Secret::default().outline() };
+    cluster.state.replace_secret(&ObjectKey::new("ns", "tls"), Some(Arc::new(outline)));
+    assert_eq!(cluster.series(NOW, "expiring_certificates"), [""; 0]);
+    assert_eq!(cluster.series(expiry, "secret_expiry_timestamp_seconds"), [format!("ns tls={expiry}")]);
+    assert_eq!(cluster.series(expiry, "secret_verdict"), ["ns tls current=1"]);
+    assert_eq!(cluster.series(expiry + 1, "secret_verdict"), ["ns tls stale=1"]);
+}
+
+#[test]
+fn nodes_events_and_replica_sets_reach_the_secrets_of_their_pods() {
+    let mut cluster = Cluster::new(Settings::default());
+    let owned_by = |kind: &str, name: &str| json!([{"kind": kind, "name": name, "controller": true, "apiVersion": "apps/v1", "uid": "u"}]);
+    let mut pod = with_file();
+    pod["metadata"]["ownerReferences"] = owned_by("ReplicaSet", "set");
+    cluster.put_secret("ns", "db", secret(200));
+    cluster.put(&DEPLOYMENTS, "web", json!({"spec": {"replicas": 1, "template": pod}}));
+    cluster.put(&PODS, "p", pod);
+    let lost = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+    let set = json!({"metadata": {"ownerReferences": owned_by("Deployment", "web")}});
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns unknown=1"]);
+    for (resource, name, object, expected) in [
+        (REPLICA_SETS, "set", Some(set), "current"),
+        (NODES, NODE, Some(lost), "unknown"),
+        (NODES, NODE, Some(json!({})), "current"),
+        (EVENTS, "e", Some(failed_mount()), "unknown"),
+        (EVENTS, "e", None, "current"),
+        (NODES, NODE, None, "unknown"),
+    ] {
+        match object {
+            Some(object) => cluster.put(&resource, name, object),
+            None => cluster.delete(&resource, name),
+        }
+        assert_eq!(cluster.series(NOW, "secrets"), [format!("ns {expected}=1")], "{name}");
+    }
+}
+
+#[test]
+fn a_change_evaluates_only_its_own_secret_in_a_crowded_namespace() {
+    let mut cluster = Cluster::new(Settings::default());
+    for name in (0..300).map(|number| format!("app-{number}")) {
+        cluster.put_secret("ns", &name, secret(0));
+        cluster.put(&PODS, &name, with_variable(&name, "a"));
+    }
+    assert_eq!(cluster.evaluate(NOW), 300);
+    cluster.put(&NODES, NODE, json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
+    cluster.put(&PODS, "app-1", with_variable("app-1", "a"));
+    cluster.put_secret("ns", "app-2", secret(NOW));
+    assert_eq!(cluster.evaluate(NOW), 2);
+    assert_eq!(cluster.state.index.concerning(&ObjectKey::new("ns", "app-2")).len(), 2);
+    assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns app-2 stale=1"]);
+}
+
+#[test]
+fn a_secret_that_many_pods_share_rests_between_evaluations() {
+    let mut cluster = Cluster::new(Settings::default());
+    cluster.put_secret("ns", "db", secret(0));
+    (0..2 * OBJECTS_PER_SECOND)
+        .for_each(|pod| cluster.put(&PODS, &pod.to_string(), with_variable("db", "a")));
+    assert_eq!(cluster.evaluate(NOW), 1);
+    cluster.delete(&PODS, "0");
+    assert_eq!([1, 2].map(|later| cluster.evaluate(NOW + later)), [0, 1]);
+}
+
+#[test]
+fn deleted_objects_leave_nothing_behind() {
+    let mut cluster = Cluster::new(Settings::default());
+    cluster.put_secret("ns", "db", secret(0));
+    cluster.put(&PODS, "p", with_file());
+    cluster.state.replace_secret(&ObjectKey::new("ns", "db"), None);
+    assert_eq!(cluster.series(NOW, "secret_missing"), ["ns db=1"]);
+    cluster.delete(&PODS, "p");
+    cluster.delete(&NODES, NODE);
+    assert_eq!(cluster.series(NOW, "secrets"), [""; 0]);
+    assert!(cluster.state.index.is_empty());
+    assert_eq!(cluster.evaluate(NOW + HORIZON), 0);
+}
+
+#[test]
+fn nothing_is_current_or_newly_missing_while_a_watch_is_not() {
+    for phase in [Phase::Listing, Phase::Forbidden, Phase::Failed] {
+        let mut cluster = Cluster::new(Settings::default());
+        cluster.put_secret("ns", "db", secret(0));
+        cluster.state.set_phase(PODS.plural, phase);
+        assert_eq!(cluster.series(NOW, "secrets"), ["ns unknown=1"]);
+        cluster.state.set_phase(PODS.plural, Phase::Watching);
+        assert!(!cluster.state.is_complete(), "before the evaluations");
+        assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"]);
+        cluster.state.set_phase(SECRETS.plural, phase);
+        cluster.put(&PODS, "p", with_variable("unseen", "a"));
+        assert_eq!(cluster.series(NOW, "secrets"), ["ns unknown=1"]);
+    }
+}
+
+#[test]
+fn series_beyond_the_limits_are_counted_and_stale_secrets_come_first() {
+    let mut cluster = Cluster::new(Settings { max_secrets: 1, max_namespaces: 1, ..Settings::default() });
+    ["ns", "x"].into_iter().for_each(|namespace| cluster.put_secret(namespace, "db", secret(NOW)));
+    cluster.put(&PODS, "p", with_file());
+    cluster.put(&EXTERNAL_SECRETS, "later", external("False"));
+    cluster.put_secret("y", "db", secret(NOW));
+    assert_eq!(cluster.series(NOW, "secret_verdict"), ["ns later stale=1"]);
+    assert_eq!(cluster.series(NOW, "secrets"), ["_other current=2", "ns stale=1", "ns unknown=1"]);
+    assert_eq!(cluster.series(NOW, "omitted"), ["namespaces=2", "secrets=1"]);
+    (cluster.settings.max_secrets, cluster.settings.max_namespaces) = (2, 3);
+    assert_eq!(cluster.series(NOW, "omitted"), [""; 0]);
+}
+
+#[test]
+fn metadata_shows_stale_pods_but_proves_no_secret_current_and_no_key_missing() {
+    let mut cluster = Cluster::new(Settings { metadata_only: true, ..Settings::default() });
+    let mut synced = secret(0);
+    synced["metadata"]["annotations"] = json!({"reconcile.external-secrets.io/data-hash": "0".repeat(56)});
+    for (name, secret) in [("rotated", secret(NOW)), ("synced", synced), ("unmanaged", json!({}))] {
+        cluster.put_secret("ns", name, secret);
+        cluster.put(&PODS, name, with_variable(name, "a"));
+    }
+    cluster.put(&EXTERNAL_SECRETS, "synced", external("True"));
+    assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns rotated stale=1", "ns unmanaged unknown=1"]);
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns stale=1", "ns unchecked=1", "ns unknown=1"]);
+}
+
+#[test]
+fn a_secret_outside_the_watched_namespace_is_not_missing() {
+    let mut cluster = Cluster::new(Settings { namespace: "ns".to_owned(), ..Settings::default() });
+    let ingresses = Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
+    let annotations = json!({"nginx.ingress.kubernetes.io/auth-secret": "other/users"});
+    let ingress = json!({"metadata": {"annotations": annotations}, "spec": {"tls": [{"secretName": "tls"}]}});
+    cluster.put(&ingresses, "web", ingress);
+    assert_eq!(cluster.series(NOW, "secret_missing"), ["ns tls=1"]);
+}

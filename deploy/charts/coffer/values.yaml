@@ -146,7 +146,7 @@ podSecurityContext: &podSecurityContext
 metrics: &metrics
   listen:
     port: 8080
-    # HTTPS and authorization exist in the operator, the webhook and the certcontroller.
+    # HTTPS and authorization exist in the operator, the webhook, the certcontroller and the monitor.
     secure:
       enabled: false
       certDir: /etc/tls
@@ -258,6 +258,27 @@ webhook:
 certController:
   create: true
   requeueInterval: 5m
+  rbac:
+    create: true
+  replicaCount: 1
+  livenessProbe: *livenessProbe
+  readinessProbe: *readinessProbe
+  log: *log
+  serviceAccount: *serviceAccount
+  securityContext: *securityContext
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  podDisruptionBudget: *podDisruptionBudget
+  networkPolicy: *networkPolicy
+
+# `coffer monitor`, which needs no other component. To install it alone, also set createOperator, installCRDs,
+# webhook.create and rbac.create to false.
+monitor:
+  create: false
+  # Watches only this namespace, with a Role instead of a ClusterRole.
+  scopedNamespace: ""
+  # Requests no Secret's data, so expiry, edited values and missing keys are not checked. The role stays the same.
+  metadataOnly: false
   rbac:
     create: true
   replicaCount: 1

@@ -1,5 +1,6 @@
 //! The Helm chart and the systemd unit. `cargo xtask conformance install` runs the chart with containers.
 
+mod monitor;
 mod monitoring;
 mod pair;
 
@@ -117,6 +118,7 @@ fn bad_values_are_rejected_with_their_name() {
         ),
         ("networkPolicy.enabled=true", "list its destinations in networkPolicy.egress"),
         ("resources.limit.memory=1Gi", "Additional property limit is not allowed"),
+        ("monitor.metadataonly=true", "Additional property metadataonly is not allowed"),
         ("keyAgent.create=true", "keyAgent.config is required"),
         ("keyAgent.create=true,keyAgent.config=/encryption.yaml", "keyAgent.config: Does not match"),
         ("sync.create=true", "sync.source.servers and sync.target.servers are required"),
@@ -134,7 +136,7 @@ fn every_container_has_valid_arguments_and_probes() {
     let parse = |arguments: &[&str]| run(quiet().args(arguments).arg("--help"));
     assert_eq!(parse(&["operator", "--concurrent=many"]).code, 2);
     for (flags, count) in
-        [("", 3), (EVERYTHING, 6), (eso.as_str(), 3), ("--set=scopedRBAC=true,webhook.create=false", 1)]
+        [("", 3), (EVERYTHING, 7), (eso.as_str(), 3), ("--set=scopedRBAC=true,webhook.create=false", 1)]
     {
         let mut workloads = render(flags);
         workloads.retain(|object| object["spec"]["template"].is_object());

@@ -58,6 +58,66 @@ groups:
         annotations:
           summary: No webhook is running. With failurePolicy Fail, no ExternalSecret or store can be changed.
 
+  - name: coffer-monitor
+    rules:
+      - alert: CofferMonitorIncomplete
+        expr: absent(coffer_monitor_complete{job="coffer-monitor-metrics"} == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No monitor has all its watches, so problems go unnoticed. Its log names the cause.
+      - alert: CofferMonitorOverflow
+        expr: max(coffer_monitor_omitted{job="coffer-monitor-metrics", kind="secrets"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: More Secrets need attention than --max-secrets allows, so some have no alert. Run coffer trace -A.
+      - alert: CofferRotationUnfinished
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="stale"},
+          "namespace", "$1", "exported_namespace", "(.+)")) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Pods may still hold an old value of Secret {{ $labels.namespace }}/{{ $labels.secret }}. Run coffer trace.
+      - alert: CofferConsumersFailing
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="failing"}[5m]),
+          "namespace", "$1", "exported_namespace", "(.+)")) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Pods that use Secret {{ $labels.namespace }}/{{ $labels.secret }} are failing. Run coffer trace.
+      - alert: CofferSecretMissing
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_missing{job="coffer-monitor-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Secret {{ $labels.namespace }}/{{ $labels.secret }} or one of its keys is required and does not exist.
+      - alert: CofferSecretNotSynced
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_sync_problem{job="coffer-monitor-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Secret {{ $labels.namespace }}/{{ $labels.secret }} is not in sync with its ExternalSecret. Run coffer trace.
+      - alert: CofferCertificateExpiring
+        expr: >-
+          max by (namespace, secret) (label_replace(
+          coffer_monitor_secret_expiry_timestamp_seconds{job="coffer-monitor-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) - time() < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate in Secret {{ $labels.namespace }}/{{ $labels.secret }} expires within a week, or has expired.
+
   - name: coffer-key-manager
     rules:
       - alert: CofferKeyManagerDown

@@ -109,7 +109,7 @@ volumeMounts: {{ toJson . }}
 {{- end -}}
 {{- end -}}
 
-{{/* Takes the component's values: the flags that the operator, the webhook and the certcontroller share. */}}
+{{/* Takes the component's values: the flags that the operator, the webhook, the certcontroller and the monitor share. */}}
 {{- define "coffer.processFlags" -}}
 {{- $listen := .metrics.listen -}}
 {{- if and $listen.auth.enabled (not $listen.secure.enabled) -}}
@@ -126,7 +126,7 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- end }}
 {{- end -}}
 
-{{/* Gives the webhook or the certcontroller its probes and the shared flags. */}}
+{{/* Gives the webhook, the certcontroller or the monitor its probes and the shared flags. */}}
 {{- define "coffer.addHealthPort" -}}
 {{- $ready := .values.readinessProbe -}}
 {{- $_ := merge .flags (include "coffer.processFlags" .values | fromYaml) (dict "healthz-addr" (print ($ready.address | default "") ":" (int $ready.port))) -}}

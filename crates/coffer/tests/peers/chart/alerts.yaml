@@ -20,6 +20,11 @@ tests:
       - {series: 'coffer_sync_lag_seconds{job="coffer-sync-metrics"}', values: 300x130}
       - {series: 'coffer_sync_rules_invalid{job="coffer-sync-metrics"}', values: 0x130}
       - {series: 'coffer_sync_differences{job="coffer-sync-metrics", kind="missed"}', values: 0x130}
+      - {series: 'coffer_monitor_complete{job="coffer-monitor-metrics"}', values: 1x130}
+      - {series: 'coffer_monitor_omitted{job="coffer-monitor-metrics", kind="secrets"}', values: 0x130}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="stale"}', values: _x80 3x50}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="unknown"}', values: 3x130}
+      - {series: 'coffer_monitor_secret_expiry_timestamp_seconds{job="coffer-monitor-metrics"}', values: 2000000x130}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 130m, exp_samples: []}
 
@@ -41,6 +46,14 @@ tests:
       - {series: 'coffer_sync_key_problem{job="coffer-sync-metrics", reason="BundleMissing"}', values: 1x130}
       - {series: 'coffer_sync_rules_invalid{job="coffer-sync-metrics"}', values: 1x130}
       - {series: 'coffer_sync_differences{job="coffer-sync-metrics", kind="missed"}', values: 3x130}
+      - {series: 'coffer_monitor_complete{job="coffer-monitor-metrics"}', values: 0x130}
+      - {series: 'coffer_monitor_omitted{job="coffer-monitor-metrics", kind="secrets"}', values: 1x130}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="stale"}', values: 1x130}
+      # Between two crashes, a pod is unready instead.
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="failing"}', values: 1x124 stale 1x5}
+      - {series: 'coffer_monitor_secret_missing{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db"}', values: 1x130}
+      - {series: 'coffer_monitor_secret_sync_problem{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", reason="overdue"}', values: 1x130}
+      - {series: 'coffer_monitor_secret_expiry_timestamp_seconds{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db"}', values: 500000x130}
     promql_expr_test:
       - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
         eval_time: 130m
@@ -53,6 +66,13 @@ tests:
           - {labels: '{alertname="CofferSecretStoreNotReady", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferClusterSecretStoreNotReady"}', value: 1}
           - {labels: '{alertname="CofferWebhookDown"}', value: 1}
+          - {labels: '{alertname="CofferMonitorIncomplete"}', value: 1}
+          - {labels: '{alertname="CofferMonitorOverflow"}', value: 1}
+          - {labels: '{alertname="CofferRotationUnfinished", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferConsumersFailing", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferSecretMissing", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferSecretNotSynced", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferCertificateExpiring", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferKeyManagerDown"}', value: 1}
           - {labels: '{alertname="CofferKeyRotationProblem"}', value: 1}
           - {labels: '{alertname="CofferKeysNotLoaded"}', value: 1}

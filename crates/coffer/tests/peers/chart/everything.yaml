@@ -22,6 +22,7 @@ metrics: &secure
   listen: {secure: {enabled: true}, auth: {enabled: true}}
 webhook: {metrics: *secure, lookaheadInterval: 720h, startupProbe: {enabled: true}}
 certController: {metrics: *secure}
+monitor: {create: true, metadataOnly: true, metrics: *secure, extraArgs: {max-secrets: 50}}
 keyManager:
   create: true
   etcd: {servers: ["https://a.example.com:2379", "https://b.example.com:2379"], secretName: etcd}

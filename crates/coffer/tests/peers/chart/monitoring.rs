@@ -59,10 +59,14 @@ fn registered() -> BTreeMap<String, BTreeSet<String>> {
     );
     let mut up = Coffer::up(loud, &["--poll-interval=100ms"]);
     succeeds(up.ask(&["keys", "rotate", "--wait"]));
+    let kubeconfig = up.kubeconfig().display();
+    let monitor =
+        start("monitor", &format!("monitor --healthz-addr=0 --metrics-addr=0 --kubeconfig={kubeconfig}"));
+    until("the monitor", || monitor.log().contains("the monitor watches").then_some(()));
     up.end();
     until("the replicator", || sync.log().contains("Start Sync update").then_some(()));
     until("the webhook", || webhook.log().contains("the webhook listens").then_some(()));
-    let log = [up.log(), sync.log(), webhook.log()].concat();
+    let log = [up.log(), sync.log(), webhook.log(), monitor.log()].concat();
     let line = Regex::new(r#"registered a metric name="(\w+)" .* labels="(.*)" help="#).expect("a pattern");
     let labels = |text: &str| text.split(", ").map(str::to_owned).collect();
     line.captures_iter(&log).map(|found| (found[1].to_owned(), labels(&found[2]))).collect()

@@ -13,7 +13,7 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
     Cluster::start(setup)?.supervise(&["python3", "peers/trace/matrix.py"])
 }
 
-/// Compares `trace -A` with kubectl, with so many Secrets and as many pods.
+/// Compares `trace -A` with kubectl and measures the monitor, with so many Secrets and as many pods.
 pub(crate) fn bench(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl"])?;
     let coffer = crate::bench::binary()?;

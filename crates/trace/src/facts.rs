@@ -12,6 +12,8 @@ use crate::consumers::Holder;
 use crate::copies::OtherCopy;
 use crate::csi::Mount;
 use crate::health::Vacancy;
+use crate::holders::Match;
+use crate::holders::unchecked::{Acknowledged, UncheckedHolder};
 use crate::judge::Conclusion;
 use crate::owner::{OwnerCondition, OwnerStatus};
 use crate::restart::Decision;
@@ -36,7 +38,15 @@ pub(crate) struct Facts<'a> {
     pub(crate) decisions: Vec<Decision<'a>>,
     pub(crate) vacancies: Vec<Vacancy<'a>>,
     pub(crate) referrers: Vec<Referrer<'a>>,
+    /// The references that were found by a search, rather than known from the API.
+    pub(crate) matches: Vec<Match>,
+    pub(crate) acknowledged: Acknowledged,
+    pub(crate) unchecked: Vec<UncheckedHolder>,
     pub(crate) copies: Vec<OtherCopy>,
+    /// The Secret that a controller copies into this one, compared with it.
+    pub(crate) origin: Option<(Verdict, String)>,
+    /// The lists of the searches for references and copies.
+    pub(crate) searched_widely: Vec<Search>,
     pub(crate) searched: Vec<Search>,
     /// The gaps that were noticed while gathering.
     pub(crate) not_checked: Vec<String>,
@@ -54,6 +64,9 @@ pub struct Trace {
     /// The conditions of `life.owner`, if that is a custom resource other than an ExternalSecret.
     #[serde(rename = "ownerConditions")]
     pub owner_conditions: Vec<OwnerCondition>,
+    /// The objects that may hold the value, and that trace cannot evaluate.
+    #[serde(rename = "uncheckedHolders")]
+    pub unchecked_holders: Vec<UncheckedHolder>,
     /// The kind of each item of `life.consumers`.
     #[serde(skip)]
     kinds: Vec<UseKind>,
@@ -85,14 +98,19 @@ impl Trace {
             findings,
             not_checked,
             workloads: workloads(facts.decisions, &facts.vacancies),
-            references: facts.referrers.iter().map(Into::into).collect(),
+            references: facts
+                .referrers
+                .iter()
+                .map(Into::into)
+                .chain(facts.matches.iter().map(Into::into))
+                .collect(),
             copies: facts.copies.into_iter().map(Into::into).collect(),
-            searched: facts.searched,
+            searched: [facts.searched, facts.searched_widely].concat(),
             verdict,
             summary,
         };
         let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
-        Self { life, owner_conditions, kinds, verify: facts.verify }
+        Self { life, owner_conditions, unchecked_holders: facts.unchecked, kinds, verify: facts.verify }
     }
 
     /// The consumers that use the Secret in this way.

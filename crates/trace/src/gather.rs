@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coffer_http::Proxies;
-use coffer_runtime::api::{ApiError, ObjectKey, percent_encode};
+use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
 use coffer_runtime::clock::SystemClock;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
@@ -12,17 +12,22 @@ use serde::Deserialize;
 
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::{Evaluator, Holder};
-use crate::copies::{self, CopyKind, OtherCopy};
+use crate::copies::follow::{self, Followed, Follower};
+use crate::copies::scan::Scan;
+use crate::copies::values::Needles;
+use crate::copies::{CopyKind, OtherCopy, manifests};
 use crate::facts::Facts;
+use crate::holders::unchecked::{self, Acknowledged};
+use crate::holders::{self, Confidence, Match, Matches};
 use crate::judge::Judge;
 use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
-use crate::{AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, health, source};
+use crate::{
+    AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, health, judge, source, text,
+};
 
-/// The number of other Secrets with the same remote key that are compared, unless copies are followed.
-const MAX_SIBLINGS: usize = 20;
-/// Those that are checked at once.
+/// The copies that are traced at once.
 const CONCURRENT: usize = 4;
 
 /// Whether [`life`] reads external stores.
@@ -83,10 +88,35 @@ pub fn report<'a>(
             subjects.push(Subject::read_again(client, key, options.recent_reads.as_deref()).await?);
         }
         let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
-        let mut traces = Vec::new();
         for subject in &subjects {
             subject.add_owner(client, &mut inventory).await;
-            traces.push(Tracer { client, options, inventory: &inventory }.trace(subject).boxed().await);
+        }
+        let table = &*options.reference_table;
+        let (needles, scan) = match &options.value_search {
+            Some(search) => {
+                let needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
+                let scan = Scan::read(client, namespace, table, &needles).await;
+                (needles, scan)
+            }
+            None => Default::default(),
+        };
+        let mut copies = Vec::new();
+        for (index, subject) in subjects.iter().enumerate() {
+            copies.push(
+                Follower { client, options, inventory: &inventory, scan: &scan }
+                    .copies(subject, index)
+                    .boxed()
+                    .await,
+            );
+        }
+        let followed =
+            copies.iter().flatten().filter_map(|it| it.subject.as_ref()).filter(|_| options.follow_copies);
+        let wanted = subjects.iter().chain(followed).map(|it| it.key.clone()).collect();
+        let matches = holders::search(client, namespace, table, &wanted).await;
+        let tracer = Tracer { client, options, inventory: &inventory, matches: &matches, scan: &scan };
+        let mut traces = Vec::new();
+        for (index, (subject, copies)) in subjects.iter().zip(copies).enumerate() {
+            traces.push(tracer.trace(subject, needles.get(index), copies).boxed().await);
         }
         Ok(Traces::new(traces))
     })
@@ -96,6 +126,8 @@ pub fn report<'a>(
 pub(crate) struct Subject {
     pub(crate) key: ObjectKey,
     pub(crate) secret: Option<Secret>,
+    /// Its preceding versions, newest first.
+    pub(crate) earlier: Vec<Secret>,
     pub(crate) timeline: Option<Timeline>,
     /// Whether the server failed to decrypt or decode it.
     pub(crate) unreadable: bool,
@@ -106,7 +138,7 @@ impl Subject {
         Self::read_again(client, key, None).await
     }
 
-    async fn read_again(
+    pub(crate) async fn read_again(
         client: &Client,
         key: ObjectKey,
         recent: Option<&RecentReads>,
@@ -115,11 +147,12 @@ impl Subject {
             Err(error) if is_unreadable(&error) => (None, true),
             other => (other?, false),
         };
-        let timeline = match &secret {
-            Some(secret) => Some(Timeline::new(secret, &secret.history(client, recent).await)),
-            None => None,
+        let earlier = match &secret {
+            Some(secret) => secret.history(client, recent).await,
+            None => Vec::new(),
         };
-        Ok(Self { key, secret, timeline, unreadable })
+        let timeline = secret.as_ref().map(|secret| Timeline::new(secret, &earlier));
+        Ok(Self { key, secret, earlier, timeline, unreadable })
     }
 
     /// Reads the owning ExternalSecret for a caller who may get it but not list it.
@@ -137,15 +170,18 @@ impl Subject {
     }
 }
 
+#[derive(Clone, Copy)]
 struct Tracer<'a> {
     client: &'a Client,
     options: &'a Options,
     inventory: &'a Inventory,
+    matches: &'a Matches,
+    scan: &'a Scan,
 }
 
 impl Tracer<'_> {
-    async fn trace(&self, subject: &Subject) -> Trace {
-        let Self { client, options, inventory } = *self;
+    async fn trace(&self, subject: &Subject, needles: Option<&Needles>, copies: Vec<Followed>) -> Trace {
+        let Self { client, options, inventory, matches, scan } = *self;
         let (key, secret) = (&subject.key, subject.secret.as_ref());
         let mut facts = self.delivery(subject, inventory).await;
         if secret.is_some() || subject.unreadable {
@@ -164,12 +200,19 @@ impl Tracer<'_> {
                 None => at_rest(client, key).await,
             };
         }
-        let siblings = copies::siblings(inventory, key);
-        let checked =
-            futures::stream::iter(0..siblings.len()).map(|index| self.sibling(&siblings[index], index));
-        facts.copies = checked.buffered(CONCURRENT).collect().await;
-        facts.copies.extend(secret.and_then(|secret| copies::last_applied(secret, options)));
-        let (releases, search) = copies::helm(client, options, key, secret).await;
+        facts.origin = self.origin(secret).await;
+        facts.matches = self.matches_of(subject);
+        facts.acknowledged = Acknowledged::new(&options.acknowledged, &key.namespace, secret);
+        let mut holders: Vec<Match> =
+            unchecked::among(&facts.referrers).chain(facts.matches.clone()).collect();
+        holders.extend(copies.iter().flat_map(|it| self.holders_of(it)));
+        facts.unchecked = facts.acknowledged.holders(holders);
+        let checked: Vec<_> = copies.into_iter().map(|it| self.copy(it).boxed()).collect();
+        facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
+        facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
+        facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
+        facts.copies.extend(secret.and_then(|secret| manifests::last_applied(secret, options)));
+        let (releases, search) = manifests::helm(client, options, key, secret).await;
         facts.copies.extend(releases);
         facts.searched.push(search);
         let conclusion = Judge { subject, inventory, options }.conclude(&facts);
@@ -227,39 +270,95 @@ impl Tracer<'_> {
         facts
     }
 
-    async fn sibling(&self, (key, remote): &(ObjectKey, String), index: usize) -> OtherCopy {
-        let mut copy = OtherCopy::new(CopyKind::SameRemoteKey, key.clone());
-        copy.fix =
-            Some(self.options.command("coffer trace", &key.namespace, &[&format!("secret/{}", key.name)]));
-        let detail = if MAX_SIBLINGS <= index && !self.options.follow_copies {
-            format!("only the first {MAX_SIBLINGS} copies are compared")
-        } else {
-            match self.trace_sibling(key).await {
-                Err(error) => ApiError::from(error).message,
-                Ok(life) => {
-                    let compared = self.options.source.is_some() || self.options.follow_copies;
-                    copy.verdict = if compared { life.verdict } else { life.verdict.max(Verdict::Unknown) };
-                    copy.keys = life.sources().flat_map(|source| source.differing_keys.clone()).collect();
-                    let obstacle = life.obstacle().map(ToString::to_string);
-                    obstacle.or(life.source.map(|source| source.evidence)).unwrap_or_default()
-                }
-            }
-        };
-        OtherCopy { message: format!("also reads {remote}: {detail}"), ..copy }
+    fn matches_of(&self, subject: &Subject) -> Vec<Match> {
+        let implied = subject.secret.as_ref().map(|it| holders::implied(it, &self.options.reference_table));
+        self.matches.of(&subject.key, implied.unwrap_or_default())
     }
 
-    async fn trace_sibling(&self, key: &ObjectKey) -> Result<Life, Error> {
-        let Self { client, options, .. } = *self;
-        let subject = Subject::read_again(client, key.clone(), options.recent_reads.as_deref()).await?;
+    /// The objects that may hold a value from a copy, if copies are followed.
+    fn holders_of(&self, Followed { copy, subject }: &Followed) -> Vec<Match> {
+        let through = |it: Match| Match { usage: format!("{}, for {}", it.usage, copy.object), ..it };
+        match subject {
+            _ if !self.options.follow_copies => Vec::new(),
+            Some(subject) => {
+                let referrers = self.inventory.references(&subject.key, subject.timeline.as_ref());
+                unchecked::among(&referrers).chain(self.matches_of(subject)).map(through).collect()
+            }
+            None if copy.object.kind == CONFIG_MAPS.kind && copy.verdict == Verdict::Current => {
+                let usage = "it contains the value, and its consumers are not traced".to_owned();
+                vec![Match {
+                    object: copy.object.clone(),
+                    usage,
+                    confidence: Confidence::Certain,
+                    holds: true,
+                }]
+            }
+            None => Vec::new(),
+        }
+    }
+
+    /// Compares a mirror with the Secret that it names as its source.
+    async fn origin(&self, secret: Option<&Secret>) -> Option<(Verdict, String)> {
+        let (controller, source) = self.options.reference_table.mirrored_from(secret?)?;
+        if source.namespace.is_empty() {
+            return Some((
+                Verdict::Unknown,
+                format!("{controller} writes the Secret and does not state its source"),
+            ));
+        }
+        let (verdict, result) = match Secret::get(self.client, &source).await {
+            Ok(Some(Secret { data, .. })) => {
+                match follow::lacking(&data, &Vec::from_iter(data.keys().cloned()), secret).as_slice() {
+                    [] => return None,
+                    keys => (Verdict::Stale, format!("which differs in {}", text::keys(keys))),
+                }
+            }
+            Ok(None) => (Verdict::Unknown, "which does not exist".to_owned()),
+            Err(error) => {
+                (Verdict::Unknown, format!("which cannot be read: {}", ApiError::from(error).message))
+            }
+        };
+        Some((verdict, format!("{controller} copies the Secret from {source}, {result}")))
+    }
+
+    /// Adds the copy's own source and, if copies are followed, its consumers.
+    async fn copy(&self, Followed { mut copy, subject }: Followed) -> OtherCopy {
+        let (Self { client, options, .. }, is_sibling) = (*self, copy.kind == CopyKind::SameRemoteKey);
+        let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
         let mut local = Inventory::default();
         if options.follow_copies {
             let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
-            local = Inventory::read(client, &*options.clock, &key.namespace, &resources).await;
+            local = Inventory::read(client, &*options.clock, &subject.key.namespace, &resources).await;
         }
-        let facts = self.delivery(&subject, &local).await;
+        // The other copies were compared with the traced Secret, and their stores may be out of reach.
+        let options = &Options { source: options.source.clone().filter(|_| is_sibling), ..options.clone() };
+        let tracer = Tracer { options, ..*self };
+        let facts = tracer.delivery(&subject, &local).await;
         let conclusion = Judge { subject: &subject, inventory: &local, options }.conclude(&facts);
-        Ok(Trace::new(key, facts, conclusion).life)
+        let life = Trace::new(&subject.key, facts, conclusion).life;
+        let compared = options.source.is_some() || options.follow_copies;
+        copy.keys.extend(life.sources().flat_map(|source| source.differing_keys.clone()));
+        let evidence = life.source.as_ref().filter(|_| is_sibling).map(|source| source.evidence.clone());
+        if let Some(evidence) = life.obstacle().map(ToString::to_string).or(evidence) {
+            copy.add(if compared { life.verdict } else { life.verdict.max(Verdict::Unknown) }, &evidence);
+        }
+        copy
     }
+}
+
+/// What the search by value has left out.
+fn unsearched_values(needles: Option<&Needles>, scan: &Scan) -> Vec<String> {
+    let Some(needles) = needles else { return vec!["copies by value".to_owned()] };
+    let mut gaps: Vec<String> =
+        judge::unsearched(&scan.searched).iter().map(|it| format!("copies in {it}")).collect();
+    gaps.extend((!needles.knows_old_value()).then(|| "copies of earlier values".to_owned()));
+    let ignored = Vec::from_iter(needles.ignored.iter().map(String::as_str));
+    gaps.extend(match ignored.len() {
+        0 => None,
+        1..=3 => Some(format!("copies of short values ({})", ignored.join(" "))),
+        number => Some(format!("copies of short values ({})", text::count(number, "key"))),
+    });
+    gaps
 }
 
 /// What the server says about the stored copy.

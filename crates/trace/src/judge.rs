@@ -9,6 +9,7 @@ use crate::consumers::Holder;
 use crate::copies::CopyKind;
 use crate::facts::Facts;
 use crate::gather::Subject;
+use crate::holders::unchecked;
 use crate::restart::Action;
 use crate::secret::Secret;
 use crate::source::External;
@@ -19,6 +20,7 @@ use crate::{
 };
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
+const ACKNOWLEDGE: &str = "if it does not need the old value, add";
 pub(crate) const AT_REST: &str = "encryption at rest";
 
 pub(crate) struct Judge<'a> {
@@ -75,11 +77,14 @@ impl Judge<'_> {
         if facts.sources.is_empty() {
             self.other_owner(facts, found.of(Part::Sync));
         }
+        self.origin(facts, found.of(Part::Sync));
         self.secret(facts, found.of(Part::Secret));
         self.at_rest(&facts.at_rest, found.of(Part::AtRest));
         self.consumers(facts, found.of(Part::Workload));
         self.health(facts, found.of(Part::Workload));
-        self.elsewhere(facts, found.of(Part::Elsewhere));
+        self.references(facts, found.of(Part::Elsewhere));
+        self.copies(facts, found.of(Part::Elsewhere));
+        self.unchecked(facts, found.of(Part::Elsewhere));
         let Findings { all: findings, mut not_checked, .. } = found;
         not_checked.extend(facts.not_checked.iter().cloned().chain(unsearched(&facts.searched)));
         let number = |severity| findings.iter().filter(|it| it.severity == severity).count();
@@ -179,6 +184,19 @@ impl Judge<'_> {
         found.skipped(SOURCE_VALUE);
         if self.options.source.is_some() {
             found.add(Undetermined, format!("{finding}; use --skip-source to check only the cluster"));
+        }
+    }
+
+    fn origin(&self, facts: &Facts<'_>, found: &mut Findings) {
+        match &facts.origin {
+            Some((Verdict::Stale, message)) => found.add(Problem, message.clone()),
+            Some((Verdict::Unknown, message)) => {
+                found.skipped(SOURCE_VALUE);
+                if self.options.source.is_some() {
+                    found.add(Undetermined, format!("{message}; use --skip-source to check only this copy"));
+                }
+            }
+            Some((Verdict::Current, _)) | None => {}
         }
     }
 
@@ -321,7 +339,7 @@ impl Judge<'_> {
         }
     }
 
-    fn elsewhere(&self, facts: &Facts<'_>, found: &mut Findings) {
+    fn references(&self, facts: &Facts<'_>, found: &mut Findings) {
         for Referrer { object, usage, missing, .. } in &facts.referrers {
             let mut pods = facts.holders.iter().filter(|it| it.pod.workload == **object);
             if let Some(missing) = missing
@@ -333,25 +351,67 @@ impl Judge<'_> {
         if facts.referrers.iter().any(|it| it.object.kind == kinds::PUSH_SECRETS.kind) {
             found.skipped("pushed copies");
         }
-        if facts.referrers.iter().any(|it| *it.usage == Usage::Certificate) {
-            found.skipped("the certificate that is served");
-        }
+    }
+
+    fn copies(&self, facts: &Facts<'_>, found: &mut Findings) {
         for copy in &facts.copies {
-            let is_sibling = copy.kind == CopyKind::SameRemoteKey;
-            let line = format!("{} in {}: {}", copy.object(), copy.location.namespace, copy.message);
-            match (copy.verdict, is_sibling && self.options.follow_copies) {
+            let place =
+                if copy.namespace().is_empty() { String::new() } else { format!(" in {}", copy.namespace()) };
+            let line = format!("{}{place}: {}", copy.object, copy.message);
+            let counts = self.options.follow_copies && !copy.kind.is_record();
+            match (copy.verdict, &copy.fix) {
                 (Verdict::Current, _) => {}
-                (Verdict::Stale, true) => found.add(Problem, line),
-                (Verdict::Unknown, true) => found.add(Undetermined, line),
-                (Verdict::Stale, false) => match &copy.fix {
-                    Some(fix) if !is_sibling => found.with_fix(Warning, line, "to remove it", fix),
-                    _ => found.add(Warning, line),
-                },
-                (Verdict::Unknown, false) => found.skipped("some copies"),
+                (Verdict::Stale, _) if counts && !facts.acknowledged.waives(&copy.object) => {
+                    found.add(Problem, line)
+                }
+                (Verdict::Stale, Some(fix)) if copy.kind.is_record() => {
+                    found.with_fix(Warning, line, "to remove it", fix)
+                }
+                (Verdict::Stale, _) => found.add(Warning, line),
+                (Verdict::Unknown, _) if counts && !facts.acknowledged.covers(&copy.object) => {
+                    let name = unchecked::name(
+                        &copy.object.to_string(),
+                        copy.namespace(),
+                        &self.subject.key.namespace,
+                    );
+                    found.with_fix(
+                        Undetermined,
+                        line,
+                        ACKNOWLEDGE,
+                        &format!("--acknowledge {}", text::quote(&name)),
+                    );
+                }
+                (Verdict::Unknown, _) => found.skipped("some copies"),
             }
-            if is_sibling && !self.options.follow_copies {
-                found.skipped("consumers of other Secrets with the same remote key");
+            if !counts && !copy.kind.is_record() {
+                found.skipped(match copy.kind {
+                    CopyKind::SameRemoteKey => "consumers of other Secrets with the same remote key",
+                    _ => "consumers of copies",
+                });
             }
+        }
+    }
+
+    fn unchecked(&self, facts: &Facts<'_>, found: &mut Findings) {
+        let home = &self.subject.key.namespace;
+        unchecked::phrase(facts.unchecked.iter().map(|it| it.name(home)))
+            .iter()
+            .for_each(|it| found.skipped(it));
+        if !self.options.follow_copies {
+            return;
+        }
+        for holder in facts.unchecked.iter().filter(|it| !it.acknowledged) {
+            let (name, usage) = (holder.name(home), &holder.usage);
+            let message = format!("{name} may hold an old value, which trace cannot check ({usage})");
+            found.with_fix(
+                Undetermined,
+                message,
+                ACKNOWLEDGE,
+                &format!("--acknowledge {}", text::quote(&name)),
+            );
+        }
+        for Search { resource, message, .. } in failed(&facts.searched_widely) {
+            found.add(Undetermined, format!("the list of {resource} failed: {message}"));
         }
     }
 }
@@ -428,7 +488,7 @@ pub(crate) fn tally(verdicts: &[Verdict], not_checked: &[String]) -> String {
     summary(&format!("{secrets}: {stale} stale or broken, {unknown} unknown, {current} current"), not_checked)
 }
 
-fn summary(result: &str, not_checked: &[String]) -> String {
+pub(crate) fn summary(result: &str, not_checked: &[String]) -> String {
     match not_checked {
         [] => format!("{result}."),
         parts => format!("{result}. Not checked: {}.", parts.join(", ")),

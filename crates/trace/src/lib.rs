@@ -1,8 +1,9 @@
 //! Traces Secrets from their external source to their consumers, and restarts the stale consumers.
 //!
 //! [`gather::report`] reports on named Secrets and [`listing`] on all. `cluster` lists the objects, `secret` dates
-//! each key, `consumers`, `health` and `source` give their verdicts, `judge` concludes, and `facts` builds the
-//! report. Values are compared in memory: no report has a value or a digest. This crate prints nothing.
+//! each key, `holders` and `copies` search the rest of the cluster, `consumers`, `health` and `source` give their
+//! verdicts, `judge` concludes, and `facts` builds the report.
+//! Values are compared in memory: no report has a value or a digest. This crate prints nothing.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -30,6 +31,7 @@ pub mod csi;
 mod facts;
 pub mod gather;
 mod health;
+mod holders;
 mod judge;
 mod links;
 pub mod monitor;
@@ -54,7 +56,12 @@ use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_types::time::Clock;
 
 pub use consumers::uses::UseKind;
+pub use copies::locate::{Location, Locations, locate};
+pub use copies::values::{TooShort, Value, ValueSearch};
 pub use facts::{Trace, Traces};
+pub use holders::Confidence;
+pub use holders::table::{InvalidTable, ReferenceTable};
+pub use holders::unchecked::{Acknowledgement, InvalidAcknowledgement, UncheckedHolder};
 pub use judge::summarize;
 pub use links::Link;
 pub use overview::{listing, overview};
@@ -78,8 +85,14 @@ pub struct Options {
     pub recent_reads: Option<Arc<RecentReads>>,
     /// Whether to read variables and files in the containers, through exec.
     pub verify: bool,
-    /// Whether other Secrets with the same remote key, and their consumers, count towards the verdict.
+    /// Whether copies, their consumers, and holders that cannot be evaluated count towards the verdict.
     pub follow_copies: bool,
+    /// The search of all Secrets and ConfigMaps for the values and for mirrors. With `None`, they are not read.
+    pub value_search: Option<Arc<ValueSearch>>,
+    /// The special cases of the search for references and copies.
+    pub reference_table: Arc<ReferenceTable>,
+    /// The holders and copies that do not count towards the verdict.
+    pub acknowledged: Vec<Acknowledgement>,
     /// Whether processes are assumed to read mounted files only when they start.
     pub files_read_once: bool,
     /// How long a container without a readiness probe must have run before its pod counts as ready.
@@ -106,6 +119,9 @@ impl Options {
             recent_reads: None,
             verify: false,
             follow_copies: false,
+            value_search: None,
+            reference_table: ReferenceTable::built_in(),
+            acknowledged: Vec::new(),
             files_read_once: false,
             probation: Duration::ZERO,
             awaited: Vec::new(),

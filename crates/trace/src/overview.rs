@@ -1,11 +1,15 @@
 //! One row for each Secret of a cluster. No request is made per object, and no external store is read.
 
-use coffer_runtime::api::{NAMESPACES, SECRETS};
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_runtime::api::{NAMESPACES, ObjectKey, SECRETS};
 use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::de::IgnoredAny;
 
 use crate::cluster::{Inventory, kinds, list};
+use crate::holders::unchecked::{self, Acknowledged};
+use crate::holders::{self, Matches};
 use crate::row::row;
 use crate::secret::Secret;
 use crate::{ListedSecret, Listing, Options, Overview, Search, Verdict, judge};
@@ -33,11 +37,13 @@ pub fn listing<'a>(
 ) -> BoxFuture<'a, Result<Listing, Error>> {
     Box::pin(async move {
         let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
-        let (mut rows, mut absent) = (Vec::new(), inventory.expected());
+        let (mut rows, mut absent, mut own) = (Vec::new(), inventory.expected(), BTreeMap::new());
         let mut visit = |secret: Secret| {
             let key = secret.key();
             absent.remove(&key);
             rows.push(row(&inventory, options, &key, Some(&secret.outline())));
+            let acknowledged = Acknowledged::new(&options.acknowledged, &key.namespace, Some(&secret));
+            own.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
         };
         list::each(client, &format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED), &mut visit)
             .await?;
@@ -55,25 +61,47 @@ pub fn listing<'a>(
         rows.sort_by(|one, other| {
             (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))
         });
-        Ok(conclude(rows, inventory, namespace))
+        let matches =
+            holders::search(client, namespace, &options.reference_table, &own.keys().cloned().collect())
+                .await;
+        for listed in &mut rows {
+            let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
+            let Some((implied, acknowledged)) = own.remove(&key) else { continue };
+            let found = matches.of(&key, implied);
+            listed.row.references += found.len();
+            listed.unchecked_holders =
+                acknowledged.holders(unchecked::among(&inventory.references(&key, None)).chain(found));
+            listed.note_holders(&inventory, options);
+        }
+        Ok(conclude(rows, inventory, matches, options, namespace))
     })
 }
 
-fn conclude(secrets: Vec<ListedSecret>, inventory: Inventory, namespace: &str) -> Listing {
+fn conclude(
+    secrets: Vec<ListedSecret>,
+    inventory: Inventory,
+    matches: Matches,
+    options: &Options,
+    namespace: &str,
+) -> Listing {
     let mut searched = inventory.searched;
     searched.insert(0, Search::new(SECRETS.plural, namespace, Ok(())));
     let mut not_checked =
         ["the sources' values", judge::AT_REST, "the content of mounted files", "removed keys", "copies"]
             .map(str::to_owned)
             .to_vec();
-    not_checked.extend(judge::unsearched(&searched));
+    let holders = secrets.iter().flat_map(|it| &it.unchecked_holders).map(|it| it.name(namespace));
+    not_checked.extend(unchecked::phrase(holders.collect::<BTreeSet<_>>()));
+    not_checked.extend(judge::unsearched(&searched).into_iter().chain(matches.gaps));
     let verdicts: Vec<Verdict> = secrets.iter().map(|it| it.row.verdict).collect();
     let mut verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
     let mut summary = judge::tally(&verdicts, &not_checked);
-    if let Some(Search { resource, message, .. }) = judge::failed(&searched).next() {
+    let wide = judge::failed(&matches.searched).filter(|_| options.follow_copies);
+    if let Some(Search { resource, message, .. }) = judge::failed(&searched).chain(wide).next() {
         verdict = verdict.max(Verdict::Unknown);
         summary = format!("The list of {resource} failed: {message}. {summary}");
     }
+    searched.extend(matches.searched);
     Listing { verdict, summary, not_checked, searched, secrets }
 }
 
@@ -81,7 +109,6 @@ fn conclude(secrets: Vec<ListedSecret>, inventory: Inventory, namespace: &str) -
 mod tests {
     use std::sync::Arc;
 
-    use coffer_runtime::api::ObjectKey;
     use coffer_runtime::clock::SystemClock;
 
     use super::*;
@@ -98,12 +125,17 @@ mod tests {
             let searched = vec![Search { resource: "externalsecrets", result, ..Search::default() }];
             let mut inventory = Inventory::default();
             inventory.searched.clone_from(&searched);
-            let subject =
-                Subject { key: ObjectKey::new("ns", "db"), secret: None, timeline: None, unreadable: false };
+            let subject = Subject {
+                key: ObjectKey::new("ns", "db"),
+                secret: None,
+                earlier: Vec::new(),
+                timeline: None,
+                unreadable: false,
+            };
             let facts = Facts { secret: Some(Default::default()), searched, ..Facts::default() };
             let life =
                 judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(&facts);
-            let overview = conclude(Vec::new(), inventory, "");
+            let overview = conclude(Vec::new(), inventory, Matches::default(), &options, "");
             assert_eq!((life.verdict, overview.verdict), (expected, expected));
             assert!([life.summary, overview.summary].iter().all(|line| line.ends_with("externalsecrets.")));
         }

@@ -413,11 +413,11 @@ pub struct Reference {
 /// Another location of the value, or of an earlier value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct ValueCopy {
-    /// `Secret/NAME`.
+    /// `KIND/NAME`.
     pub object: String,
-    /// That Secret's namespace.
+    /// That object's namespace.
     pub namespace: String,
-    /// `sameRemoteKey`, `lastApplied` or `helmRelease`.
+    /// How it was found, such as `sameRemoteKey`, `mirror` or `oldValue`.
     pub kind: &'static str,
     /// The keys that differ.
     pub keys: Vec<String>,
@@ -552,7 +552,7 @@ mod tests {
         for report in [json!(life), json!(Life::default()), json!(overview), json!(restart)] {
             paths("", &report, &mut found);
         }
-        let conditions = json!({"ownerConditions": [crate::OwnerCondition::default()]});
+        let conditions = json!({"ownerConditions": [crate::OwnerCondition::default()], "uncheckedHolders": [crate::UncheckedHolder::default()]});
         paths("", &conditions, &mut found);
         let page = include_str!("../../../docs/reference/trace.md");
         let documented = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
+use crate::holders::unchecked::{self, UncheckedHolder};
 use crate::secret::{self, Outline};
 use crate::text::{self, count};
 use crate::{Options, Overview, Row, Search, State, Verdict, health, judge};
@@ -53,6 +54,8 @@ pub struct ListedSecret {
     pub failing_pods: usize,
     /// The number of the unknown pods that are not ready.
     pub unready_pods: usize,
+    /// The objects that may hold its value, and that trace cannot evaluate.
+    pub unchecked_holders: Vec<UncheckedHolder>,
 }
 
 impl From<Listing> for Overview {
@@ -126,11 +129,6 @@ pub(crate) fn row(
     }
     if inventory.failure(&kinds::PODS).is_some() {
         row.note(Verdict::Unknown, "pods cannot be listed");
-    } else if row.exists
-        && row.pods + row.references == 0
-        && !SELF_CONTAINED.contains(&row.secret_type.as_str())
-    {
-        row.note(Verdict::Current, "no reference found");
     }
     ListedSecret {
         row,
@@ -140,6 +138,28 @@ pub(crate) fn row(
         missing: is_missing,
         failing_pods,
         unready_pods,
+        unchecked_holders: Vec::new(),
+    }
+}
+
+impl ListedSecret {
+    /// Completes the row of an existing Secret after the search for references.
+    pub(crate) fn note_holders(&mut self, inventory: &Inventory, options: &Options) {
+        let row = &mut self.row;
+        let open =
+            self.unchecked_holders.iter().filter(|it| !it.acknowledged).map(|it| it.name(&row.namespace));
+        if let Some(phrase) = unchecked::phrase(open) {
+            row.note(
+                if options.follow_copies { Verdict::Unknown } else { Verdict::Current },
+                format!("not checked: {phrase}"),
+            );
+        }
+        if inventory.failure(&kinds::PODS).is_none()
+            && row.pods + row.references == 0
+            && !SELF_CONTAINED.contains(&row.secret_type.as_str())
+        {
+            row.note(Verdict::Current, "no reference found");
+        }
     }
 }
 

@@ -81,6 +81,11 @@ pub(crate) fn is_unreadable(error: &Error) -> bool {
 }
 
 impl Secret {
+    /// An object without a type.
+    pub(crate) fn of(metadata: ObjectMeta, data: SecretMap) -> Self {
+        Self { metadata, data, ..Self::default() }
+    }
+
     pub(crate) async fn get(client: &Client, key: &ObjectKey) -> Result<Option<Self>, Error> {
         match list::get(client, &SECRETS.path(&key.namespace, &key.name, "")).await {
             Err(Error::Api(status)) if ApiError::from(Error::Api(status.clone())).is_not_found() => Ok(None),

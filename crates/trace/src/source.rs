@@ -19,7 +19,7 @@ use coffer_types::time::Timestamp;
 use kube::Client;
 use serde_json::Value as Json;
 
-use crate::cluster::object::{Object, members, string};
+use crate::cluster::object::{Object, filled, members, string};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::recent::Outcome;
@@ -46,6 +46,8 @@ pub(crate) struct Store {
     description: String,
     /// Equal for stores that differ only in their credentials. It never leaves the process.
     pub(crate) backend: u64,
+    /// The namespace whose Secrets it reads and writes, if it has the `kubernetes` provider.
+    pub(crate) secrets_of: Option<String>,
 }
 
 impl Store {
@@ -64,6 +66,8 @@ impl Store {
         Self {
             description: format!("{provider} {address}").trim_end().to_owned(),
             backend: BuildHasherDefault::<DefaultHasher>::default().hash_one((provider, location, own)),
+            secrets_of: (provider == "kubernetes")
+                .then(|| filled(&settings["remoteNamespace"]).unwrap_or("default").to_owned()),
         }
     }
 }
@@ -331,7 +335,7 @@ fn entries(
 }
 
 /// The store or generator that a reference in `namespace` names.
-fn origin(namespace: &str, kind: &str, name: &str) -> Option<ObjectRef> {
+pub(crate) fn origin(namespace: &str, kind: &str, name: &str) -> Option<ObjectRef> {
     let kind = if kind.is_empty() { SECRET_STORES.kind } else { kind };
     let namespace = if kind == CLUSTER_SECRET_STORES.kind { "" } else { namespace };
     (!name.is_empty()).then(|| ObjectRef::new(kind, namespace, name))

@@ -9,6 +9,9 @@ use crate::{Listing, Overview, Traces, Verdict};
 /// The pause grows by a second after each attempt, up to this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+/// The longest pause after a slow attempt.
+const LONGEST_REST: Duration = Duration::from_secs(60);
+
 /// The [`crate::Options::probation`] of a wait: time for a program to crash on a value that it cannot use.
 pub const PROBATION: Duration = Duration::from_secs(10);
 
@@ -56,6 +59,7 @@ pub async fn until_current<E>(
 ) -> Result<(), E> {
     let (mut pause, mut notified) = (Duration::ZERO, String::new());
     loop {
+        let started = clock.monotonic();
         let obstacle = match attempt().await {
             Ok(progress) if progress.verdict == Verdict::Current => return Ok(()),
             Ok(progress) => progress.obstacle,
@@ -67,6 +71,8 @@ pub async fn until_current<E>(
             notified = obstacle;
         }
         pause = LONGEST_PAUSE.min(pause + Duration::from_secs(1));
-        clock.sleep(pause).await;
+        // An attempt lists much of the cluster, so a slow one is followed by a longer pause.
+        let rest = clock.monotonic().saturating_sub(started) * 2;
+        clock.sleep(pause.max(rest.min(LONGEST_REST))).await;
     }
 }

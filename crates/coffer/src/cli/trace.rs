@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use coffer_trace::Acknowledgement;
 
 use super::go_flags::GoBool;
 use super::{StoreFlags, go_duration};
@@ -11,11 +12,11 @@ use super::{StoreFlags, go_duration};
 /// `coffer trace`.
 #[derive(Debug, Clone, Args)]
 #[command(group = clap::ArgGroup::new("overview").args(["all", "all_namespaces"]).multiple(true)
-    .conflicts_with_all(["targets", "verify", "skip_source", "ambient_credentials", "store"]))]
+    .conflicts_with_all(["targets", "verify", "skip_source", "ambient_credentials", "store", "skip_copies", "old_value_file"]))]
 #[command(after_help = "Exit codes: 0 current, 1 stale or broken, 4 undetermined, 124 --wait timed out.")]
 pub(crate) struct Trace {
     /// Secrets, or objects that write or use them, such as es/NAME, pod/NAME or deployment/NAME
-    #[arg(value_name = "secret/NAME", required_unless_present_any = ["all", "all_namespaces"])]
+    #[arg(value_name = "secret/NAME", required_unless_present_any = ["all", "all_namespaces", "value_file"])]
     pub(crate) targets: Vec<String>,
 
     /// Print one row for each Secret of the cluster
@@ -29,7 +30,27 @@ pub(crate) struct Trace {
     #[command(flatten)]
     pub(crate) consumers: ConsumerFlags,
 
-    /// Repeat until everything is current, including other Secrets with the same remote key
+    /// List the Secrets and ConfigMaps of all namespaces that contain the value in this file; - is standard input
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["targets", "all", "wait", "verify", "store", "skip_copies", "old_value_file", "acknowledge"])]
+    pub(crate) value_file: Option<PathBuf>,
+
+    /// Also search for copies of the earlier value in this file; - is standard input. Can be repeated
+    #[arg(long, value_name = "FILE", conflicts_with = "skip_copies")]
+    pub(crate) old_value_file: Vec<PathBuf>,
+
+    /// Do not search Secrets and ConfigMaps for copies of the values
+    #[arg(long)]
+    pub(crate) skip_copies: bool,
+
+    /// Let --wait pass this holder or copy. The namespace and the name can be *. Can be repeated
+    #[arg(long, value_name = "[NAMESPACE:]KIND/NAME")]
+    pub(crate) acknowledge: Vec<Acknowledgement>,
+
+    /// Add the special cases in this file to the search for references and copies. Can be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(crate) reference_table: Vec<PathBuf>,
+
+    /// Repeat until everything is current, including copies, and every holder that cannot be checked is acknowledged
     #[arg(long)]
     pub(crate) wait: bool,
 

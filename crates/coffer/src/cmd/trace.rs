@@ -1,6 +1,7 @@
 //! `coffer trace`.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,20 +11,35 @@ use coffer_runtime::clock::SystemClock;
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Options, Verdict, csi, gather};
+use coffer_trace::{AtRest, Options, Value, ValueSearch, Verdict, csi, gather};
+use coffer_types::SecretBytes;
 
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
 use crate::print::{Paint, document, trace as print};
-use crate::{environment, put, say};
+use crate::{config_files, environment, put, say};
 
 pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure> {
     let targets = target::parse(&flags.targets)
         .map_err(|why| Failure::usage(why).next("write it as: coffer trace secret/NAME [-n NAMESPACE]"))?;
+    let mut options = with_source(options(global, &flags.consumers), &flags.source);
+    if let Some(file) = &flags.value_file {
+        return locate(global, &value("--value-file", file)?, &options).await;
+    }
+    for file in &flags.reference_table {
+        let invalid = |why: &dyn Display| {
+            Failure::usage(printable(&format!("--reference-table {}: {why}", file.display())))
+        };
+        let bytes = config_files::read(file).map_err(|error| invalid(&error))?;
+        Arc::make_mut(&mut options.reference_table).extend(&bytes).map_err(|error| invalid(&error))?;
+    }
+    let old: Result<Vec<_>, _> =
+        flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
+    options.value_search = Some(Arc::new(ValueSearch::new(old?))).filter(|_| !flags.skip_copies);
+    options.acknowledged.clone_from(&flags.acknowledge);
     let server = client::connect(global).await?;
     let names = secret_names(&server, &targets).await?;
-    let mut options = with_source(options(global, &flags.consumers), &flags.source);
     if flags.wait {
         (options.follow_copies, options.probation) = (true, wait::PROBATION);
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
@@ -44,6 +60,29 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let (text, progress) = request.attempt().await?;
     put(&text)?;
     Ok(progress.verdict.into())
+}
+
+/// The error does not name the file, because a common mistake is to give the value instead.
+fn value(flag: &str, file: &Path) -> Result<Value, Failure> {
+    let invalid = |why: &dyn Display| Failure::usage(format!("{flag}: {why}"));
+    let file = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
+    let bytes = SecretBytes::new(config_files::read(file).map_err(|error| invalid(&error))?);
+    Value::new(bytes.expose()).map_err(|error| invalid(&error))
+}
+
+async fn locate(global: &Global, value: &Value, options: &Options) -> Result<Exit, Failure> {
+    let client = client::connect(global).await?.client;
+    let found = coffer_trace::locate(&client, client.default_namespace(), value, options).await;
+    put(&match global.output {
+        Output::Table => print::locations(&found, Paint::new(global.color)),
+        Output::Name => found
+            .locations
+            .iter()
+            .map(|it| printable(&format!("{}:{}", it.namespace, it.object)) + "\n")
+            .collect(),
+        format => document(&found, format)?,
+    })?;
+    Ok(found.verdict.into())
 }
 
 pub(super) fn options(global: &Global, flags: &ConsumerFlags) -> Options {
@@ -136,7 +175,12 @@ impl Request<'_> {
         let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
         traces.add_csi_mounts(mounts);
         let text = match self.global.output {
-            Output::Table => print::render_each(&traces, options.clock.now(), Paint::new(self.global.color)),
+            Output::Table => print::render_each(
+                &traces,
+                options.clock.now(),
+                Paint::new(self.global.color),
+                0 < self.global.verbose,
+            ),
             Output::Name => {
                 traces.items.iter().map(|it| format!("secret/{}\n", printable(&it.life.name))).collect()
             }

@@ -1,18 +1,25 @@
 //! The reports of `trace` and `restart` as text.
 
+use std::cmp::Reverse;
+
 use coffer_trace::restart::{Action, Report};
 use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
-    AtRest, Entry, Life, Listing, Part, SearchResult, Severity, Source, Trace, Traces, UseKind, Verdict,
+    AtRest, Entry, Life, Listing, Locations, Part, SearchResult, Severity, Source, Trace, Traces, UseKind,
+    Verdict,
 };
 use jiff::Timestamp;
 
 use crate::print::{Paint, columns};
 
-/// The report on one Secret.
-pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint) -> String {
+/// The current copies that a report lists, unless it is verbose.
+const CURRENT_COPIES: usize = 5;
+
+/// The report on one Secret. A `verbose` one has every copy and every list request.
+pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool) -> String {
     let (life, mut page) = (&trace.life, Page::new(paint));
     page.secret(life);
+    page.findings(trace);
     page.heading("Source");
     life.sources().for_each(|source| page.source(source, now));
     match (&life.source, life.owner.as_str()) {
@@ -23,25 +30,20 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint) -> String {
     trace.owner_conditions.iter().for_each(|condition| page.line(&format!("  {condition}")));
     page.at_rest(&life.at_rest);
     page.consumers(trace);
-    page.elsewhere(life);
-    page.searched(life);
+    page.elsewhere(trace, verbose);
+    if verbose {
+        page.searched(life);
+    }
     page.line("");
-    for (severity, mark) in
-        [(Severity::Problem, &*paint.red("✗")), (Severity::Undetermined, "?"), (Severity::Warning, "!")]
-    {
-        life.findings_of(severity).for_each(|finding| page.marked(mark, &finding.to_string()));
-    }
-    if trace.needs_verification() {
-        page.line("Add --verify to read the values in the containers.");
-    }
     page.painted(life.verdict, &life.summary);
     page.text
 }
 
 /// The reports on several Secrets, a line that covers all of them, and one for each CSI mount.
-pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint) -> String {
+pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint, verbose: bool) -> String {
     let mut page = Page::new(paint);
-    page.text = traces.items.iter().map(|trace| render(trace, now, paint)).collect::<Vec<_>>().join("\n");
+    page.text =
+        traces.items.iter().map(|trace| render(trace, now, paint, verbose)).collect::<Vec<_>>().join("\n");
     match traces.items.as_slice() {
         [] if traces.csi_mounts.is_empty() => page.line("No Secret is used."),
         [] | [_] => {}
@@ -60,10 +62,12 @@ pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint) -> Stri
     page.text
 }
 
-/// One row for each Secret.
+/// One row for each Secret, the worst first.
 pub(crate) fn overview(overview: &Listing, paint: Paint) -> String {
     let mut page = Page::new(paint);
-    let rows = overview.secrets.iter().map(|it| &it.row).map(|row| {
+    let mut rows = Vec::from_iter(overview.secrets.iter().map(|it| &it.row));
+    rows.sort_by_key(|row| Reverse(row.verdict));
+    let rows = rows.into_iter().map(|row| {
         let (pods, references, findings) =
             (row.pods.to_string(), row.references.to_string(), row.findings.join("; "));
         let sync = if row.sync.is_empty() { "-" } else { row.sync };
@@ -84,6 +88,24 @@ pub(crate) fn overview(overview: &Listing, paint: Paint) -> String {
     );
     page.line("");
     page.painted(overview.verdict, &overview.summary);
+    page.text
+}
+
+/// One row for each object that contains a value.
+pub(crate) fn locations(found: &Locations, paint: Paint) -> String {
+    let mut page = Page::new(paint);
+    let rows = found
+        .locations
+        .iter()
+        .map(|it| cells(&[&it.namespace, &it.object, &it.keys.join(","), &it.workloads.join(",")]));
+    page.table("", &["NAMESPACE", "OBJECT", "KEYS", "USED BY"], rows.collect());
+    for search in found.searched.iter().filter(|search| search.result == SearchResult::Failed) {
+        page.marked("?", &format!("the list of {} failed: {}", search.resource, search.message));
+    }
+    if !page.text.is_empty() {
+        page.line("");
+    }
+    page.painted(found.verdict, &found.summary);
     page.text
 }
 
@@ -177,6 +199,22 @@ impl Page {
         }
     }
 
+    fn findings(&mut self, trace: &Trace) {
+        if !trace.life.findings.is_empty() {
+            self.line("");
+        }
+        for (severity, mark) in [
+            (Severity::Problem, &*self.paint.red("✗")),
+            (Severity::Undetermined, "?"),
+            (Severity::Warning, "!"),
+        ] {
+            trace.life.findings_of(severity).for_each(|finding| self.marked(mark, &finding.to_string()));
+        }
+        if trace.needs_verification() {
+            self.line("Add --verify to read the values in the containers.");
+        }
+    }
+
     fn source(&mut self, source: &Source, now: Timestamp) {
         let ago = |time: Timestamp| format!("{} ago", span(now.as_second() - time.as_second()));
         let last = source.last_sync.parse().map_or("never".to_owned(), ago);
@@ -231,7 +269,8 @@ impl Page {
         }
     }
 
-    fn elsewhere(&mut self, life: &Life) {
+    fn elsewhere(&mut self, trace: &Trace, verbose: bool) {
+        let life = &trace.life;
         let located =
             |object: &str, namespace: &str| match namespace.is_empty() || namespace == life.namespace {
                 true => object.to_owned(),
@@ -239,9 +278,11 @@ impl Page {
             };
         let references =
             life.references.iter().map(|it| cells(&[&located(&it.object, &it.namespace), &it.usage]));
-        let copies = life
-            .copies
-            .iter()
+        let (current, other): (Vec<_>, Vec<_>) =
+            life.copies.iter().partition(|it| it.verdict == Verdict::Current);
+        let hidden = if verbose { 0 } else { current.len().saturating_sub(CURRENT_COPIES) };
+        let copies = other.iter().chain(&current[..current.len() - hidden]);
+        let copies = copies
             .map(|it| cells(&[&located(&it.object, &it.namespace), it.verdict.label(true), &it.message]));
         for (heading, rows) in [("References", references.collect::<Vec<_>>()), ("Copies", copies.collect())]
         {
@@ -249,6 +290,9 @@ impl Page {
                 self.heading(heading);
                 self.table("  ", &[], rows);
             }
+        }
+        if 0 < hidden {
+            self.line(&format!("  and {hidden} more that are current; -v lists them"));
         }
     }
 

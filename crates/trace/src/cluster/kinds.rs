@@ -63,7 +63,8 @@ pub(crate) fn all() -> Vec<Resource> {
 
 /// Whether objects outside a Secret's namespace can name it or share its source.
 pub(super) fn crosses_namespaces(resource: &Resource) -> bool {
-    !resource.namespaced || matches!(resource.kind, "Ingress" | "Gateway" | "ExternalSecret" | "SecretStore")
+    !resource.namespaced
+        || matches!(resource.kind, "Ingress" | "Gateway" | "ExternalSecret" | "PushSecret" | "SecretStore")
 }
 
 /// The version to try on a cluster with older CRDs.

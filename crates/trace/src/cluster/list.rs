@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coffer_runtime::api::{ApiError, percent_encode};
+use coffer_runtime::api::{ApiError, Resource, percent_encode};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -59,6 +59,24 @@ pub(crate) async fn each<T: DeserializeOwned>(
         next = format!("{path}&continue=");
         percent_encode(token, &mut next);
     }
+}
+
+/// Lists `resource` in all namespaces, and in `namespace` if that is forbidden. `name` is reported as searched, and
+/// `filter` continues the query.
+pub(crate) async fn everywhere<T: DeserializeOwned>(
+    client: &Client,
+    name: &'static str,
+    resource: &Resource,
+    namespace: &str,
+    filter: &str,
+    visit: &mut (dyn FnMut(T) + Send),
+) -> Vec<Search> {
+    let path = |namespace: &str| format!("{}?{PAGED}{filter}", resource.path(namespace, "", ""));
+    let mut searches = vec![Search::new(name, "", each(client, &path(""), visit).await)];
+    if searches[0].result == SearchResult::Forbidden && resource.namespaced && !namespace.is_empty() {
+        searches.push(Search::new(name, namespace, each(client, &path(namespace), visit).await));
+    }
+    searches
 }
 
 impl Search {

@@ -63,6 +63,11 @@ impl Object {
         items(&self.status["conditions"]).iter().find(|found| found["type"] == kind).unwrap_or(&Json::Null)
     }
 
+    /// Whether it is a Job that starts no more pods.
+    pub(crate) fn has_finished(&self) -> bool {
+        ["Complete", "Failed"].iter().any(|end| self.condition(end)["status"] == "True")
+    }
+
     /// The pod template of a workload.
     pub(crate) fn template(&self) -> &Json {
         self.spec.get("template").unwrap_or(&self.spec["jobTemplate"]["spec"]["template"])

@@ -1,16 +1,18 @@
 //! The Secrets that an object other than a pod names. Pure.
 
 use std::fmt;
+use std::sync::Arc;
 
 use coffer_model::ObjectRef;
+use coffer_model::eso::{self, push_secret};
 use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 
 use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS};
-use super::object::{Object, filled, items, members, string};
+use super::object::{Object, filled, items, members, second, string};
 use crate::consumers::uses;
 use crate::secret::{self, Timeline};
-use crate::{Reference, UseKind, health};
+use crate::{Reference, UseKind, health, source};
 
 /// An object other than a pod that names the traced Secret.
 pub(crate) struct Referrer<'a> {
@@ -51,9 +53,52 @@ pub(crate) enum Usage {
     /// The `templateFrom` of an ExternalSecret or PushSecret.
     Template,
     /// The source of a PushSecret.
-    Pushed { ready: bool },
+    Pushed(Arc<Push>),
     /// Only the field, annotation or parameter that names it is known.
     Field(String),
+}
+
+/// What a PushSecret has pushed.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Push {
+    pub(crate) ready: bool,
+    /// Whether it overwrites a remote value that exists.
+    pub(crate) replaces: bool,
+    /// The time of the last push, in Unix seconds.
+    pub(crate) refreshed: Option<i64>,
+    pub(crate) destinations: Vec<Destination>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) struct Destination {
+    pub(crate) store: ObjectRef,
+    pub(crate) key: String,
+    pub(crate) property: String,
+    /// The key of the Secret, or "" for all.
+    pub(crate) source_key: String,
+}
+
+impl Push {
+    fn new(object: &Object) -> Self {
+        let status: push_secret::Status = eso::decode_partly(&object.status);
+        let mut destinations = Vec::new();
+        for (store, entries) in status.synced_push_secrets {
+            let (kind, name) = store.split_once('/').unwrap_or_default();
+            let Some(store) = source::origin(&object.metadata.namespace, kind, name) else { continue };
+            destinations.extend(entries.into_values().map(|entry| Destination {
+                store: store.clone(),
+                key: entry.route.remote_ref.remote_key,
+                property: entry.route.remote_ref.property,
+                source_key: entry.route.secret_key,
+            }));
+        }
+        Self {
+            ready: object.condition("Ready")["status"] == "True",
+            replaces: object.spec["updatePolicy"] != "IfNotExists",
+            refreshed: second(&object.status["refreshTime"]),
+            destinations,
+        }
+    }
 }
 
 impl fmt::Display for Usage {
@@ -66,8 +111,8 @@ impl fmt::Display for Usage {
             Self::CsiTarget => formatter.write_str("written by the Secrets Store CSI driver"),
             Self::Credential(field) => write!(formatter, "credential: {field}"),
             Self::Template => formatter.write_str("template"),
-            Self::Pushed { ready: true } => formatter.write_str("pushed to a store"),
-            Self::Pushed { ready: false } => formatter.write_str("pushed to a store (not ready)"),
+            Self::Pushed(push) if push.ready => formatter.write_str("pushed to a store"),
+            Self::Pushed(_) => formatter.write_str("pushed to a store (not ready)"),
             Self::Field(field) => formatter.write_str(field),
         }
     }
@@ -183,10 +228,7 @@ impl Finder<'_> {
         let retired = self.kind == "ReplicaSet" && owner.is_some() && object.spec["replicas"] == 0;
         let wanted = health::wanted_pods(self.kind, object);
         // A CronJob does not show that its Job is retrying.
-        if covered && !(self.kind == "Job" && 0 < wanted)
-            || retired
-            || ["Complete", "Failed"].iter().any(|end| object.condition(end)["status"] == "True")
-        {
+        if covered && !(self.kind == "Job" && 0 < wanted) || retired || object.has_finished() {
             return;
         }
         let all = uses::of(&object.template()["spec"]);
@@ -272,7 +314,7 @@ impl Finder<'_> {
 
     fn push(&mut self) {
         let object = self.object;
-        let usage = Usage::Pushed { ready: object.condition("Ready")["status"] == "True" };
+        let usage = Usage::Pushed(Arc::new(Push::new(object)));
         let source = &object.spec["selector"]["secret"];
         self.named(source, usage.clone());
         if filled(&source["name"]).is_none() && source["selector"].is_object() {

@@ -133,7 +133,7 @@ pub fn run<'a>(
         let mut problems = Vec::from_iter(inventory.failure(&kinds::PODS).map(str::to_owned));
         let (mut holders, mut referrers) = (Vec::new(), Vec::new());
         for name in names {
-            let Subject { key, secret, timeline, unreadable } =
+            let Subject { key, secret, timeline, unreadable, .. } =
                 Subject::read(client, ObjectKey::new(namespace, name)).await?;
             let mut evaluator = Evaluator::new(&inventory, options, &key, timeline.as_ref());
             evaluator.unreadable = unreadable;

@@ -162,7 +162,7 @@ async fn story(
     show.step("Who has the new value, and who still has the old one?")?;
     wait_for_stale_environment(client, clock).await?;
     let report = trace(client, Some(crate::environment::proxies())).await?;
-    let text = crate::print::trace::render(&report, clock.now(), show.paint);
+    let text = crate::print::trace::render(&report, clock.now(), show.paint, false);
     for line in text.lines() {
         show.line(line)?;
     }

@@ -2,7 +2,9 @@
 //! `cargo xtask conformance trace` uses a real kubelet.
 
 mod consumers;
+mod copies;
 mod health;
+mod holders;
 mod monitor;
 mod references;
 mod restarts;
@@ -183,6 +185,17 @@ impl Namespace<'_> {
         output
     }
 
+    /// Starts `trace --wait`, and returns when it has reported an obstacle with `part`.
+    fn wait(&self, arguments: &str, part: &str) -> Waiting {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut command = crate::quiet();
+        command.env("KUBECONFIG", &self.kubeconfig).args(["trace", "-n", self.name, "--wait"]);
+        let process = Process::start("trace", command.args(arguments.split(' ')), directory.path());
+        let waiting = Waiting { process, _directory: directory };
+        waiting.shows(part);
+        waiting
+    }
+
     /// Checks the exit code and that standard output has all `parts`.
     #[track_caller]
     fn expect(&self, line: &str, code: i32, parts: &[&str]) -> String {
@@ -198,6 +211,26 @@ impl Namespace<'_> {
     #[track_caller]
     fn json(&self, line: &str, code: i32) -> Value {
         serde_json::from_str(&self.expect(&format!("{line} -o json"), code, &[])).expect("JSON")
+    }
+}
+
+struct Waiting {
+    process: Process,
+    _directory: tempfile::TempDir,
+}
+
+impl Waiting {
+    /// Returns when the latest obstacle has `part`. A wait that prints its report has ended too early.
+    fn shows(&self, part: &str) {
+        until(part, || {
+            let log = self.process.log();
+            assert!(!log.contains("Consumers"), "expected {part}: {log}");
+            log.lines().rfind(|line| line.contains("waiting: "))?.contains(part).then_some(())
+        });
+    }
+
+    fn passes(mut self) {
+        assert_eq!(until("the end of the wait", || self.process.ended()), 0, "{}", self.process.log());
     }
 }
 

@@ -152,17 +152,14 @@ pub(super) fn waiting_covers_secrets_with_the_same_remote_key(ns: &Namespace<'_>
     ns.expect("trace db", 1, &["the Secret differs from the store in key a"]);
     next_second();
     refresh(ns, "db", "now");
-    assert_eq!(rows(&ns.json("trace db", 0)["copies"], &["object", "verdict"]), ["Secret/twin stale"]);
+    assert_eq!(
+        rows(&ns.json("trace db --skip-copies", 0)["copies"], &["object", "verdict"]),
+        ["Secret/twin stale"]
+    );
     refresh(ns, "twin", "now");
-    let directory = tempfile::tempdir().expect("a directory");
-    let mut command = crate::quiet();
-    command.env("KUBECONFIG", &ns.kubeconfig).args(["trace", "db", "--wait", "-n", ns.name]);
-    let mut waiting = Process::start("wait", &mut command, directory.path());
-    until("the twin's pod", || {
-        waiting.log().contains("pod web (environment c) holds an older value").then_some(())
-    });
+    let waiting = ns.wait("db --skip-copies", "pod web (environment c) holds an older value");
     ns.kubectl("delete pod web --force");
-    assert_eq!(until("the end of the wait", || waiting.ended()), 0, "{}", waiting.log());
+    waiting.passes();
 }
 
 /// Needs the ExternalSecret `db` and its Secret.

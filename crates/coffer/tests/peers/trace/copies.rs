@@ -1,0 +1,177 @@
+//! Copies by value, mirrors, and copies that pass through stores.
+
+use super::*;
+
+const REFLECTOR: &str = "reflector.v1.k8s.emberstack.com";
+const REPLICATOR: &str = "replicator.v1.mittwald.de";
+
+/// It has a server of its own, because the other scenarios use the same values in every namespace.
+#[test]
+fn copies_are_found_and_followed_to_their_consumers() {
+    let etcd = Etcd::start();
+    let more = ["--etcd-compaction-interval=0".to_owned()];
+    let server =
+        KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
+    let hub = Namespace { server: &server, etcd: &etcd, name: "hub", kubeconfig: server.kubeconfig().into() };
+    let spoke = Namespace { name: "spoke", ..hub.clone() };
+    for name in [hub.name, spoke.name] {
+        hub.kubectl(&format!("create namespace {name}"));
+    }
+    hub.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    drop(hub.operator("--install-crds"));
+    let scenarios = [by_value, mirrors, through_the_kubernetes_provider, through_a_push_secret];
+    std::thread::scope(|scope| {
+        for scenario in scenarios {
+            let (hub, spoke) = (&hub, &spoke);
+            scope.spawn(move || scenario(hub, spoke));
+        }
+    });
+}
+
+fn write(ns: &Namespace<'_>, name: &str, value: &str, annotations: Value) {
+    ns.apply(
+        &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "annotations": annotations},
+        "stringData": {"a": value}}),
+    );
+}
+
+fn copies(ns: &Namespace<'_>, arguments: &str) -> Vec<String> {
+    rows(&ns.json(&format!("trace {arguments}"), 0)["copies"], &["namespace", "object", "kind", "verdict"])
+}
+
+fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    hub.kubectl(&format!(
+        "create secret generic db --from-literal=a={OLD} --from-literal=DB_HOST=db.example.com"
+    ));
+    write(spoke, "url", &format!("postgres://app:{OLD}@db.example.com/app"), json!({}));
+    write(spoke, "host", "db.example.com", json!({}));
+    spoke.kubectl(&format!("create configmap settings --from-literal=file=password={OLD}"));
+    spoke.pod(json!({"name": "web"}), &variable(&["url"], "a"));
+    assert_eq!(
+        copies(hub, "db"),
+        ["spoke ConfigMap/settings sameValue current", "spoke Secret/url sameValue current"]
+    );
+    next_second();
+    hub.rotate("db");
+    let stale = ["spoke ConfigMap/settings oldValue stale", "spoke Secret/url oldValue stale"];
+    assert_eq!(copies(hub, "db"), stale);
+    assert_eq!(copies(hub, "db --skip-copies"), [""; 0]);
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = |name: &str, value: &str| {
+        std::fs::write(directory.path().join(name), format!("{value}\n")).expect("written");
+        directory.path().join(name).display().to_string()
+    };
+    let leaked = format!("trace --value-file {}", file("old", OLD));
+    let found = rows(&hub.json(&leaked, 1)["locations"], &["object", "keys", "workloads"]);
+    assert_eq!(found, [r#"ConfigMap/settings ["file"] []"#, r#"Secret/url ["a"] ["Pod/web"]"#]);
+    hub.restricted("secrets").expect(&leaked, 4, &["Not checked: secrets in other namespaces, configmaps"]);
+    for mistake in [file("short", "short"), OLD.to_owned()] {
+        hub.expect(&format!("trace --value-file {mistake}"), 2, &[]);
+    }
+
+    // The wait remembers the old value after the history has lost it.
+    let waiting = hub.wait("db", "an old value is in key file");
+    hub.kubectl("delete secret db");
+    write(hub, "db", NEW, json!({}));
+    assert_eq!(copies(hub, "db"), [""; 0]);
+    assert_eq!(copies(hub, &format!("db --old-value-file {}", file("old", OLD))), stale);
+    spoke.kubectl("delete configmap settings");
+    waiting.shows("an old value is in key a");
+    write(spoke, "url", &format!("postgres://app:{NEW}@db.example.com/app"), json!({}));
+    waiting.shows("pod web (environment c) holds an older value");
+    spoke.kubectl("delete pod web --force");
+    waiting.passes();
+    hub.expect(&leaked, 0, &["No Secret or ConfigMap contains the value"]);
+}
+
+/// The values are too short for the search by value.
+fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let allowed = json!({format!("{REFLECTOR}/reflection-allowed"): "true", format!("{REPLICATOR}/replicate-to"): "spoke"});
+    let mirrors = [
+        ("reflected", json!({format!("{REFLECTOR}/reflects"): "hub/origin"})),
+        ("second-hand", json!({format!("{REPLICATOR}/replicate-from"): "reflected"})),
+        ("origin", json!({format!("{REPLICATOR}/replicated-from-version"): "1"})),
+    ];
+    write(hub, "origin", "2", allowed);
+    mirrors.iter().for_each(|(name, annotations)| write(spoke, name, "1", annotations.clone()));
+    let expected = ["origin mirror stale", "reflected mirror stale", "second-hand mirror current"];
+    assert_eq!(copies(hub, "origin"), expected.map(|it| format!("spoke Secret/{it}")));
+    spoke.expect(
+        "trace reflected",
+        1,
+        &["reflector copies the Secret from hub/origin, which differs in key a"],
+    );
+    drop(hub.wait("origin --skip-copies", "--acknowledge Controller/kubernetes-replicator"));
+    let waiting = hub.wait("origin --acknowledge spoke:Secret/origin", "reflector copies hub/origin into it");
+    write(spoke, "reflected", "2", mirrors[0].1.clone());
+    waiting.shows("Secret/second-hand in spoke");
+    write(spoke, "second-hand", "2", mirrors[1].1.clone());
+    waiting.passes();
+}
+
+/// Creates an ExternalSecret that synced long ago, and its target.
+fn synced(ns: &Namespace<'_>, name: &str, store: &str, key: &str, value: &str) {
+    ns.apply(
+        &json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name},
+        "spec": {"refreshInterval": "0s", "secretStoreRef": {"kind": "ClusterSecretStore", "name": store},
+            "data": [{"secretKey": "a", "remoteRef": {"key": key, "property": "a"}}]}}),
+    );
+    let status =
+        json!({"refreshTime": "2020-01-01T00:00:00Z", "conditions": [{"type": "Ready", "status": "True"}]});
+    ns.status(&format!("externalsecret/{name}"), status);
+    write(ns, name, value, json!({}));
+}
+
+fn store(ns: &Namespace<'_>, name: &str, provider: Value) {
+    ns.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ClusterSecretStore",
+        "metadata": {"name": name}, "spec": {"provider": provider}}));
+}
+
+fn through_the_kubernetes_provider(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    store(
+        hub,
+        "hub",
+        json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
+    );
+    write(hub, "shared", "2", json!({}));
+    synced(spoke, "pulled", "hub", "shared", "1");
+    synced(spoke, "unrelated", "hub", "other", "1");
+    spoke.pod(json!({"name": "reader"}), &variable(&["pulled"], "a"));
+    assert_eq!(copies(hub, "shared"), ["spoke Secret/pulled kubernetesProvider stale"]);
+    let waiting =
+        hub.wait("shared", "ExternalSecret/pulled reads hub/shared through the kubernetes provider");
+    next_second();
+    write(spoke, "pulled", "2", json!({}));
+    waiting.shows("pod reader (environment c) holds an older value");
+    spoke.kubectl("delete pod reader --force");
+    waiting.passes();
+}
+
+fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    store(hub, "outside", json!({"fake": {"data": []}}));
+    write(hub, "source", "2", json!({}));
+    let entry = json!({"match": {"secretKey": "a", "remoteRef": {"remoteKey": "team/db", "property": "a"}}});
+    hub.apply(&json!({"apiVersion": "external-secrets.io/v1alpha1", "kind": "PushSecret", "metadata": {"name": "push"},
+        "spec": {"secretStoreRefs": [{"kind": "ClusterSecretStore", "name": "outside"}],
+            "selector": {"secret": {"name": "source"}}, "data": [entry]}}));
+    let pushed = |time: &str| {
+        hub.status(
+            "pushsecret/push",
+            json!({"refreshTime": time, "conditions": [{"type": "Ready", "status": "True"}],
+            "syncedPushSecrets": {"ClusterSecretStore/outside": {"team/db/a": entry}}}),
+        );
+    };
+    pushed("2020-01-01T00:00:00Z");
+    synced(spoke, "received", "outside", "team/db", "1");
+    assert_eq!(
+        copies(hub, "source"),
+        ["hub PushSecret/push pushed unknown", "spoke Secret/received pushed stale"]
+    );
+    let waiting =
+        hub.wait("source", "PushSecret/push pushes hub/source, and ExternalSecret/received reads it");
+    write(spoke, "received", "2", json!({}));
+    waiting.shows("it has not pushed since the Secret was last written");
+    pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
+    waiting.passes();
+}

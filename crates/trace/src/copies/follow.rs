@@ -1,0 +1,259 @@
+//! Joins the evidence about copies into one item for each object, and follows copies of copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use futures::{FutureExt as _, StreamExt as _};
+use kube::Client;
+
+use super::remote::{self, Reader};
+use super::scan::Scan;
+use super::values::{self, Views};
+use super::{CopyKind, OtherCopy};
+use crate::cluster::Inventory;
+use crate::cluster::references::{Push, Usage};
+use crate::gather::Subject;
+use crate::holders::table::CONTROLLER;
+use crate::secret::{Secret, Timeline};
+use crate::{Options, Verdict, text};
+
+/// The other Secrets that are read, unless copies are followed.
+const MAX_READ: usize = 20;
+/// Those that are read at once.
+const CONCURRENT: usize = 4;
+
+/// A copy, with its Secret if that was read.
+pub(crate) struct Followed {
+    pub(crate) copy: OtherCopy,
+    pub(crate) subject: Option<Subject>,
+}
+
+/// A reason to expect values of one Secret in another.
+struct Link {
+    kind: CopyKind,
+    target: ObjectKey,
+    /// The reason in words.
+    through: String,
+    /// The keys of the source whose values it should have.
+    keys: Vec<String>,
+    /// The verdict if it lacks one. A copy that was refreshed since the change may have it in another form.
+    otherwise: Verdict,
+    /// Whether the target may be in another cluster.
+    may_be_elsewhere: bool,
+}
+
+impl Link {
+    fn new(kind: CopyKind, target: ObjectKey, through: String) -> Self {
+        Self { kind, target, through, keys: Vec::new(), otherwise: Verdict::Stale, may_be_elsewhere: false }
+    }
+}
+
+pub(crate) struct Follower<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) options: &'a Options,
+    pub(crate) inventory: &'a Inventory,
+    pub(crate) scan: &'a Scan,
+}
+
+impl Follower<'_> {
+    /// The copies of `root`, whose values are item `index` of the scan.
+    pub(crate) async fn copies(&self, root: &Subject, index: usize) -> Vec<Followed> {
+        let mut found = BTreeMap::new();
+        let mut links = self.links(root, &mut found);
+        for (target, remote) in remote::siblings(self.inventory, &root.key) {
+            links.push(Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}")));
+        }
+        let contained = || self.scan.contained.get(index).into_iter().flatten();
+        let secrets = contained().filter(|(it, _)| self.options.follow_copies && it.kind == SECRETS.kind);
+        let equal = secrets.map(|(it, _)| ObjectKey::new(it.namespace.clone().unwrap_or_default(), &it.name));
+        links.extend(equal.map(|target| Link::new(CopyKind::SameValue, target, String::new())));
+        let mut pending = vec![(root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default(), links)];
+        while let Some((data, mut links)) = pending.pop() {
+            links.retain(|link| link.target != root.key);
+            for (key, subject) in self.read(&links, &found).await {
+                let own = || links.iter().filter(|link| link.target == key);
+                let Some(first) = own().next() else { continue };
+                if own().all(|it| it.may_be_elsewhere) && subject.as_ref().is_ok_and(|it| it.secret.is_none())
+                {
+                    continue;
+                }
+                let mut copy = OtherCopy {
+                    verdict: Verdict::Current,
+                    message: first.through.clone(),
+                    ..OtherCopy::secret(first.kind, &key)
+                };
+                copy.fix = Some(self.options.command(
+                    "coffer trace",
+                    &key.namespace,
+                    &[&format!("secret/{}", key.name)],
+                ));
+                match &subject {
+                    Err(why) => copy.add(Verdict::Unknown, why),
+                    Ok(subject) => {
+                        let lacks = |link: &Link| lacking(&data, &link.keys, subject.secret.as_ref());
+                        copy.keys = own().flat_map(lacks).collect::<BTreeSet<_>>().into_iter().collect();
+                        if let Some(verdict) =
+                            own().filter(|it| !lacks(it).is_empty()).map(|it| it.otherwise).max()
+                        {
+                            let caveat =
+                                if verdict == Verdict::Unknown { ", unless in another form" } else { "" };
+                            copy.add(
+                                verdict,
+                                &format!("it lacks the current value of {}{caveat}", text::keys(&copy.keys)),
+                            );
+                        }
+                        let data = subject.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
+                        pending.push((data, self.links(subject, &mut found)));
+                    }
+                }
+                found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
+            }
+        }
+        let own = OtherCopy::secret(CopyKind::SameValue, &root.key).object;
+        for (object, keys) in contained().filter(|(object, keys)| **object != own || !keys.old.is_empty()) {
+            let copy = OtherCopy {
+                verdict: Verdict::Current,
+                ..OtherCopy::new(CopyKind::SameValue, object.clone())
+            };
+            let copy = &mut found.entry(object.clone()).or_insert(Followed { copy, subject: None }).copy;
+            if !keys.old.is_empty() {
+                copy.add(Verdict::Stale, &format!("an old value is in {}", text::keys(&keys.old)));
+                if copy.kind == CopyKind::SameValue {
+                    (copy.kind, copy.keys) = (CopyKind::OldValue, keys.old.clone());
+                }
+            } else if copy.kind == CopyKind::SameValue {
+                copy.add(Verdict::Current, &format!("a current value is in {}", text::keys(&keys.current)));
+            }
+        }
+        found.into_values().collect()
+    }
+
+    /// Reads the targets that are new.
+    async fn read(
+        &self,
+        links: &[Link],
+        found: &BTreeMap<ObjectRef, Followed>,
+    ) -> Vec<(ObjectKey, Result<Subject, String>)> {
+        let is_new = |link: &&Link| !found.contains_key(&OtherCopy::secret(link.kind, &link.target).object);
+        let targets: BTreeSet<ObjectKey> =
+            links.iter().filter(is_new).map(|link| link.target.clone()).collect();
+        let reads = targets.into_iter().enumerate().map(|(at, key)| {
+            let is_beyond = !self.options.follow_copies && MAX_READ <= found.len() + at;
+            async move {
+                if is_beyond {
+                    return (key, Err(format!("only the first {MAX_READ} copies are compared")));
+                }
+                let subject =
+                    Subject::read_again(self.client, key.clone(), self.options.recent_reads.as_deref()).await;
+                (key, subject.map_err(|error| ApiError::from(error).message))
+            }
+            .boxed()
+        });
+        futures::stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT).collect().await
+    }
+
+    /// The Secrets that are declared to be copies of `source`. Other objects on their way are added to `found`.
+    fn links(&self, source: &Subject, found: &mut BTreeMap<ObjectRef, Followed>) -> Vec<Link> {
+        let Some(secret) = &source.secret else { return Vec::new() };
+        let changed = source.timeline.as_ref().and_then(Timeline::last_change);
+        let keys = |key: &str| match secret.data.contains_key(key) {
+            true => vec![key.to_owned()],
+            false => secret.data.keys().cloned().collect(),
+        };
+        let reading = |kind, reader: &Reader<'_>, key: &str, through: String| {
+            let synced = reader.external.source.last_sync.parse().ok().map(jiff::Timestamp::as_second);
+            let otherwise = if changed < synced { Verdict::Unknown } else { Verdict::Stale };
+            Link { keys: keys(key), otherwise, ..Link::new(kind, reader.target.clone(), through) }
+        };
+        let mut note =
+            |copy: OtherCopy| drop(found.insert(copy.object.clone(), Followed { copy, subject: None }));
+        let mut links = Vec::new();
+        let table = &self.options.reference_table;
+        let unstated = table.mirrors_of(secret).next().map(|_| ObjectKey::new("", &source.key.name));
+        for (target, controller) in
+            [&source.key].into_iter().chain(&unstated).filter_map(|it| self.scan.mirrors.get(it)).flatten()
+        {
+            let through = format!("{controller} copies {} into it", source.key);
+            links.push(Link { keys: keys(""), ..Link::new(CopyKind::Mirror, target.clone(), through) });
+        }
+        for controller in table.mirrors_of(secret).filter(|_| !self.scan.has_all_secrets()) {
+            let message =
+                format!("it may copy {}, and the Secrets of other namespaces were not read", source.key);
+            note(OtherCopy {
+                message,
+                ..OtherCopy::new(CopyKind::Mirror, ObjectRef::new(CONTROLLER, "", controller))
+            });
+        }
+        for reader in remote::through_api(self.inventory, &source.key) {
+            let through =
+                format!("{} reads {} through the kubernetes provider", reader.external.object, source.key);
+            links.push(reading(CopyKind::KubernetesProvider, &reader, reader.property, through));
+        }
+        for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
+            let Usage::Pushed(push) = referrer.usage else { continue };
+            let (verdict, message) = pushed(push, changed);
+            note(OtherCopy {
+                verdict,
+                message: message.to_owned(),
+                ..OtherCopy::new(CopyKind::Pushed, referrer.object.clone())
+            });
+            for destination in &push.destinations {
+                let through = format!("{} pushes {}", referrer.object, source.key);
+                for reader in remote::after_push(self.inventory, destination) {
+                    let key = if destination.source_key.is_empty() {
+                        reader.property
+                    } else {
+                        &destination.source_key
+                    };
+                    links.push(reading(
+                        CopyKind::Pushed,
+                        &reader,
+                        key,
+                        format!("{through}, and {} reads it", reader.external.object),
+                    ));
+                }
+                if let Some(namespace) = remote::secrets_of(self.inventory, &destination.store) {
+                    let link = Link::new(
+                        CopyKind::Pushed,
+                        ObjectKey::new(namespace, &destination.key),
+                        format!("{through} into it"),
+                    );
+                    links.push(Link {
+                        keys: keys(&destination.source_key),
+                        otherwise: Verdict::Unknown,
+                        may_be_elsewhere: true,
+                        ..link
+                    });
+                }
+            }
+        }
+        links
+    }
+}
+
+/// Whether the stores of a PushSecret have received the last change, as far as its status shows.
+fn pushed(push: &Push, changed: Option<i64>) -> (Verdict, &'static str) {
+    match push {
+        Push { ready: false, .. } => (Verdict::Stale, "it is not ready"),
+        Push { replaces: false, .. } => (Verdict::Unknown, "it does not replace a value that exists"),
+        Push { refreshed, .. } if *refreshed < changed || changed.is_none() => {
+            (Verdict::Unknown, "it has not pushed since the Secret was last written")
+        }
+        _ => (Verdict::Current, "it has pushed since the Secret was last written"),
+    }
+}
+
+/// Those `keys` of `source` whose values `copy` does not have.
+pub(crate) fn lacking(
+    source: &coffer_providers::contract::SecretMap,
+    keys: &[String],
+    copy: Option<&Secret>,
+) -> Vec<String> {
+    let data = copy.map(|copy| &copy.data);
+    let views: Vec<_> = data.into_iter().flatten().map(|(_, value)| Views::new(value.expose())).collect();
+    keys.iter()
+        .filter(|key| source.get(*key).is_some_and(|value| !values::has(&views, value)))
+        .cloned()
+        .collect()
+}

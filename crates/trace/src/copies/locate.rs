@@ -1,0 +1,119 @@
+//! Finds one value, such as a leaked credential, in all Secrets and ConfigMaps that the caller may list.
+
+use std::collections::BTreeSet;
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+use futures::future::BoxFuture;
+use kube::Client;
+use serde::Serialize;
+
+use super::manifests::{self, LAST_APPLIED};
+use super::scan::{self, HELM_RELEASE};
+use super::values::{Value, Views};
+use crate::cluster::{Inventory, kinds};
+use crate::secret::Secret;
+use crate::text::count;
+use crate::{Options, Search, Verdict, judge};
+
+/// The places of one value.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Locations {
+    /// Stale if it was found, unknown if something could not be read, and otherwise current.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The list requests.
+    pub searched: Vec<Search>,
+    /// The objects that contain it.
+    pub locations: Vec<Location>,
+}
+
+/// An object that contains a value.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[non_exhaustive]
+pub struct Location {
+    /// The object's namespace.
+    pub namespace: String,
+    /// `KIND/NAME`.
+    pub object: String,
+    /// The keys that contain it, and the name of kubectl's annotation if that does.
+    pub keys: Vec<String>,
+    /// For a Secret, the workloads whose pods use it.
+    pub workloads: Vec<String>,
+}
+
+/// Searches all namespaces, or `namespace` if that is forbidden. Failures are part of the report.
+pub fn locate<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    value: &'a Value,
+    options: &'a Options,
+) -> BoxFuture<'a, Locations> {
+    Box::pin(async move {
+        let (mut found, mut unread) = (Vec::new(), Vec::new());
+        let mut visit = |kind: &'static str, object: &Secret| match keys_with(value, object) {
+            Some(keys) if keys.is_empty() => {}
+            Some(keys) => found.push((kind, object.key(), keys)),
+            None => unread.push(format!("the Helm revision {}", object.key())),
+        };
+        let searched = scan::each(client, namespace, &mut visit).await;
+        unread.extend(judge::unsearched(&searched));
+        let mut locations = Vec::new();
+        let mut not_checked = BTreeSet::new();
+        for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {
+            let resources: &[_] =
+                if group[0].0 == SECRETS.kind { &[kinds::PODS, kinds::REPLICA_SETS] } else { &[] };
+            let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, resources).await;
+            not_checked
+                .extend(inventory.failure(&kinds::PODS).map(|_| "the users of some Secrets".to_owned()));
+            locations.extend(group.iter().map(|(kind, key, keys)| location(&inventory, kind, key, keys)));
+        }
+        locations.sort();
+        let (verdict, result) = match locations.len() {
+            0 if unread.is_empty() => {
+                (Verdict::Current, "No Secret or ConfigMap contains the value".to_owned())
+            }
+            0 => (Verdict::Unknown, "Unknown: the value is not in what could be read".to_owned()),
+            number => (Verdict::Stale, format!("Found the value in {}", count(number, "object"))),
+        };
+        let always = ["other kinds of objects", "running processes", "external stores"].map(str::to_owned);
+        let not_checked: Vec<String> = unread.into_iter().chain(not_checked).chain(always).collect();
+        Locations {
+            verdict,
+            summary: judge::summary(&result, &not_checked),
+            not_checked,
+            searched,
+            locations,
+        }
+    })
+}
+
+/// `None` for a Helm revision that cannot be unpacked.
+fn keys_with(value: &Value, object: &Secret) -> Option<Vec<String>> {
+    let release = match object.data.get("release").filter(|_| object.secret_type == HELM_RELEASE) {
+        Some(packed) => Some(manifests::unpack_release(packed)?),
+        None => None,
+    };
+    let mut entries = match &release {
+        Some(release) => vec![("release", Views::new(release.expose()))],
+        None => scan::views(object),
+    };
+    entries.extend(object.annotation(LAST_APPLIED).map(|text| (LAST_APPLIED, Views::new(text.as_bytes()))));
+    Some(entries.iter().filter(|(_, views)| value.is_in(views)).map(|(key, _)| (*key).to_owned()).collect())
+}
+
+fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {
+    let workloads: BTreeSet<&ObjectRef> =
+        inventory.users(key).into_iter().filter(|pod| !pod.finished).map(|pod| &pod.workload).collect();
+    Location {
+        namespace: key.namespace.clone(),
+        object: format!("{kind}/{}", key.name),
+        keys: keys.to_vec(),
+        workloads: workloads.into_iter().map(ToString::to_string).collect(),
+    }
+}

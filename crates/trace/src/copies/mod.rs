@@ -1,0 +1,93 @@
+//! Other locations of a Secret's values.
+//!
+//! `scan` compares the `values` with all Secrets and ConfigMaps. `remote` finds the Secrets that stores connect with
+//! this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
+
+pub(crate) mod follow;
+pub(crate) mod locate;
+pub(crate) mod manifests;
+mod remote;
+pub(crate) mod scan;
+pub(crate) mod values;
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+
+use crate::{ValueCopy, Verdict};
+
+/// Another location of the value, or of an earlier value.
+pub(crate) struct OtherCopy {
+    pub(crate) kind: CopyKind,
+    /// The object that contains it, or pushes it.
+    pub(crate) object: ObjectRef,
+    /// The keys that differ.
+    pub(crate) keys: Vec<String>,
+    pub(crate) verdict: Verdict,
+    pub(crate) message: String,
+    /// The command that removes or examines it.
+    pub(crate) fix: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyKind {
+    SameRemoteKey,
+    LastApplied,
+    HelmRelease,
+    SameValue,
+    OldValue,
+    Mirror,
+    KubernetesProvider,
+    Pushed,
+}
+
+impl CopyKind {
+    /// Whether it is a tool's record, from which no program takes the value.
+    pub(crate) fn is_record(self) -> bool {
+        matches!(self, Self::LastApplied | Self::HelmRelease)
+    }
+}
+
+impl OtherCopy {
+    /// A copy with an unknown verdict.
+    fn new(kind: CopyKind, object: ObjectRef) -> Self {
+        Self { kind, object, keys: Vec::new(), verdict: Verdict::Unknown, message: String::new(), fix: None }
+    }
+
+    fn secret(kind: CopyKind, key: &ObjectKey) -> Self {
+        Self::new(kind, ObjectRef::new(SECRETS.kind, &key.namespace, &key.name))
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.object.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// Adds a piece of evidence, which cannot improve the verdict.
+    pub(crate) fn add(&mut self, verdict: Verdict, evidence: &str) {
+        self.verdict = self.verdict.max(verdict);
+        self.message += if self.message.is_empty() { "" } else { "; " };
+        self.message += evidence;
+    }
+}
+
+impl From<OtherCopy> for ValueCopy {
+    fn from(copy: OtherCopy) -> Self {
+        Self {
+            object: copy.object.to_string(),
+            namespace: copy.namespace().to_owned(),
+            kind: match copy.kind {
+                CopyKind::SameRemoteKey => "sameRemoteKey",
+                CopyKind::LastApplied => "lastApplied",
+                CopyKind::HelmRelease => "helmRelease",
+                CopyKind::SameValue => "sameValue",
+                CopyKind::OldValue => "oldValue",
+                CopyKind::Mirror => "mirror",
+                CopyKind::KubernetesProvider => "kubernetesProvider",
+                CopyKind::Pushed => "pushed",
+            },
+            keys: copy.keys,
+            verdict: copy.verdict,
+            message: copy.message,
+            fix: copy.fix.unwrap_or_default(),
+        }
+    }
+}

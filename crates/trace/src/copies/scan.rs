@@ -1,0 +1,85 @@
+//! Reads every Secret and ConfigMap, one page at a time, and keeps the names of those that contain a value.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::ObjectRef;
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Client;
+
+use super::values::{Contained, Needles, Views};
+use crate::cluster::list;
+use crate::secret::Secret;
+use crate::{ReferenceTable, Search, SearchResult};
+
+pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
+
+/// Passes each object to `visit`, with its kind. A ConfigMap has the form of a Secret without a type.
+pub(super) async fn each(
+    client: &Client,
+    namespace: &str,
+    visit: &mut (dyn FnMut(&'static str, &Secret) + Send),
+) -> Vec<Search> {
+    let mut secret = |secret: Secret| visit(SECRETS.kind, &secret);
+    let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, namespace, "", &mut secret).await;
+    let mut config_map = |object: ConfigMap| {
+        let texts = object.data.into_iter().flatten().map(|(key, text)| (key, SecretBytes::from(text)));
+        let bytes = object.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0.into()));
+        let data: SecretMap = texts.chain(bytes).collect();
+        visit(CONFIG_MAPS.kind, &Secret::of(object.metadata, data));
+    };
+    searched.extend(
+        list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
+    );
+    searched
+}
+
+pub(super) fn views(object: &Secret) -> Vec<(&str, Views<'_>)> {
+    object.data.iter().map(|(key, value)| (key.as_str(), Views::new(value.expose()))).collect()
+}
+
+/// What one pass over the cluster found.
+#[derive(Default)]
+pub(crate) struct Scan {
+    /// The objects that contain a value, for each of the searched [`Needles`].
+    pub(super) contained: Vec<BTreeMap<ObjectRef, Contained>>,
+    /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
+    pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
+    pub(crate) searched: Vec<Search>,
+}
+
+impl Scan {
+    pub(crate) async fn read(
+        client: &Client,
+        namespace: &str,
+        table: &ReferenceTable,
+        needles: &[Needles],
+    ) -> Self {
+        let mut scan =
+            Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
+        let mut visit = |kind: &'static str, object: &Secret| {
+            if object.secret_type == HELM_RELEASE {
+                return;
+            }
+            let (key, entries) = (object.key(), views(object));
+            for (needles, contained) in needles.iter().zip(&mut scan.contained) {
+                let found = needles.search(&entries);
+                if !(found.current.is_empty() && found.old.is_empty()) {
+                    contained.insert(ObjectRef::new(kind, &key.namespace, &key.name), found);
+                }
+            }
+            if let Some((controller, source)) = table.mirrored_from(object).filter(|_| kind == SECRETS.kind) {
+                scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
+            }
+        };
+        let searched = each(client, namespace, &mut visit).await;
+        Self { searched, ..scan }
+    }
+
+    /// Whether the Secrets of all namespaces were read.
+    pub(super) fn has_all_secrets(&self) -> bool {
+        self.searched.first().is_some_and(|it| it.result == SearchResult::Searched)
+    }
+}

@@ -1,0 +1,293 @@
+//! The values that are searched for, and how they are recognized inside other values. Pure.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use coffer_runtime::api::ObjectKey;
+use coffer_types::SecretBytes;
+use memchr::memmem;
+use parking_lot::Mutex;
+
+use super::manifests;
+use crate::ReferenceTable;
+use crate::gather::Subject;
+
+/// A shorter value occurs by chance.
+pub(super) const MIN_BYTES: usize = 8;
+/// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
+const MIN_WORD_BYTES: usize = 16;
+/// The values that are remembered for one Secret.
+const MAX_REMEMBERED: usize = 1000;
+
+/// A value to search for, without the white space around it.
+#[derive(Clone, PartialEq)]
+pub struct Value(SecretBytes);
+
+/// A value cannot be searched for.
+#[derive(Debug, thiserror::Error)]
+#[error("the value is shorter than {MIN_BYTES} bytes, so it would be found by chance")]
+#[non_exhaustive]
+pub struct TooShort;
+
+impl Value {
+    /// Copies `bytes`.
+    ///
+    /// # Errors
+    /// If fewer than 8 bytes remain.
+    pub fn new(bytes: &[u8]) -> Result<Self, TooShort> {
+        let trimmed = bytes.trim_ascii();
+        if trimmed.len() < MIN_BYTES { Err(TooShort) } else { Ok(Self(trimmed.to_vec().into())) }
+    }
+
+    /// `None` for a value that is short or a word.
+    fn distinctive(bytes: &SecretBytes) -> Option<Self> {
+        Self::new(bytes.expose()).ok().filter(|Self(value)| {
+            let all = |class: fn(&u8) -> bool| value.expose().iter().all(class);
+            MIN_WORD_BYTES <= value.len() || !(all(u8::is_ascii_lowercase) || all(u8::is_ascii_uppercase))
+        })
+    }
+
+    pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
+        views.all().any(|view| self.is_in_bytes(view))
+    }
+
+    fn is_in_bytes(&self, bytes: &[u8]) -> bool {
+        memmem::find(bytes, self.0.expose()).is_some()
+    }
+
+    /// Like [`Self::is_in`], but not as a part of `other`. A new password can be an extension of the old one.
+    fn is_outside(&self, other: Option<&Self>, views: &Views<'_>) -> bool {
+        let Some(Self(other)) = other.filter(|it| self.is_in_bytes(it.0.expose())) else {
+            return self.is_in(views);
+        };
+        let number = |bytes: &[u8]| memmem::find_iter(bytes, self.0.expose()).count();
+        views.all().any(|view| {
+            number(other.expose()) * memmem::find_iter(view, other.expose()).count() < number(view)
+        })
+    }
+}
+
+impl fmt::Debug for Value {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// A text, and what it says after one level of percent-encoding, backslash escapes or base64 is undone.
+pub(super) struct Views<'a> {
+    plain: &'a [u8],
+    decoded: Vec<SecretBytes>,
+}
+
+impl<'a> Views<'a> {
+    pub(super) fn new(plain: &'a [u8]) -> Self {
+        let mut decoded: Vec<SecretBytes> = Vec::new();
+        if plain.contains(&b'%') {
+            decoded.push(percent_encoding::percent_decode(plain).collect::<Vec<u8>>().into());
+        }
+        decoded.extend(plain.contains(&b'\\').then(|| unescaped(plain)));
+        let text = decoded.last().filter(|_| plain.contains(&b'\\')).map_or(plain, SecretBytes::expose);
+        let runs = text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
+        let runs: Vec<_> = runs
+            .filter(|run| MIN_BYTES < run.len())
+            .filter_map(|run| STANDARD_NO_PAD.decode(run).ok())
+            .collect();
+        decoded.extend(runs.into_iter().map(SecretBytes::new));
+        Self { plain, decoded }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &[u8]> {
+        [self.plain].into_iter().chain(self.decoded.iter().map(SecretBytes::expose))
+    }
+}
+
+/// Undoes the escapes of JSON and of YAML's double quotes.
+fn unescaped(mut rest: &[u8]) -> SecretBytes {
+    let mut bytes = Vec::with_capacity(rest.len());
+    loop {
+        let code =
+            |digits: &[u8]| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?);
+        let (byte, length) = match rest {
+            [] => return bytes.into(),
+            [b'\\', b'u', tail @ ..] => match tail.get(..4).and_then(code) {
+                Some(character) => {
+                    bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
+                    rest = &tail[4..];
+                    continue;
+                }
+                None => (b'u', 2),
+            },
+            [b'\\', b'n', ..] => (b'\n', 2),
+            [b'\\', b'r', ..] => (b'\r', 2),
+            [b'\\', b't', ..] => (b'\t', 2),
+            [b'\\', byte, ..] => (*byte, 2),
+            [byte, ..] => (*byte, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
+    }
+}
+
+/// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
+pub(super) fn has(copy: &[Views<'_>], value: &SecretBytes) -> bool {
+    match Value::new(value.expose()) {
+        Ok(value) => copy.iter().any(|views| value.is_in(views)),
+        Err(_) => {
+            value.is_empty()
+                || copy.iter().any(|views| views.plain.trim_ascii() == value.expose().trim_ascii())
+        }
+    }
+}
+
+/// The settings and the memory of the search by value.
+///
+/// It keeps every value that it has seen of a traced Secret until it is dropped, so that a wait still knows the old
+/// value after the API server has compacted its history.
+#[derive(Default)]
+pub struct ValueSearch {
+    given: Vec<Value>,
+    seen: Mutex<BTreeMap<ObjectKey, Vec<(String, Value)>>>,
+}
+
+impl ValueSearch {
+    /// `old` are values that the traced Secrets had earlier.
+    pub fn new(old: Vec<Value>) -> Self {
+        Self { given: old, seen: Mutex::default() }
+    }
+
+    pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
+        let mut needles = Needles::default();
+        let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
+        let mut seen = self.seen.lock();
+        let seen = seen.entry(subject.key.clone()).or_default();
+        let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
+        for (age, data) in versions.enumerate() {
+            for (key, bytes) in data.iter().filter(|(key, bytes)| !bytes.is_empty() && !table.is_public(key))
+            {
+                let is_current = age == 0 && subject.secret.is_some();
+                let Some(value) = Value::distinctive(bytes) else {
+                    needles.ignored.insert(key.clone());
+                    continue;
+                };
+                needles.current.extend(is_current.then(|| (key.clone(), value.clone())));
+                let pair = (key.clone(), value);
+                if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
+                    seen.push(pair);
+                }
+            }
+        }
+        let old = seen.iter().filter(|(key, value)| needles.current.get(key) != Some(value));
+        let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
+        needles.old = old.chain(self.given.iter().map(|value| (None, value.clone()))).collect();
+        needles
+    }
+}
+
+/// The values of one Secret that are searched for.
+#[derive(Default)]
+pub(crate) struct Needles {
+    current: BTreeMap<String, Value>,
+    /// With the key, unless a person gave the value.
+    old: Vec<(Option<String>, Value)>,
+    /// The keys with a value that is short or a word.
+    pub(crate) ignored: std::collections::BTreeSet<String>,
+}
+
+/// The keys of another object that contain a Secret's values.
+#[derive(Default)]
+pub(crate) struct Contained {
+    pub(super) current: Vec<String>,
+    pub(super) old: Vec<String>,
+}
+
+impl Needles {
+    pub(crate) fn knows_old_value(&self) -> bool {
+        !self.old.is_empty()
+    }
+
+    /// `entries` are those of one object.
+    pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
+        let has = |value: &Value| entries.iter().any(|(_, views)| value.is_in(views));
+        let mut found = Contained::default();
+        for (name, views) in entries {
+            let is_old = |(key, value): &(Option<String>, Value)| {
+                let successor = key.as_ref().map(|key| self.current.get(key));
+                // A value that moved to another key, such as `previous`, belongs into an up-to-date copy.
+                let has_moved = || {
+                    successor.is_some_and(|it| it.is_none_or(has))
+                        && self.current.values().any(|it| it == value)
+                };
+                value.is_outside(successor.flatten(), views) && !has_moved()
+            };
+            if self.old.iter().any(is_old) {
+                found.old.push((*name).to_owned());
+            } else if self.current.values().any(|value| value.is_in(views)) {
+                found.current.push((*name).to_owned());
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::engine::general_purpose::STANDARD;
+
+    use super::*;
+
+    fn value(text: &str) -> Value {
+        Value::new(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_value_is_found_in_urls_json_and_base64() {
+        let password = value("p@ss&\"w0rd\n");
+        let auth = |user: &str| format!(r#"{{"auth":"{}"}}"#, STANDARD.encode(format!("{user}:p@ss&\"w0rd")));
+        let found = [
+            "x=p@ss&\"w0rd",
+            "db://u:p%40ss%26%22w0rd@h",
+            r#"{"p":"p@ss\u0026\"w0rd"}"#,
+            &auth("a"),
+            &auth("ab"),
+            &auth("abc"),
+        ];
+        for text in found {
+            assert!(password.is_in(&Views::new(text.as_bytes())), "{text}");
+        }
+        for text in ["p@ss&\"w0r", "\\", "\\u12", "%", ""] {
+            assert!(!password.is_in(&Views::new(text.as_bytes())), "{text}");
+        }
+    }
+
+    #[test]
+    fn short_values_and_words_are_ignored() {
+        let searched = ["5432", "hunter2\n", "postgres", "PRODUCTION", "hunter22", "correcthorsebattery"]
+            .map(|text| Value::distinctive(&text.to_owned().into()).is_some());
+        assert_eq!(searched, [false, false, false, false, true, true]);
+    }
+
+    #[test]
+    fn an_old_value_counts_unless_the_new_one_explains_it() {
+        let needles = |current: &[(&str, &str)]| Needles {
+            current: current.iter().map(|(key, text)| ((*key).to_owned(), value(text))).collect(),
+            old: vec![(Some("password".to_owned()), value("value-001"))],
+            ..Needles::default()
+        };
+        let (extended, moved) = (
+            needles(&[("password", "value-0012")]),
+            needles(&[("password", "value-002"), ("previous", "value-001")]),
+        );
+        for (needles, texts, is_old) in [
+            (&extended, ["value-0012", ""], false),
+            (&extended, ["value-0012 value-001", ""], true),
+            (&moved, ["value-001", "value-002"], false),
+            (&moved, ["value-001", ""], true),
+            (&needles(&[("renamed", "value-001")]), ["value-001", ""], false),
+        ] {
+            let entries = texts.map(|text| ("k", Views::new(text.as_bytes())));
+            assert_eq!(!needles.search(&entries).old.is_empty(), is_old, "{texts:?}");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! The requests of the search: discovery, one list for each kind, and the schemas of the kinds with a candidate.
+
+use std::collections::BTreeSet;
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::Resource;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResourceList};
+use kube::Client;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::rbac::Grants;
+use super::table::ReferenceTable;
+use super::{Match, Matches, Wanted, arguments, fields};
+use crate::Search;
+use crate::cluster::object::{items, string};
+use crate::cluster::{kinds, list};
+
+/// Requests that run at once.
+const CONCURRENT: usize = 8;
+const RBAC: &str = "rbac.authorization.k8s.io";
+const GRANTS: [Resource; 4] = [
+    Resource::namespaced(RBAC, "v1", "roles", "Role"),
+    Resource::namespaced(RBAC, "v1", "rolebindings", "RoleBinding"),
+    Resource::cluster(RBAC, "v1", "clusterroles", "ClusterRole"),
+    Resource::cluster(RBAC, "v1", "clusterrolebindings", "ClusterRoleBinding"),
+];
+const PROGRAMS: [Resource; 6] = [
+    kinds::DEPLOYMENTS,
+    kinds::STATEFUL_SETS,
+    kinds::DAEMON_SETS,
+    kinds::CRON_JOBS,
+    kinds::JOBS,
+    kinds::PODS,
+];
+/// Leaves out the pods of those controllers, whose templates have their arguments.
+const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-revision-hash%2C%21job-name";
+const DEFINITIONS: Resource =
+    Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
+
+/// Searches all namespaces for references to `wanted`. What may not be listed there is listed in `namespace`.
+pub(crate) fn search<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    table: &'a ReferenceTable,
+    wanted: &'a Wanted,
+) -> BoxFuture<'a, Matches> {
+    Box::pin(async move {
+        let searcher = Searcher {
+            client,
+            namespace,
+            table,
+            wanted,
+            matches: Mutex::default(),
+            grants: Mutex::default(),
+        };
+        let (custom, undiscovered) = searcher.discover().await;
+        let groups = [
+            (
+                "custom resources",
+                undiscovered,
+                Vec::from_iter(custom.into_iter().map(|it| searcher.custom(it).boxed())),
+            ),
+            ("container arguments", Vec::new(), PROGRAMS.map(|it| searcher.programs(it).boxed()).into()),
+            ("RBAC rules", Vec::new(), GRANTS.map(|it| searcher.grants(it).boxed()).into()),
+        ];
+        let (mut searched, mut gaps) = (Vec::new(), Vec::new());
+        for (group, mut results, lists) in groups {
+            results.extend(futures::stream::iter(lists).buffered(CONCURRENT).concat().await);
+            let (schemas, lists): (Vec<_>, Vec<_>) =
+                results.iter().partition(|it| it.resource == DEFINITIONS.plural);
+            if lists.iter().any(|it| it.is_incomplete()) {
+                let some = if lists.iter().all(|it| it.is_incomplete()) { "" } else { "some " };
+                gaps.push(format!("{some}{group}"));
+            }
+            gaps.extend(schemas.first().map(|_| format!("the schemas of {group}")));
+            searched.extend(results);
+        }
+        let mut matches = Matches { searched, gaps, ..searcher.matches.into_inner() };
+        searcher.grants.into_inner().resolve(wanted, &mut matches);
+        matches
+    })
+}
+
+/// [`Resource`] and [`Search`] have static names. A cluster has a bounded number of them, and each is kept once.
+fn intern(name: &str) -> &'static str {
+    static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut names = NAMES.lock();
+    names.get(name).copied().unwrap_or_else(|| {
+        let kept = &*name.to_owned().leak();
+        names.insert(kept);
+        kept
+    })
+}
+
+#[derive(Deserialize)]
+struct Groups {
+    groups: Vec<APIGroup>,
+}
+
+struct Searcher<'a> {
+    client: &'a Client,
+    namespace: &'a str,
+    table: &'a ReferenceTable,
+    wanted: &'a Wanted,
+    matches: Mutex<Matches>,
+    grants: Mutex<Grants>,
+}
+
+impl Searcher<'_> {
+    /// The kinds that no other search covers, each in its preferred version, and the failures of discovery.
+    async fn discover(&self) -> (Vec<Resource>, Vec<Search>) {
+        let groups = match list::get::<Groups>(self.client, "/apis").await {
+            Ok(list) => list.groups,
+            Err(error) => return (Vec::new(), vec![Search::new("API groups", "", Err(error))]),
+        };
+        let mut requests = Vec::new();
+        // A server lists the preferred version first. A kind can exist in another version alone.
+        for group in groups.iter().filter(|it| it.name.contains('.') && !self.table.skips(&it.name, None)) {
+            requests.extend(
+                group
+                    .versions
+                    .iter()
+                    .map(|version| self.version(intern(&group.name), intern(&version.version)).boxed()),
+            );
+        }
+        let mut known: BTreeSet<_> = kinds::all().iter().map(|it| (it.group, it.plural)).collect();
+        let (mut resources, mut failures) = (Vec::new(), Vec::new());
+        for result in futures::stream::iter(requests).buffered(CONCURRENT).collect::<Vec<_>>().await {
+            match result {
+                Ok(found) => {
+                    resources.extend(found.into_iter().filter(|it| known.insert((it.group, it.plural))))
+                }
+                Err(search) => failures.push(search),
+            }
+        }
+        (resources, failures)
+    }
+
+    async fn version(&self, group: &'static str, version: &'static str) -> Result<Vec<Resource>, Search> {
+        let listed = list::get::<APIResourceList>(self.client, &format!("/apis/{group}/{version}")).await;
+        let resources = listed.map_err(|error| Search::new(group, "", Err(error)))?.resources.into_iter();
+        let searched = resources.filter(|it| {
+            it.verbs.iter().any(|verb| verb == "list")
+                && !it.name.contains('/')
+                && !self.table.skips(group, Some(&it.kind))
+        });
+        Ok(searched
+            .map(|it| Resource {
+                group,
+                version,
+                plural: intern(&it.name),
+                kind: intern(&it.kind),
+                namespaced: it.namespaced,
+            })
+            .collect())
+    }
+
+    async fn custom(&self, resource: Resource) -> Vec<Search> {
+        let (name, rules) =
+            (intern(&format!("{}.{}", resource.plural, resource.group)), self.table.fields_of(&resource));
+        let mut found = Vec::new();
+        let mut visit =
+            |object: Json| found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
+        let mut searches =
+            list::everywhere(self.client, name, &resource, self.namespace, "", &mut visit).await;
+        let mut definition = Json::Null;
+        if found.iter().any(fields::Candidate::needs_schema) {
+            let read =
+                list::get(self.client, &DEFINITIONS.path("", name, "")).await.map(|it| definition = it);
+            // An aggregated API has no definition.
+            searches.extend(Some(Search::new(DEFINITIONS.plural, "", read)).filter(Search::is_incomplete));
+        }
+        let version = items(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version);
+        let schema = version.map_or(&Json::Null, |it| &it["schema"]["openAPIV3Schema"]);
+        for candidate in found {
+            if let Some(rated) = candidate.rate(schema) {
+                self.matches.lock().add(self.wanted, &candidate.namespace, &candidate.name, rated);
+            }
+        }
+        searches
+    }
+
+    async fn programs(&self, resource: Resource) -> Vec<Search> {
+        let mut visit = |object: crate::cluster::object::Object| {
+            let has_ended =
+                matches!(string(&object.status["phase"]), "Succeeded" | "Failed") || object.has_finished();
+            if has_ended || object.controller().is_some_and(|it| it.kind == kinds::CRON_JOBS.kind) {
+                return;
+            }
+            let spec = if resource == kinds::PODS { &object.spec } else { &object.template()["spec"] };
+            for argument in arguments::of(spec) {
+                let arguments::Argument { namespace, name, usage, confidence } = argument;
+                let controller = object.controller().filter(|_| resource == kinds::PODS);
+                let workload: ObjectRef = controller.unwrap_or_else(|| object.reference(resource.kind));
+                let found = Match { object: workload, usage, confidence, holds: true };
+                self.matches.lock().add(
+                    self.wanted,
+                    namespace.unwrap_or(&object.metadata.namespace),
+                    name,
+                    found,
+                );
+            }
+        };
+        let (name, filter) = (
+            intern(&format!("arguments of {}", resource.plural)),
+            if resource == kinds::PODS { OTHER_PODS } else { "" },
+        );
+        list::everywhere(self.client, name, &resource, self.namespace, filter, &mut visit).await
+    }
+
+    async fn grants(&self, resource: Resource) -> Vec<Search> {
+        let mut visit = |object: Json| self.grants.lock().add(resource.kind, &object, self.wanted);
+        list::everywhere(self.client, resource.plural, &resource, self.namespace, "", &mut visit).await
+    }
+}

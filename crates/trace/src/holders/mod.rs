@@ -1,0 +1,150 @@
+//! Finds the references that only an object's author can interpret: fields of custom resources, container
+//! arguments, RBAC rules and conventions. Only strings that equal the name of a wanted Secret are kept.
+//!
+//! `lists` makes the requests. `fields`, `arguments` and `rbac` interpret the objects, with the special cases of
+//! `table`. `unchecked` reports the objects that may hold the value.
+
+mod arguments;
+mod fields;
+mod lists;
+mod rbac;
+pub(crate) mod table;
+pub(crate) mod unchecked;
+mod words;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::ObjectKey;
+use serde::Serialize;
+
+pub(crate) use self::lists::search;
+use self::table::ReferenceTable;
+use crate::cluster::kinds::EXTERNAL_SECRETS;
+use crate::secret::Secret;
+use crate::{Reference, Search};
+
+/// How sure trace is that an object refers to a Secret, from least to most.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Confidence {
+    /// One weak sign suggests it, or the namespace is not stated.
+    #[default]
+    Possible,
+    /// A field's name or description, a permission or a convention says so.
+    Likely,
+    /// The API or the reference table defines it.
+    Certain,
+}
+
+impl fmt::Display for Confidence {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Possible => "possible",
+            Self::Likely => "likely",
+            Self::Certain => "certain",
+        })
+    }
+}
+
+/// An object that seems to refer to a Secret.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Match {
+    pub(crate) object: ObjectRef,
+    pub(crate) usage: String,
+    pub(crate) confidence: Confidence,
+    /// Whether something other than a pod's variables and files may have the value because of it.
+    pub(crate) holds: bool,
+}
+
+impl From<&Match> for Reference {
+    fn from(found: &Match) -> Self {
+        Self {
+            object: found.object.to_string(),
+            namespace: found.object.namespace.clone().unwrap_or_default(),
+            usage: format!("{} ({})", found.usage, found.confidence),
+            missing: String::new(),
+        }
+    }
+}
+
+/// The Secrets whose references are searched for: their namespaces, by name.
+#[derive(Default)]
+pub(crate) struct Wanted(HashMap<String, BTreeSet<String>>);
+
+impl FromIterator<ObjectKey> for Wanted {
+    fn from_iter<T: IntoIterator<Item = ObjectKey>>(keys: T) -> Self {
+        let mut wanted = Self::default();
+        for key in keys {
+            wanted.0.entry(key.name).or_default().insert(key.namespace);
+        }
+        wanted
+    }
+}
+
+impl Wanted {
+    fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// The wanted Secrets of this name. An empty `namespace` stands for all.
+    fn named(&self, namespace: &str, name: &str) -> Vec<ObjectKey> {
+        let Some(namespaces) = self.0.get(name) else { return Vec::new() };
+        match namespace {
+            "" => namespaces.iter().map(|it| ObjectKey::new(it, name)).collect(),
+            _ => namespaces.get(namespace).map(|it| ObjectKey::new(it, name)).into_iter().collect(),
+        }
+    }
+}
+
+/// The result of [`search`].
+#[derive(Default)]
+pub(crate) struct Matches {
+    by_secret: BTreeMap<ObjectKey, BTreeSet<Match>>,
+    pub(crate) searched: Vec<Search>,
+    /// The groups of objects that were not searched completely.
+    pub(crate) gaps: Vec<String>,
+}
+
+impl Matches {
+    /// An empty `namespace` matches a Secret of that name in any namespace, and so is only possible.
+    fn add(&mut self, wanted: &Wanted, namespace: &str, name: &str, mut found: Match) {
+        if namespace.is_empty() {
+            found.confidence = Confidence::Possible;
+        }
+        for key in wanted.named(namespace, name) {
+            self.by_secret.entry(key).or_default().insert(found.clone());
+        }
+    }
+
+    /// The matches of a Secret, with the `implied` ones, in order.
+    pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>) -> Vec<Match> {
+        let found = self.by_secret.get(key).into_iter().flatten().cloned();
+        found.chain(implied).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+/// The references that a Secret's own metadata shows: its owner, and the controllers that find it by a convention.
+pub(crate) fn implied(secret: &Secret, table: &ReferenceTable) -> Vec<Match> {
+    let mut found = table.conventions(secret);
+    // An owner that is only named by an annotation may be gone.
+    let has_reference = secret.metadata.owner_references.as_ref().is_some_and(|it| !it.is_empty());
+    if let Some(owner) = secret.owner().filter(|it| has_reference && it.object.kind != EXTERNAL_SECRETS.kind)
+        && let Some((group, _)) = owner.custom_api
+    {
+        let object = ObjectRef::new(
+            format!("{}.{group}", owner.object.kind),
+            &secret.key().namespace,
+            owner.object.name,
+        );
+        found.push(Match {
+            object,
+            usage: "owns it".to_owned(),
+            confidence: Confidence::Certain,
+            holds: false,
+        });
+    }
+    found
+}

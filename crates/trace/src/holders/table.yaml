@@ -1,0 +1,65 @@
+# The built-in reference table. `docs/references.md` describes its format.
+
+fields:
+- {group: cert-manager.io, kind: Certificate, path: spec.secretName, role: writes}
+- {group: bitnami.com, kind: SealedSecret, path: metadata.name, role: writes}
+# Istio reads the Secret in the namespace of the gateway's pods.
+- {group: networking.istio.io, kind: Gateway, path: "spec.servers[].tls.credentialName", anyNamespace: true}
+
+secrets:
+- {controller: argo-cd, label: argocd.argoproj.io/secret-type}
+- {controller: argo-cd, label: app.kubernetes.io/part-of=argocd}
+- {controller: argo-cd, name: argocd-secret}
+- {controller: argo-cd, name: argocd-notifications-secret}
+- {controller: istio, label: istio/multiCluster=true}
+- {controller: sealed-secrets, label: sealedsecrets.bitnami.com/sealed-secrets-key}
+- {controller: grafana, label: grafana_datasource}
+
+mirrors:
+- controller: reflector
+  source: reflector.v1.k8s.emberstack.com/reflects
+  allowedBy: [reflector.v1.k8s.emberstack.com/reflection-allowed]
+- controller: kubernetes-replicator
+  source: replicator.v1.mittwald.de/replicate-from
+  marker: replicator.v1.mittwald.de/replicated-from-version
+  allowedBy:
+  - replicator.v1.mittwald.de/replication-allowed
+  - replicator.v1.mittwald.de/replicate-to
+  - replicator.v1.mittwald.de/replicate-to-matching
+
+skip:
+# Kubernetes' own groups. Trace knows their references.
+- {group: admissionregistration.k8s.io}
+- {group: apiextensions.k8s.io}
+- {group: apiregistration.k8s.io}
+- {group: authentication.k8s.io}
+- {group: authorization.k8s.io}
+- {group: certificates.k8s.io}
+- {group: coordination.k8s.io}
+- {group: discovery.k8s.io}
+- {group: events.k8s.io}
+- {group: flowcontrol.apiserver.k8s.io}
+- {group: internal.apiserver.k8s.io}
+- {group: networking.k8s.io}
+- {group: node.k8s.io}
+- {group: rbac.authorization.k8s.io}
+- {group: resource.k8s.io}
+- {group: scheduling.k8s.io}
+- {group: storage.k8s.io}
+- {group: storagemigration.k8s.io}
+# The parents and records of objects whose references trace knows.
+- {group: external-secrets.io}
+- {group: generators.external-secrets.io, kind: GeneratorState}
+- {group: secrets-store.csi.x-k8s.io}
+- {group: cert-manager.io, kind: CertificateRequest}
+# Measurements and reports, which are numerous and use no Secret.
+- {group: metrics.k8s.io}
+- {group: custom.metrics.k8s.io}
+- {group: external.metrics.k8s.io}
+- {group: wgpolicyk8s.io}
+- {group: reports.kyverno.io}
+- {group: aquasecurity.github.io}
+- {group: cilium.io, kind: CiliumEndpoint}
+- {group: cilium.io, kind: CiliumIdentity}
+
+publicKeys: [ca.crt, ca.pem, ca-bundle, known_hosts, host, hostname, port, user, username, database, dbname, namespace, region, bucket, email, type]

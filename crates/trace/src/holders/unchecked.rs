@@ -1,0 +1,182 @@
+//! The objects that may hold a value where trace cannot look, and a person's acknowledgement of them. Pure.
+
+use std::fmt;
+use std::str::FromStr;
+
+use coffer_model::ObjectRef;
+use serde::Serialize;
+
+use super::{Confidence, Match};
+use crate::cluster::references::{Referrer, Usage};
+use crate::secret::Secret;
+
+/// The annotation of a Secret with acknowledgements, separated by commas.
+pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
+/// The holders that a line names.
+const NAMED: usize = 3;
+
+/// An object that may hold the value, and that trace cannot evaluate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct UncheckedHolder {
+    /// `KIND/NAME`.
+    pub object: String,
+    /// The object's namespace, or "".
+    pub namespace: String,
+    /// Why it may hold the value.
+    pub usage: String,
+    /// How sure that is.
+    pub confidence: Confidence,
+    /// Whether a flag or an annotation lets a wait pass it.
+    pub acknowledged: bool,
+}
+
+impl UncheckedHolder {
+    /// Its name in an [`Acknowledgement`] for a Secret of `namespace`.
+    pub(crate) fn name(&self, namespace: &str) -> String {
+        name(&self.object, &self.namespace, namespace)
+    }
+}
+
+/// The name of an object of `namespace` in an [`Acknowledgement`] for a Secret of `home`.
+pub(crate) fn name(object: &str, namespace: &str, home: &str) -> String {
+    if namespace.is_empty() || namespace == home {
+        object.to_owned()
+    } else {
+        format!("{namespace}:{object}")
+    }
+}
+
+/// A person's statement that an object does not need the old value: `[NAMESPACE:]KIND[.GROUP]/NAME`. The namespace
+/// and the name can be `*`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Acknowledgement {
+    /// `None` for the namespace of the traced Secret, or a cluster-scoped object.
+    namespace: Option<String>,
+    kind: String,
+    name: String,
+}
+
+/// A text is not an [`Acknowledgement`].
+#[derive(Debug, thiserror::Error)]
+#[error("expected [NAMESPACE:]KIND/NAME")]
+#[non_exhaustive]
+pub struct InvalidAcknowledgement;
+
+impl FromStr for Acknowledgement {
+    type Err = InvalidAcknowledgement;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (start, name) = text.trim().split_once('/').ok_or(InvalidAcknowledgement)?;
+        let (namespace, kind) =
+            start.split_once(':').map_or((None, start), |(namespace, kind)| (Some(namespace), kind));
+        if [namespace.unwrap_or(kind), kind, name].contains(&"") || kind.contains('*') {
+            return Err(InvalidAcknowledgement);
+        }
+        Ok(Self { namespace: namespace.map(str::to_owned), kind: kind.to_owned(), name: name.to_owned() })
+    }
+}
+
+impl Acknowledgement {
+    /// `home` is the namespace of the traced Secret.
+    fn covers(&self, object: &ObjectRef, home: &str) -> bool {
+        let short = object.kind.split('.').next().unwrap_or_default();
+        let namespace = object.namespace.as_deref();
+        [short, &object.kind].iter().any(|kind| kind.eq_ignore_ascii_case(&self.kind))
+            && (self.name == "*" || self.name == object.name)
+            && match self.namespace.as_deref() {
+                None => namespace.is_none_or(|it| it == home),
+                wanted => wanted == Some("*") || wanted == namespace,
+            }
+    }
+}
+
+/// The acknowledgements that apply to one Secret.
+#[derive(Clone, Default)]
+pub(crate) struct Acknowledged {
+    home: String,
+    flags: Vec<Acknowledgement>,
+    /// An item that cannot be parsed acknowledges nothing.
+    annotated: Vec<Acknowledgement>,
+}
+
+impl Acknowledged {
+    pub(crate) fn new(flags: &[Acknowledgement], namespace: &str, secret: Option<&Secret>) -> Self {
+        let annotation = secret.and_then(|secret| secret.annotation(ANNOTATION)).unwrap_or_default();
+        let annotated = annotation.split(',').filter_map(|item| item.parse().ok()).collect();
+        Self { home: namespace.to_owned(), flags: flags.to_vec(), annotated }
+    }
+
+    /// For an object that cannot be evaluated.
+    pub(crate) fn covers(&self, object: &ObjectRef) -> bool {
+        self.waives(object) || self.annotated.iter().any(|it| it.covers(object, &self.home))
+    }
+
+    /// For an object that is stale. An annotation outlasts the rotation, so it would hide the next one's problem.
+    pub(crate) fn waives(&self, object: &ObjectRef) -> bool {
+        self.flags.iter().any(|it| it.covers(object, &self.home))
+    }
+
+    /// One item for each object that holds the value, with its surest use.
+    pub(crate) fn holders(&self, matches: impl IntoIterator<Item = Match>) -> Vec<UncheckedHolder> {
+        let mut all: Vec<Match> = matches.into_iter().filter(|it| it.holds).collect();
+        all.sort_by(|one, other| (&one.object, other.confidence).cmp(&(&other.object, one.confidence)));
+        all.dedup_by(|one, other| one.object == other.object);
+        let report = |Match { object, usage, confidence, .. }| UncheckedHolder {
+            acknowledged: self.covers(&object),
+            object: object.to_string(),
+            namespace: object.namespace.unwrap_or_default(),
+            usage,
+            confidence,
+        };
+        all.into_iter().map(report).collect()
+    }
+}
+
+/// The known references through which a controller, rather than a pod, receives the value.
+pub(crate) fn among<'a>(referrers: &'a [Referrer<'_>]) -> impl Iterator<Item = Match> + 'a {
+    let holds =
+        |it: &&Referrer<'_>| matches!(it.usage, Usage::Certificate | Usage::Credential(_) | Usage::Field(_));
+    referrers.iter().filter(holds).map(|it| Match {
+        object: it.object.clone(),
+        usage: it.usage.to_string(),
+        confidence: Confidence::Certain,
+        holds: true,
+    })
+}
+
+/// Names the first holders for the last line of a report.
+pub(crate) fn phrase<T: fmt::Display>(names: impl IntoIterator<Item = T>) -> Option<String> {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    let first = names.chunks(NAMED).next()?.join(" and ");
+    Some(match names.len().saturating_sub(NAMED) {
+        0 => format!("the value in {first}"),
+        more => format!("the value in {first} and {more} more"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acknowledgement_covers_only_what_it_names() {
+        let objects =
+            [("Repo.a.example", "home", "x"), ("Repo.b.example", "far", "x"), ("User", "", "a:b/c")]
+                .map(|(kind, namespace, name)| ObjectRef::new(kind, namespace, name));
+        for (text, expected) in [
+            ("repo/x", [true, false, false]),
+            ("far:Repo/*", [false, true, false]),
+            ("*:Repo/x", [true, true, false]),
+            ("*:Repo.a.example/x", [true, false, false]),
+            ("User/a:b/c", [false, false, true]),
+            ("Repo/y", [false; 3]),
+        ] {
+            let parsed: Acknowledgement = text.parse().unwrap();
+            assert_eq!(objects.each_ref().map(|it| parsed.covers(it, "home")), expected, "{text}");
+        }
+        assert!(
+            ["x", "/x", "Repo/", ":Repo/x", "*/*"].iter().all(|it| it.parse::<Acknowledgement>().is_err())
+        );
+    }
+}

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::cluster::references::Referrer;
 use crate::consumers::Holder;
+use crate::consumers::starts::{self, PodStart};
 use crate::copies::OtherCopy;
 use crate::csi::Mount;
 use crate::health::Vacancy;
@@ -55,12 +56,14 @@ pub(crate) struct Facts<'a> {
 }
 
 /// The report on one Secret: a [`Life`], and the typed facts for which that has no field.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Trace {
     /// The documented fields of the report.
     #[serde(flatten)]
     pub life: Life,
+    /// The times of the consuming pods that have not finished, by name.
+    pub starts: Vec<PodStart>,
     /// The conditions of `life.owner`, if that is a custom resource other than an ExternalSecret.
     #[serde(rename = "ownerConditions")]
     pub owner_conditions: Vec<OwnerCondition>,
@@ -81,6 +84,7 @@ impl Trace {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
         };
         let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
+        let starts = starts::of(&facts.holders);
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {
@@ -110,7 +114,14 @@ impl Trace {
             summary,
         };
         let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
-        Self { life, owner_conditions, unchecked_holders: facts.unchecked, kinds, verify: facts.verify }
+        Self {
+            life,
+            starts,
+            owner_conditions,
+            unchecked_holders: facts.unchecked,
+            kinds,
+            verify: facts.verify,
+        }
     }
 
     /// The consumers that use the Secret in this way.
@@ -123,6 +134,18 @@ impl Trace {
     pub fn needs_verification(&self) -> bool {
         let is_open = |it: &Consumer| !it.certain && it.verdict != Verdict::Current && !it.is_unhealthy();
         !self.verify && self.life.consumers.iter().any(is_open)
+    }
+}
+
+/// The fields that a [`Life`] lacks are empty.
+impl From<Life> for Trace {
+    fn from(life: Life) -> Self {
+        use UseKind::{File, PullCredential, SubPath, VolumeCredential};
+        let kind = |it: &Consumer| {
+            [File, SubPath, PullCredential, VolumeCredential].into_iter().find(|kind| kind.name() == it.kind)
+        };
+        let kinds = life.consumers.iter().map(|it| kind(it).unwrap_or(UseKind::Environment)).collect();
+        Self { life, kinds, ..Self::default() }
     }
 }
 

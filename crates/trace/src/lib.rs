@@ -55,6 +55,7 @@ use coffer_http::{Proxies, SystemNetwork};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_types::time::Clock;
 
+pub use consumers::starts::PodStart;
 pub use consumers::uses::UseKind;
 pub use copies::locate::{Location, Locations, locate};
 pub use copies::values::{TooShort, Value, ValueSearch};

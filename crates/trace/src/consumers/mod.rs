@@ -1,6 +1,7 @@
 //! Decides which value each use by a pod holds. Pure, except for `verify`.
 
 pub(crate) mod pod;
+pub(crate) mod starts;
 #[cfg(test)]
 mod tests;
 mod timing;

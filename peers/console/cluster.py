@@ -15,6 +15,8 @@ from urllib.parse import urlsplit
 Json = dict[str, Any]
 
 GROUPS = {
+    "customresourcedefinitions": ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
+    "safes": ("example.com/v1", "Safe"),
     "deployments": ("apps/v1", "Deployment"),
     "statefulsets": ("apps/v1", "StatefulSet"),
     "externalsecrets": ("external-secrets.io/v1", "ExternalSecret"),
@@ -40,8 +42,8 @@ def volume(secret: str) -> Json:
     return {"nodeName": "worker-1", "containers": [container], "volumes": volumes}
 
 
-def owned_by(kind: str, name: str) -> Json:
-    return {"ownerReferences": [{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": "1", "controller": True}]}
+def owned_by(kind: str, name: str, api: str = "apps/v1") -> Json:
+    return {"ownerReferences": [{"apiVersion": api, "kind": kind, "name": name, "uid": "1", "controller": True}]}
 
 
 class Cluster:

@@ -8,6 +8,7 @@ import argparse
 import os
 from pathlib import Path
 
+import health
 import pages
 import rotation
 import scale
@@ -32,6 +33,10 @@ def scenarios(stage: Stage) -> None:
         rotation.follow(stage)
         pages.themes_and_narrow_windows_work(stage)
         pages.cluster_text_stays_text(stage)
+        health.install(stage)
+        health.the_overview_shows_health_and_sorts(stage)
+        health.a_secret_shows_health_first_and_collapses_the_rest(stage)
+        health.other_holders_are_listed(stage)
         pages.etcd_is_audited(stage)
     pages.one_namespace_is_enough(stage)
     pages.outages_are_marked_and_end(stage)

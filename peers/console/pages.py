@@ -188,7 +188,7 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         expect(stage.badge("pod web")).to_have_text("stale")
         stage.shot("demo")
         stage.shell(stage.copy("kubectl replace"))
-        expect(stage.badge("pod web")).to_have_text("current")
+        expect(stage.badge("workload Pod/web")).to_have_text("current")
         page.get_by_role("link", name="Keys").click()
         stage.shell(stage.copy("coffer keys rotate"))
         expect(page.locator("#objects tr", has_text="key_1")).to_contain_text(re.compile(r"write[1-9]"))

@@ -49,8 +49,8 @@ def follow(stage: Stage) -> None:
     stage.go("/secrets/shop/db")
     expect(verdict).to_have_text("current")
     expect(stage.badge("atRest ")).to_have_text("encrypted")
-    # Store, ExternalSecret, three workloads and six pods.
-    expect(page.locator(".edges g")).to_have_count(11)
+    # Store, ExternalSecret, and one node for the three current workloads.
+    expect(page.locator(".edges g")).to_have_count(3)
     page.keyboard.press("j")
     focused = page.locator('button[data-key="store SecretStore/production"]')
 
@@ -59,6 +59,7 @@ def follow(stage: Stage) -> None:
     expect(verdict).to_have_text("stale or broken")
     expect(page.locator("#source")).to_contain_text("the Secret differs from the store in key password")
     expect(page.locator(".pod .badge")).to_have_text(["awaits the sync"] * 6)
+    expect(page.locator(".edges g")).to_have_count(11)
     expect(focused).to_be_focused()
     stage.shot("store-ahead")
 
@@ -82,12 +83,18 @@ def follow(stage: Stage) -> None:
     expect(verdict).to_have_text("stale or broken")
     colours = page.locator(".pod .badge").evaluate_all("all => all.map(badge => getComputedStyle(badge).color)")
     assert len(set(colours)) == 2, colours
-    stage.shot("rotation", until="#findings")
+    for earlier in ["Key user changed", "1 pod of Deployment/checkout started"]:
+        change = page.locator(f'.timeline li:has-text("{earlier}") ~ li:has-text("Key password changed")')
+        expect(change.locator("~ li", has_text="2 pods of Deployment/checkout started")).to_contain_text("current")
+    expect(page.locator("#timeline")).to_contain_text("Last sync of ExternalSecret/db")
+    expect(page.locator(".behind .line")).to_have_text("staleDeployment/checkout, Deployment/orders")
+    stage.shot("rotation", until="#path")
 
     stage.shell(stage.copy("deployment/orders"))
     for old, new in replacements[2:]:
         cluster.replace("shop", old, new)
     expect(verdict).to_have_text("current")
+    page.get_by_role("link", name="Show 6 current pods").click()
     expect(page.locator(".pod .badge")).to_have_text([re.compile("current$")] * 6)
     expect(page.locator("#findings")).to_have_count(0)
     assert stage.shell(stage.copy("coffer trace").replace("--verify", "--kubelet-sync-period=1s")).count("key_3") == 1

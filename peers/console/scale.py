@@ -41,6 +41,7 @@ def measure(stage: Stage, size: int) -> None:
         print(f"{'elements':<28}{page.locator('*').count():8}")
         stage.shot("scale")
         timed("next page", lambda: page.keyboard.press("]"), "51–100")
+        timed("sort", lambda: page.get_by_role("link", name="Age").click(), "1–50")
         timed("search", lambda: page.locator("#search").fill(last), "of 1 Secret")
         timed("one Secret", lambda: page.locator(".listing .name").click(), "1 pod up to date")
         print(f"{'largest report':<28}{max(len(body) for body in stage.bodies if body[:1] == '{'):8} bytes")

@@ -54,20 +54,21 @@ function page(session) {
   const choose = () => {
     const { path, parameters } = currentRoute();
     if (path.length === 0) {
-      const [namespace, search, verdict, page] = ["namespace", "search", "verdict", "page"]
+      const [namespace, search, verdict, sort, page] = ["namespace", "search", "verdict", "sort", "page"]
         .map((name) => parameters.get(name) ?? "");
-      const feed = follow("overview", { namespace }, { search, verdict, page });
+      const feed = follow("overview", { namespace }, { search, verdict, sort, page });
       overviewLink = changed({});
       if (mayNarrow && !namespace && feed.failure?.cause === "forbidden") {
         mayNarrow = false;
         say("You may not list the Secrets of all namespaces.");
         queueMicrotask(() => replace(changed({ namespace: session.namespace })));
       }
-      return ["Secrets", overview(feed, { namespace, search, verdict, page }, session)];
+      return ["Secrets", overview(feed, { namespace, search, verdict, sort, page }, session)];
     }
     if (path.length === 3 && path[0] === "secrets") {
       const secret = { namespace: path[1], name: path[2] };
-      return [`${secret.namespace}/${secret.name}`, secretPage(follow("secret", secret), secret, session)];
+      const view = { ...secret, expanded: parameters.get("workloads") === "all" };
+      return [`${secret.namespace}/${secret.name}`, secretPage(follow("secret", secret), view, session)];
     }
     if (path.length === 1 && path[0] === "keys") {
       const keys = follow("keys");

@@ -1,16 +1,23 @@
 // @ts-check
 // The diagram of one Secret: store, ExternalSecret, Secret and stored copy, workloads, pods.
 
-/** @import { Child, Life, Link, Part, Traced } from "./types.d.ts" */
+/** @import { Child, Link, Part, Tone, Trace, Traced } from "./types.d.ts" */
 import { h, patch, svg } from "./dom.js";
-import { badge, count, icon, time } from "./parts.js";
+import { badge, count, icon, ROWS, some, time } from "./parts.js";
+import { changed } from "./route.js";
+
+/** @typedef {Omit<Link, "verdict"> & { verdict: Tone }} Box A link, or a node that has no verdict. */
 
 /** The links are ordered worst first, so these limits hide only the least urgent. */
 const WORKLOADS = 12;
 const PODS = 6;
 
-/** @param {Traced} traced */
-export function diagram({ report, links }) {
+/**
+ * A column that is known to be empty is omitted. One that could not be read says so.
+ * @param {Traced} traced
+ * @param {boolean} expanded Whether each current workload has its own node.
+ */
+export function diagram({ report, links }, expanded) {
   const parts = Map.groupBy(links, (link) => link.part);
   const of = (/** @type {Part} */ part) => parts.get(part) ?? [];
   const [secret, copy] = [of("secret")[0], of("atRest")[0]];
@@ -22,50 +29,116 @@ export function diagram({ report, links }) {
       "data-to": id("sync", link.parent),
     });
   });
+  const toSecret = { "data-to": id("secret", secret.object) };
   const syncs = of("sync").map((link) => {
     const synced = time(sources.find((source) => source.externalSecret === link.object)?.lastSync);
-    return node(link, "source", synced && ["last sync ", synced], { "data-to": id("secret", secret.object) });
+    return node(link, "source", synced && ["last sync ", synced], toSecret);
   });
-  const pods = Map.groupBy(of("pod"), (link) => link.parent);
-  const branches = of("workload").slice(0, WORKLOADS).map((link) =>
-    branch(link, pods.get(link.object) ?? [], secret, report)
-  );
-  const hidden = of("workload").length - WORKLOADS;
+  const owned = report.owner && !report.source && owner(report, of("sync")[0], toSecret);
   const { provider, key } = report.atRest;
-  const none = (/** @type {string} */ resource, /** @type {string} */ kinds) => {
+  const unlisted = (/** @type {string} */ resource, /** @type {string} */ kinds) => {
     const result = report.searched.findLast((search) => search.resource === resource)?.result;
-    return result === "forbidden" || result === "failed" ? `${kinds} cannot be listed` : "None was found";
+    return (result === "forbidden" || result === "failed") && absent(`${kinds} cannot be listed`);
   };
-  return h(
-    "div.diagram",
-    {},
-    svg("svg", { class: "edges", "data-drawn": true, "aria-hidden": "true" }),
-    column("Store", stores.length ? stores : absent("No store is known")),
-    column(
-      "ExternalSecret",
-      syncs.length ? syncs : absent(report.owner || none("externalsecrets", "ExternalSecrets")),
-    ),
-    column(
-      "Stored copy",
-      h(
-        "div.joined",
-        {},
-        node(secret, "secret", report.secret && count(report.secret.keys.length, "key")),
-        node(copy, "secret", provider && `${provider}, ${key}`),
-      ),
-    ),
+  const writers = owned || (syncs.length > 0 ? syncs : unlisted("externalsecrets", "ExternalSecrets"));
+  const users = of("workload").length > 0
+    ? branches({ report, links }, secret, expanded)
+    : unlisted("pods", "Pods");
+  return [
     h(
-      "div.column.consumers",
+      "div.diagram",
       {},
-      h("div.branch.captions", {}, h("h3", {}, "Workloads"), h("h3", {}, "Pods")),
-      h(
-        "div.nodes",
+      svg("svg", { class: "edges", "data-drawn": true, "aria-hidden": "true" }),
+      stores.length > 0 && column("Store", stores),
+      writers && column(owned ? "Owner" : "ExternalSecret", writers),
+      column(
+        "Stored copy",
+        h(
+          "div.joined",
+          {},
+          node(secret, "secret", report.secret && count(report.secret.keys.length, "key")),
+          node(copy, "secret", provider && `${provider}, ${key}`),
+        ),
+      ),
+      users && h(
+        "div.column.consumers",
         {},
-        branches.length ? branches : absent(none("pods", "Pods")),
-        hidden > 0 && absent(`and ${count(hidden, "more workload")}`),
+        h("div.branch.captions", {}, h("h3", {}, "Workloads"), h("h3", {}, "Pods")),
+        h("div.nodes", {}, users),
       ),
     ),
-  );
+    !users && h("p.muted", {}, "No pod was found that uses it."),
+  ];
+}
+
+/**
+ * The workloads whose pods are all up to date. Those that are only presumed to be come first.
+ * @param {Link[]} links
+ */
+export function currentWorkloads(links) {
+  return links.filter((link) => link.part === "workload" && link.verdict === "current");
+}
+
+/**
+ * The link that expands or collapses the current workloads on the whole page.
+ * @param {boolean} expanded
+ * @param {string} what
+ */
+export function expander(expanded, what) {
+  const link = {
+    href: changed({ workloads: expanded ? "" : "all" }),
+    "aria-expanded": `${expanded}`,
+    "data-stop": true,
+  };
+  return h("a.expander", link, `${expanded ? "Collapse" : "Show"} ${what}`);
+}
+
+/**
+ * @param {Trace} report
+ * @param {Link | undefined} link It exists only if a finding concerns the owner.
+ * @param {Record<string, string>} edges
+ */
+function owner(report, link, edges) {
+  const conditions = some(report.ownerConditions.map(({ type, status }) => `${type}=${status}`));
+  /** @type {Box} */
+  const box = link ??
+    { part: "sync", object: report.owner, parent: "", verdict: "neutral", label: "manages it" };
+  // With conditions, the owner itself was readable.
+  const label = conditions && box.verdict === "unknown" ? "source not checked" : box.label;
+  return node({ ...box, label }, "source", conditions, edges);
+}
+
+/**
+ * The workloads that need attention, and then the current ones.
+ * @param {Traced} traced
+ * @param {Link} secret
+ * @param {boolean} expanded
+ */
+function branches({ report, links }, secret, expanded) {
+  const pods = Map.groupBy(links.filter((link) => link.part === "pod"), (link) => link.parent);
+  const behind = links.filter((link) => link.part === "workload" && link.verdict !== "current");
+  const current = currentWorkloads(links);
+  const first = (/** @type {Link[]} */ all, /** @type {number} */ limit) => [
+    all.slice(0, limit).map((link) => branch(link, pods.get(link.object) ?? [], secret, report)),
+    all.length > limit && absent(`and ${count(all.length - limit, "more workload")}`),
+  ];
+  if (current.length === 0) return first(behind, WORKLOADS);
+  const group = current.length === 1
+    ? current[0]
+    : { ...current[0], object: `Workloads/${current.length} current` };
+  const names = current.length > 1 && some(current.map((link) => link.object.replace(/^.*?\//, "")));
+  const size = current.reduce((sum, link) => sum + (pods.get(link.object)?.length ?? 0), 0);
+  return [
+    first(behind, WORKLOADS),
+    // It stays above the expanded workloads, so the link keeps its place and the focus.
+    h(
+      "div.branch",
+      { "data-key": "current" },
+      expanded ? h("span") : node(group, "consumers", names, { "data-from": id("secret", secret.object) }),
+      expander(expanded, count(size, "current pod")),
+    ),
+    expanded && first(current, ROWS),
+  ];
 }
 
 /**
@@ -91,7 +164,7 @@ function absent(text) {
 
 /**
  * The attributes of a button that leads to the card with its evidence.
- * @param {Link} link
+ * @param {Box} link
  * @param {string} evidence
  */
 function attributes(link, evidence) {
@@ -100,7 +173,7 @@ function attributes(link, evidence) {
 }
 
 /**
- * @param {Link} link
+ * @param {Box} link
  * @param {string} evidence
  * @param {Child} detail
  * @param {Record<string, string>} [edges]
@@ -121,7 +194,7 @@ function node(link, evidence, detail, edges) {
  * @param {Link} workload
  * @param {Link[]} pods
  * @param {Link} secret
- * @param {Life} report
+ * @param {Trace} report
  */
 function branch(workload, pods, secret, report) {
   const kinds = new Set(

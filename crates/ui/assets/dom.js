@@ -16,7 +16,7 @@ export function printable(text) {
  * @param {Child} child
  * @returns {Node[]}
  */
-function nodes(child) {
+export function nodes(child) {
   if (Array.isArray(child)) return child.flatMap(nodes);
   if (child instanceof Node) return [child];
   return child || child === 0 ? [document.createTextNode(printable(String(child)))] : [];

@@ -40,6 +40,7 @@ function onPage(key, toOverview) {
   if (key === "[" || key === "]") {
     return () => document.getElementById(key === "[" ? "previous" : "next")?.click();
   }
+  if (search && (key === "s" || key === "r")) return () => sort(key === "s" ? 1 : 0);
   if (key === "Escape") return search instanceof HTMLInputElement ? () => clear(search) : toOverview;
   if (key !== "/") return null;
   return () => {
@@ -53,6 +54,16 @@ function clear(field) {
   if (!field.value) return;
   field.value = "";
   field.dispatchEvent(new Event("input", { bubbles: true }));
+}
+
+/**
+ * Follows a column's heading. That of the sorted column reverses the order.
+ * @param {number} step The distance from the sorted column.
+ */
+function sort(step) {
+  const headings = [...document.querySelectorAll(".listing th")];
+  const sorted = headings.findIndex((heading) => heading.hasAttribute("aria-sort"));
+  headings[(sorted + step) % headings.length]?.querySelector("a")?.click();
 }
 
 /** @param {number} step */

@@ -5,21 +5,39 @@
 /** @import { Feed } from "./api.js" */
 import { h } from "./dom.js";
 import {
+  age,
   badge,
+  bar,
   command,
   count,
   coverage,
+  grid,
   icon,
   muted,
   notice,
   number,
   report,
-  table,
+  time,
   verdictBadge,
 } from "./parts.js";
 import { changed, href } from "./route.js";
 
-/** @typedef {{ namespace: string, search: string, verdict: string, page: string }} Filters */
+/** @typedef {{ namespace: string, search: string, verdict: string, sort: string, page: string }} Filters */
+
+/**
+ * `id` is the server's name for the column. The verdict has none, because its order is the default.
+ * @type {{ id: string, name: string, kind?: string, cell: (row: Row) => Child }[]}
+ */
+const COLUMNS = [
+  { id: "", name: "Verdict", cell: verdict },
+  { id: "name", name: "Secret", cell: link },
+  { id: "findings", name: "Findings", cell: findings },
+  { id: "owner", name: "Owner", cell: (row) => row.owner },
+  { id: "sync", name: "Sync", kind: "short", cell: sync },
+  { id: "pods", name: "Current pods", kind: "number", cell: pods },
+  { id: "changed", name: "Changed", kind: "number", cell: (row) => time(row.changed) },
+  { id: "age", name: "Age", kind: "number", cell: (row) => age(row.created) },
+];
 
 /** Suggestions for the filter. They outlast the report, which has only the selected namespace. */
 const namespaces = new Set();
@@ -56,7 +74,7 @@ function toolbar({ search, namespace }) {
         id: "search",
         value: search,
         "aria-label": "Search",
-        placeholder: "Search names and findings",
+        placeholder: "Search names, owners and findings",
       }),
       h("kbd", {}, "/"),
     ),
@@ -111,7 +129,7 @@ function content(listing, filters) {
     ),
     failedLists && h("div.banner", {}, icon("warning"), h("div", {}, listing.summary)),
     listing.total > 0 && tiles(listing.counts, filters.verdict),
-    listing.matching > 0 ? rows(listing) : empty(listing, filters),
+    listing.matching > 0 ? rows(listing, filters.sort) : empty(listing, filters),
     coverage(listing),
   ];
 }
@@ -137,8 +155,12 @@ function tiles(counts, selected) {
   return h("nav.tiles", { "aria-label": "Filter by verdict" }, kinds.map(tile));
 }
 
-/** @param {Listing} listing */
-function rows({ secrets, matching, first, page, pages }) {
+/**
+ * @param {Listing} listing
+ * @param {string} sort
+ */
+function rows({ secrets, columns, matching, first, page, pages }, sort) {
+  const shown = COLUMNS.filter(({ id }) => !id || columns.includes(id));
   const turn = (/** @type {string} */ label, /** @type {number} */ to) =>
     h(
       "a.button",
@@ -148,9 +170,9 @@ function rows({ secrets, matching, first, page, pages }) {
   return h(
     "section.card.listing",
     {},
-    table(
-      ["Verdict", "Secret", "Findings", "Sync", "#Pods"],
-      secrets.map(cells),
+    grid(
+      shown.map((column) => sortable(column, sort)),
+      secrets.map((row) => shown.map(({ cell }) => cell(row))),
       secrets.map(({ namespace, name }) => `${namespace}/${name}`),
     ),
     h(
@@ -162,29 +184,68 @@ function rows({ secrets, matching, first, page, pages }) {
   );
 }
 
+/**
+ * A column whose heading sorts by it, or reverses the order.
+ * @param {(typeof COLUMNS)[number]} column
+ * @param {string} sort
+ * @returns {Parameters<typeof grid>[0][number]}
+ */
+function sortable({ id, name, kind }, sort) {
+  const head = h("a.sort", { href: changed({ sort: id && sort === id ? `-${id}` : id, page: "" }) }, name);
+  if (sort === (id && `-${id}`)) return { name, kind, head, sort: "descending" };
+  return { name, kind, head, sort: sort === id ? "ascending" : undefined };
+}
+
 /** @param {Row} row */
-function cells(row) {
-  const link = { href: href(["secrets", row.namespace, row.name]), "data-stop": true };
-  return [
-    row.verdict === "stale" && !row.exists ? badge(row.verdict, "missing") : verdictBadge(row),
-    h("a.name", link, muted(`${row.namespace}/`), row.name),
-    row.findings.map((finding, index) => [
-      index > 0 && "; ",
-      // A row has only the text of its findings. This one comes from `certificate` in trace/src/judge.rs.
-      finding.startsWith("the certificate expires") ? badge("warning", finding) : finding,
-    ]),
-    row.sync === "synced" ? muted(row.sync) : row.sync && badge("stale", row.sync),
-    number(row.pods),
-  ];
+function verdict(row) {
+  if (row.verdict === "stale" && !row.exists) return badge(row.verdict, "missing");
+  if (row.verdict === "stale" && row.failingPods > 0) return badge(row.verdict, "failing");
+  if (row.verdict === "unknown" && row.unreadyPods > 0) return badge(row.verdict, "not ready");
+  return verdictBadge(row);
+}
+
+/** @param {Row} row */
+function link({ namespace, name }) {
+  return h(
+    "a.name",
+    { href: href(["secrets", namespace, name]), "data-stop": true },
+    muted(`${namespace}/`),
+    name,
+  );
+}
+
+/** @param {Row} row */
+function findings(row) {
+  return row.findings.map((finding, index) => [
+    index > 0 && "; ",
+    // A row has only the text of its findings. This one comes from `certificate` in trace/src/judge.rs.
+    finding.startsWith("the certificate expires") ? badge("warning", finding) : finding,
+  ]);
+}
+
+/** @param {Row} row */
+function sync({ sync }) {
+  return sync === "synced" ? muted(sync) : sync && badge("stale", sync);
+}
+
+/** @param {Row} row */
+function pods({ pods, stalePods, unknownPods }) {
+  const current = pods - stalePods - unknownPods;
+  return pods > 0 && h(
+    "span.progress",
+    {},
+    `${number(current)} of ${number(pods)}`,
+    bar([["current", current], ["unknown", unknownPods], ["stale", stalePods]], pods),
+  );
 }
 
 /**
  * @param {Listing} listing
  * @param {Filters} filters
  */
-function empty({ total }, { namespace }) {
+function empty({ total }, { namespace, sort }) {
   if (total > 0) {
-    const clear = h("a.button", { href: href([], { namespace }) }, "Clear the filters");
+    const clear = h("a.button", { href: href([], { namespace, sort }) }, "Clear the filters");
     return notice(
       "search",
       "No Secret matches",

@@ -3,7 +3,10 @@
 
 /** @import { Child, Failure, Search, Tone, Verdict } from "./types.d.ts" */
 /** @import { Feed } from "./api.js" */
-import { h, svg } from "./dom.js";
+import { h, nodes, svg } from "./dom.js";
+
+/** The rows of one list. `coffer trace` prints all. */
+export const ROWS = 100;
 
 const CIRCLE = "M8 1.75a6.25 6.25 0 1 0 0 12.5a6.25 6.25 0 1 0 0-12.5";
 const ICONS = {
@@ -67,22 +70,55 @@ export function card(id, heading, ...content) {
 }
 
 /**
+ * A table without the columns that no row fills.
  * @param {string[]} headings A leading `#` marks a column of numbers.
+ * @param {Child[][]} rows
+ */
+export function table(headings, rows) {
+  const filled = headings.map((_, column) => rows.some((cells) => nodes(cells[column]).length > 0));
+  const isFilled = (/** @type {unknown} */ _, /** @type {number} */ column) => filled[column];
+  const columns = headings.filter(isFilled).map((heading) => ({
+    name: heading.replace("#", ""),
+    kind: heading.startsWith("#") ? "number" : undefined,
+  }));
+  return grid(columns, rows.map((cells) => cells.filter(isFilled)));
+}
+
+/**
+ * A table with all its columns. `kind` is the class of a column's cells, and `head` replaces its name.
+ * @param {{ name: string, kind?: string, head?: Child, sort?: "ascending" | "descending" }[]} columns
  * @param {Child[][]} rows
  * @param {string[]} [keys] The identity of each row, if rows can move.
  */
-export function table(headings, rows, keys = []) {
-  const names = headings.map((heading) => heading.replace("#", ""));
-  const kind = (/** @type {number} */ column) => headings[column].startsWith("#") && "number";
-  const head = names.map((name, column) => h("th", { scope: "col", class: kind(column) }, name));
+export function grid(columns, rows, keys = []) {
+  const head = columns.map(({ name, kind, head, sort }) =>
+    h("th", { scope: "col", class: kind, "data-key": name, "aria-sort": sort }, head ?? name)
+  );
   const body = rows.map((cells, row) =>
     h(
       "tr",
       { "data-key": keys[row] },
-      cells.map((cell, column) => h("td", { class: kind(column), "data-label": names[column] }, cell)),
+      columns.map(({ name, kind }, column) => h("td", { class: kind, "data-label": name }, cells[column])),
     )
   );
   return h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
+}
+
+/**
+ * The note under a list that was cut.
+ * @param {unknown[]} all
+ */
+export function omitted(all, shown = ROWS) {
+  return all.length > shown &&
+    h("p.muted", {}, `${number(all.length - shown)} more are listed by coffer trace.`);
+}
+
+/**
+ * The first three words, and the number of the others.
+ * @param {string[]} words
+ */
+export function some(words) {
+  return words.slice(0, 3).join(", ") + (words.length > 3 ? ` and ${number(words.length - 3)} more` : "");
 }
 
 /** @param {[string, Child][]} pairs Those without a value are omitted. */
@@ -133,6 +169,25 @@ export function count(value, noun) {
  * @param {string | number | null | undefined} when
  */
 export function time(when) {
+  return relative(
+    when,
+    (span, seconds) => Math.abs(seconds) < 2 ? "just now" : seconds < 0 ? `in ${span}` : `${span} ago`,
+  );
+}
+
+/**
+ * The time that has passed, or nothing.
+ * @param {string} since
+ */
+export function age(since) {
+  return relative(since, (span, seconds) => seconds < 0 ? "0 s" : span);
+}
+
+/**
+ * @param {string | number | null | undefined} when
+ * @param {(span: string, seconds: number) => string} phrase
+ */
+function relative(when, phrase) {
   const date = new Date(when || NaN);
   if (isNaN(date.getTime())) return null;
   const seconds = Math.round((Date.now() - date.getTime()) / 1000);
@@ -140,8 +195,7 @@ export function time(when) {
   const units = [[86400, "days"], [3600, "h"], [60, "min"]];
   const [size, unit] = units.find(([size]) => 2 * size <= Math.abs(seconds)) ?? [1, "s"];
   const span = `${Math.floor(Math.abs(seconds) / size)} ${unit}`;
-  const text = Math.abs(seconds) < 2 ? "just now" : seconds < 0 ? `in ${span}` : `${span} ago`;
-  return h("time", { title: date.toLocaleString() }, text);
+  return h("time", { title: date.toLocaleString() }, phrase(span, seconds));
 }
 
 /**

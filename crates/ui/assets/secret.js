@@ -1,10 +1,11 @@
 // @ts-check
-// One Secret: its diagram, the findings with their commands, and the evidence for each verdict.
+// One Secret: the findings with their commands, its diagram and timeline, and the evidence for each verdict.
 
-/** @import { Child, Consumer, Finding, Life, Link, Session, Source, Tone, Traced } from "./types.d.ts" */
+/** @import { Child, Finding, Link, Session, Tone, Trace, Traced } from "./types.d.ts" */
 /** @import { Feed } from "./api.js" */
 import { diagram } from "./diagram.js";
 import { h } from "./dom.js";
+import { consumers, elsewhere, sources, stored } from "./evidence.js";
 import {
   badge,
   bar,
@@ -12,21 +13,19 @@ import {
   command,
   count,
   coverage,
-  facts,
   icon,
-  mono,
   muted,
   notice,
   number,
+  omitted,
   report,
-  table,
-  time,
-  verdictBadge,
+  ROWS,
 } from "./parts.js";
 import { href } from "./route.js";
+import { timeline } from "./timeline.js";
 
-/** The rows of one list. `coffer trace` prints all. */
-const ROWS = 100;
+/** The findings that are visible at first, so that the diagram stays within reach. */
+const FINDINGS = 6;
 
 /** @type {Record<Finding["severity"], [Tone, string]>} */
 const SEVERITIES = {
@@ -35,26 +34,14 @@ const SEVERITIES = {
   warning: ["warning", "Warning"],
 };
 
-/** @type {Record<string, string>} */
-const PLACES = { environment: "container ", file: "volume " };
-
-/** @type {Record<string, string>} */
-const EVIDENCE = {
-  nodeReport: "node report",
-  operatorRecord: "operator record",
-  syncPeriod: "sync period",
-  pod: "pod status",
-  none: "no evidence",
-};
-
 /**
  * @param {Feed<Traced>} feed
- * @param {{ namespace: string, name: string }} secret
+ * @param {{ namespace: string, name: string, expanded: boolean }} view `expanded` lists the current workloads too.
  * @param {Session} session
  * @returns {Child}
  */
-export function secretPage(feed, { namespace, name }, session) {
-  const life = feed.isLive && feed.data && !isUnheardOf(feed.data) && feed.data.report;
+export function secretPage(feed, { namespace, name, expanded }, session) {
+  const live = feed.isLive && feed.data && !isUnheardOf(feed.data) && feed.data.report;
   const overview = href([], { namespace });
   const absent = notice(
     "search",
@@ -69,17 +56,18 @@ export function secretPage(feed, { namespace, name }, session) {
       "div.heading",
       {},
       h("h1", {}, h("a.muted", { href: overview }, namespace), muted(" / "), name),
-      life &&
+      live &&
         [
-          badge(life.verdict, life.verdict === "stale" ? "stale or broken" : life.verdict),
-          muted(headline(life)),
+          badge(live.verdict, live.verdict === "stale" ? "stale or broken" : live.verdict),
+          muted(headline(live)),
         ],
     ),
     report(feed, (traced) =>
       isUnheardOf(traced) ? absent : [
-        card("path", ["From the store to the pods", progress(traced.links)], diagram(traced)),
         findings(traced.report.findings),
-        consumers(traced.report),
+        card("path", ["From the store to the pods", progress(traced.links)], diagram(traced, expanded)),
+        timeline(traced, expanded),
+        consumers(traced, expanded),
         h("div.pair", {}, sources(traced.report, session), stored(traced.report)),
         elsewhere(traced.report),
         traced.report.secret && card(
@@ -104,7 +92,7 @@ function isUnheardOf({ report: { source, consumers, references, findings }, link
 
 /**
  * The summary, with a long list of unchecked parts reduced to their number.
- * @param {Life} life
+ * @param {Trace} trace
  */
 function headline({ summary, notChecked }) {
   if (notChecked.length <= 3) return summary;
@@ -112,25 +100,26 @@ function headline({ summary, notChecked }) {
 }
 
 /**
- * The pods by verdict.
+ * The pods by verdict, and the workloads and pods that do not work.
  * @param {Link[]} links
  */
 function progress(links) {
   const pods = links.filter((link) => link.part === "pod");
   const [current, unknown, stale] = ["current", "unknown", "stale"]
     .map((verdict) => pods.filter((pod) => pod.verdict === verdict).length);
+  const unhealthy = ["failing", "not ready"].map((label) => {
+    const found = pods.filter((pod) => pod.label === label);
+    return found.length > 0 && badge(found[0].verdict, `${number(found.length)} ${label}`);
+  });
+  const vacant = links.filter((link) => link.label === "no pod runs").length;
   return pods.length > 0 && h(
     "span.progress",
     {},
+    unhealthy,
+    vacant > 0 && badge("unknown", `${count(vacant, "workload")} without pods`),
     `${number(current)} of ${count(pods.length, "pod")} up to date`,
-    bar([["current", current], ["unknown", unknown], ["stale", stale]], pods.length),
+    bar([["current", current], ["unknown", unknown + vacant], ["stale", stale]], pods.length + vacant),
   );
-}
-
-/** @param {unknown[]} all */
-function omitted(all) {
-  return all.length > ROWS &&
-    h("p.muted", {}, `${number(all.length - ROWS)} more are listed by coffer trace.`);
 }
 
 /** @param {Finding[]} all From the source to the consumers, so a cause precedes its effects. */
@@ -145,136 +134,23 @@ function findings(all) {
       fix && command(fix),
     );
   };
-  return all.length > 0 &&
-    card("findings", "Findings", h("ul.findings", {}, all.slice(0, ROWS).map(item)), omitted(all));
-}
-
-/**
- * A verdict that is worse than the state of the value comes from the pod's health.
- * @param {Consumer} use
- */
-function useBadge(use) {
-  if (use.state === "missing") return badge(use.verdict, use.state);
-  if (use.verdict === "stale" && use.state !== "stale") return badge(use.verdict, "failing");
-  if (use.verdict === "unknown" && use.state === "current") return badge(use.verdict, "not ready");
-  return verdictBadge(use);
-}
-
-/** @param {Life} life */
-function consumers(life) {
-  const same = (/** @type {Consumer} */ it) =>
-    JSON.stringify([it.workload, it.kind, it.place, it.state, it.message]);
-  const groups = ["stale", "unknown", "current"].flatMap((verdict) => [
-    ...Map.groupBy(life.consumers.filter((it) => it.verdict === verdict), same).values(),
-  ]);
-  const rows = groups.slice(0, ROWS).map(([use, ...others]) => [
-    useBadge(use),
-    [
-      use.workload,
-      h("div.muted.mono", {}, use.pod, others.length > 0 && ` and ${number(others.length)} more`),
-    ],
-    [
-      use.kind,
-      use.place && muted(" · ", PLACES[use.kind], use.place),
-      h("div.muted.mono", {}, use.keys.join(", ")),
-    ],
-    [use.message, h("div.muted", {}, EVIDENCE[use.evidence] ?? use.evidence)],
-  ]);
-  return rows.length > 0 &&
-    card(
-      "consumers",
-      ["Consumers", muted("compared with the Secret")],
-      table(["Verdict", "Pods", "Use", "Evidence"], rows),
-      omitted(groups),
-    );
-}
-
-/**
- * @param {Life} life
- * @param {Session} session
- */
-function sources({ source, otherSources, owner }, { sourceSeconds }) {
-  if (!source) {
-    return card(
-      "source",
-      "Source",
-      h("p", {}, owner ? `${owner} manages it.` : "No ExternalSecret was found."),
-    );
-  }
-  const age = sourceSeconds &&
-    h("p.muted", {}, `The store is read every ${sourceSeconds} s, and when the Secret changes.`);
-  return card("source", "Source", [source, ...otherSources].map(sourceFacts), age);
-}
-
-/** @param {Source} source */
-function sourceFacts(source) {
-  const entries = source.entries.slice(0, ROWS).map((entry) => [
-    mono(entry.key),
-    mono(entry.remote),
-    entry.version,
-    entry.gone ? badge("stale", "deleted") : entry.current,
-  ]);
-  return [
-    facts([
-      ["Evidence", [source.evidence, source.compared && muted(" · ", time(source.compared))]],
-      ["Written by", source.externalSecret],
-      ["Store", source.store && [source.store, " ", muted(source.provider)]],
-      ["Condition", [source.reason, source.message && muted(` · ${source.message}`)]],
-      ["Last sync", [
-        time(source.lastSync) ?? "never",
-        source.refreshInterval && muted(` · every ${source.refreshInterval}`),
-      ]],
-    ]),
-    entries.length > 0 && table(["Key", "Remote key", "#Synced version", "#In the store"], entries),
-    omitted(source.entries),
-  ];
-}
-
-/** @param {Life} life */
-function stored({ secret, atRest }) {
-  const changed = new Map(Object.entries(secret?.changed ?? {}));
-  const keys = secret?.keys.slice(0, ROWS).map((
-    key,
-  ) => [mono(key), time(changed.get(key)) ?? muted("unknown")]);
-  const encryption = atRest.provider ? `${atRest.provider}, key ${atRest.key}` : "plaintext";
-  return card(
-    "secret",
-    "Stored copy",
-    facts([
-      ["At rest", atRest.why === undefined ? encryption : `not checked: ${atRest.why}`],
-      ["Type", secret && [secret.secretType, secret.immutable && ", immutable"]],
-      ["Version", secret?.resourceVersion],
-      ["Certificate expiry", time(secret?.certificateExpires)],
-    ]),
-    keys && keys.length > 0 && table(["Key", "Changed at the latest"], keys),
-    omitted(secret?.keys ?? []),
-  );
-}
-
-/** @param {Life} life */
-function elsewhere({ references, copies }) {
-  const referenceRows = references.slice(0, ROWS).map(({ object, namespace, usage, missing }) => [
-    object,
-    namespace,
-    [usage, " ", missing && badge("stale", `missing ${missing}`)],
-  ]);
-  const copyRows = copies.slice(0, ROWS).map(({ object, namespace, verdict, message }) => {
-    const name = object.replace("Secret/", "");
-    return [
-      badge(verdict, verdict),
-      h("a", { href: href(["secrets", namespace, name]) }, `${namespace}/${name}`),
-      message,
-    ];
-  });
-  return [
-    copies.length > 0 &&
-    card("copies", "Copies", table(["Verdict", "Secret", "Evidence"], copyRows), omitted(copies)),
-    references.length > 0 &&
-    card(
-      "references",
-      "References",
-      table(["Object", "Namespace", "Use"], referenceRows),
-      omitted(references),
+  const rest = all.slice(FINDINGS);
+  const problems = rest.filter((it) => it.severity === "problem").length;
+  return all.length > 0 && card(
+    "findings",
+    "Findings",
+    h("ul.findings", {}, all.slice(0, FINDINGS).map(item)),
+    rest.length > 0 && h(
+      "details",
+      {},
+      h(
+        "summary",
+        {},
+        count(rest.length, "more finding"),
+        problems > 0 && `, with ${count(problems, "problem")}`,
+      ),
+      h("ul.findings", {}, all.slice(FINDINGS, ROWS).map(item)),
+      omitted(all),
     ),
-  ];
+  );
 }

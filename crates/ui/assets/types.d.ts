@@ -34,6 +34,13 @@ export interface Row {
   certain: boolean;
   exists: boolean;
   pods: number;
+  stalePods: number;
+  unknownPods: number;
+  failingPods: number;
+  unreadyPods: number;
+  created: string;
+  changed: string;
+  owner: string;
   sync: string;
   findings: string[];
 }
@@ -45,6 +52,8 @@ export interface Listing {
   searched: Search[];
   secrets: Row[];
   namespaces: string[];
+  /** The columns that a matching row fills. */
+  columns: string[];
   counts: Record<Verdict, number>;
   total: number;
   matching: number;
@@ -96,12 +105,21 @@ export interface Consumer {
   message: string;
 }
 
-export interface Life {
+export interface UncheckedHolder {
+  object: string;
+  namespace: string;
+  usage: string;
+  confidence: "certain" | "likely" | "possible";
+  acknowledged: boolean;
+}
+
+export interface Trace {
   namespace: string;
   name: string;
   verdict: Verdict;
   summary: string;
   owner: string;
+  ownerConditions: Omit<Condition, "message">[];
   secret: null | {
     secretType: string;
     resourceVersion: string;
@@ -114,15 +132,17 @@ export interface Life {
   otherSources: Source[];
   atRest: { provider?: string; key?: string; why?: string };
   consumers: Consumer[];
+  starts: { pod: string; created: string; started: string }[];
+  uncheckedHolders?: UncheckedHolder[];
   findings: Finding[];
   notChecked: string[];
   references: { object: string; namespace: string; usage: string; missing: string }[];
-  copies: { object: string; namespace: string; verdict: Verdict; message: string }[];
+  copies: { object: string; namespace: string; kind: string; verdict: Verdict; message: string }[];
   searched: Search[];
 }
 
 export interface Traced {
-  report: Life;
+  report: Trace;
   links: Link[];
 }
 

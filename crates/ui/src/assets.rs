@@ -16,6 +16,7 @@ const FILES: &[(&str, &str)] = embed![
     "diagram.css",
     "diagram.js",
     "dom.js",
+    "evidence.js",
     "icon.svg",
     "index.html",
     "keyboard.js",
@@ -26,6 +27,7 @@ const FILES: &[(&str, &str)] = embed![
     "route.js",
     "secret.js",
     "theme.js",
+    "timeline.js",
 ];
 
 /// The file at a request's path.

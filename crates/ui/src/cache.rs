@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::page::Listing;
+use crate::page::Table;
 use crate::{Cause, Reports, Settings, Site, Unavailable};
 
 /// The reports that are kept or being read.
@@ -38,7 +38,7 @@ pub(crate) enum Subject {
 }
 
 pub(crate) enum Document {
-    Overview(Listing),
+    Overview(Table),
     Whole(Json),
 }
 
@@ -182,12 +182,10 @@ impl Cache {
 
 async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unavailable> {
     Ok(match subject {
-        Subject::Overview { namespace } => {
-            Document::Overview(Listing::new(reports.overview(namespace).await?))
-        }
+        Subject::Overview { namespace } => Document::Overview(Table::new(reports.listing(namespace).await?)),
         Subject::Secret { namespace, name } => {
-            let life = reports.secret(namespace, name).await?;
-            Document::Whole(json!({"links": life.links(), "report": life}))
+            let trace = reports.trace(namespace, name).await?;
+            Document::Whole(json!({"links": trace.life.links(), "report": trace}))
         }
         Subject::Keys(site) => Document::Whole(json!(reports.keys(*site).await?)),
         Subject::Audit => Document::Whole(json!(reports.audit().await?)),

@@ -3,49 +3,99 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use coffer_trace::{Overview, Row, Verdict};
+use coffer_trace::{ListedSecret, Listing, Verdict};
 use serde_json::{Value as Json, json};
 
 const ROWS: usize = 50;
 /// The namespaces that are offered as suggestions. Any other can be typed.
 const NAMESPACES: usize = 1000;
 
-/// An overview whose rows are ordered by urgency.
-pub(crate) struct Listing(Overview);
+/// The columns that can be sorted, with each row's value, or `None` for an empty cell.
+const COLUMNS: [(&str, Cell); 7] = [
+    ("name", |it| Some(Value::Name(&it.row.namespace, &it.row.name))),
+    ("findings", |it| text(it.row.findings.first()?).map(Value::Text)),
+    ("owner", |it| text(&it.owner).map(Value::Text)),
+    ("sync", |it| text(it.row.sync).map(Value::Text)),
+    ("pods", |it| (0 < it.row.pods).then_some(Value::Number(it.row.pods))),
+    ("changed", |it| text(&it.changed).map(|time| Value::Age(Reverse(time)))),
+    ("age", |it| text(&it.created).map(|time| Value::Age(Reverse(time)))),
+];
 
-/// The part of a [`Listing`] that a user wants.
+type Cell = fn(&ListedSecret) -> Option<Value<'_>>;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Value<'a> {
+    Name(&'a str, &'a str),
+    Text(&'a str),
+    Number(usize),
+    /// The reports' times are in UTC, so their text has their order.
+    Age(Reverse<&'a str>),
+}
+
+/// A listing whose rows are ordered by urgency.
+pub(crate) struct Table(Listing);
+
+/// The part of a [`Table`] that a user wants.
 pub(crate) struct Selection<'a> {
-    /// Words that must all occur in `NAMESPACE/NAME` or the findings, in any case.
+    /// Words that must all occur in `NAMESPACE/NAME`, the owner or the findings, in any case.
     pub(crate) search: &'a str,
     pub(crate) verdict: Option<Verdict>,
+    /// With `None`, the most urgent rows come first.
+    pub(crate) order: Option<Order>,
     /// Starts at 1. A page beyond the end selects the last one.
     pub(crate) page: usize,
 }
 
-impl Listing {
-    pub(crate) fn new(mut overview: Overview) -> Self {
+/// An order by one column. Empty cells come last, and equal ones stay in the order of urgency.
+pub(crate) struct Order {
+    cell: Cell,
+    descending: bool,
+}
+
+impl Order {
+    /// Accepts `COLUMN`, or `-COLUMN` for the descending order.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (wanted, descending) = text.strip_prefix('-').map_or((text, false), |name| (name, true));
+        COLUMNS.iter().find(|(name, _)| *name == wanted).map(|&(_, cell)| Self { cell, descending })
+    }
+
+    fn sort(&self, rows: &mut [&ListedSecret]) {
+        rows.sort_by(|one, other| match ((self.cell)(one), (self.cell)(other)) {
+            (Some(one), Some(other)) if !self.descending => one.cmp(&other),
+            (one, other) => other.cmp(&one),
+        });
+    }
+}
+
+impl Table {
+    pub(crate) fn new(mut listing: Listing) -> Self {
         // The sort is stable, so equal rows stay in the order of their names.
-        overview.secrets.sort_by_key(|row| {
+        listing.secrets.sort_by_key(|ListedSecret { row, .. }| {
             let has_warning = !row.findings.is_empty() && 0 < row.pods + row.references;
             Reverse((row.verdict, row.certain, row.stale_pods, has_warning))
         });
-        Self(overview)
+        Self(listing)
     }
 
     pub(crate) fn page(&self, selection: &Selection<'_>) -> Json {
-        let Overview { verdict, summary, not_checked, searched, secrets } = &self.0;
+        let Listing { verdict, summary, not_checked, searched, secrets, .. } = &self.0;
         let search = selection.search.to_lowercase();
-        let mut rows: Vec<&Row> = secrets.iter().filter(|row| matches(row, &search)).collect();
-        let count = |verdict| rows.iter().filter(|row| row.verdict == verdict).count();
+        let mut rows: Vec<&ListedSecret> = secrets.iter().filter(|it| matches(it, &search)).collect();
+        let count = |verdict| rows.iter().filter(|it| it.row.verdict == verdict).count();
         let counts = json!({
             "stale": count(Verdict::Stale),
             "unknown": count(Verdict::Unknown),
             "current": count(Verdict::Current),
         });
-        rows.retain(|row| selection.verdict.is_none_or(|wanted| row.verdict == wanted));
+        rows.retain(|it| selection.verdict.is_none_or(|wanted| it.row.verdict == wanted));
+        if let Some(order) = &selection.order {
+            order.sort(&mut rows);
+        }
+        // All matching rows decide, so that every page has the same columns.
+        let columns = COLUMNS.iter().filter(|(_, cell)| rows.iter().any(|it| cell(it).is_some()));
         let pages = rows.len().div_ceil(ROWS).max(1);
         let page = selection.page.clamp(1, pages);
-        let namespaces: BTreeSet<&str> = secrets.iter().map(|row| row.namespace.as_str()).collect();
+        let namespaces: BTreeSet<&str> = secrets.iter().map(|it| it.row.namespace.as_str()).collect();
         json!({
             "verdict": verdict,
             "summary": summary,
@@ -53,6 +103,7 @@ impl Listing {
             "searched": searched,
             "secrets": rows.chunks(ROWS).nth(page - 1).unwrap_or_default(),
             "namespaces": Vec::from_iter(namespaces.into_iter().take(NAMESPACES)),
+            "columns": Vec::from_iter(columns.map(|(name, _)| name)),
             "counts": counts,
             "total": secrets.len(),
             "matching": rows.len(),
@@ -63,9 +114,14 @@ impl Listing {
     }
 }
 
-fn matches(row: &Row, search: &str) -> bool {
+fn text(cell: &str) -> Option<&str> {
+    (!cell.is_empty()).then_some(cell)
+}
+
+fn matches(ListedSecret { row, owner, .. }: &ListedSecret, search: &str) -> bool {
     search.is_empty() || {
-        let text = format!("{}/{} {}", row.namespace, row.name, row.findings.join(" ")).to_lowercase();
+        let text =
+            format!("{}/{} {owner} {}", row.namespace, row.name, row.findings.join(" ")).to_lowercase();
         search.split_whitespace().all(|word| text.contains(word))
     }
 }

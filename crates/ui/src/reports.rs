@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use coffer_keys::Health;
-use coffer_trace::{Life, Overview, Verdict};
+use coffer_trace::{Life, Listing, Overview, Trace, Verdict};
 use serde::Serialize;
 
 /// Runs the read-only commands whose reports the console displays.
@@ -13,6 +13,16 @@ pub trait Reports: Send + Sync {
 
     /// `coffer trace secret/NAME`.
     async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable>;
+
+    /// [`Self::overview`] with ages, owners and the pods' health. The console calls only this one.
+    async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable> {
+        Ok(self.overview(namespace).await?.into())
+    }
+
+    /// [`Self::secret`] with the facts that a [`Life`] lacks. The console calls only this one.
+    async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable> {
+        Ok(self.secret(namespace, name).await?.into())
+    }
 
     /// `coffer keys status`.
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable>;

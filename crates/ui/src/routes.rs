@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cache::{Cache, Document, Subject};
 use crate::guard::{Guard, confine};
-use crate::page::Selection;
+use crate::page::{Order, Selection};
 use crate::{Settings, Site, assets};
 
 /// The longest parameter, in bytes. Kubernetes names have at most 253.
@@ -59,7 +59,7 @@ impl Routes {
         let (now, document) = (self.settings.clock.monotonic(), snapshot.document.as_deref());
         let wanted = document.filter(|_| query.get("have") != snapshot.version.to_string());
         let data = wanted.map(|document| match document {
-            Document::Overview(listing) => listing.page(&selection),
+            Document::Overview(table) => table.page(&selection),
             Document::Whole(json) => json.clone(),
         });
         Ok(json!({
@@ -116,6 +116,10 @@ impl<'a> Query<'a> {
             "" => 1,
             number => number.parse().map_err(|_| StatusCode::BAD_REQUEST)?,
         };
-        Ok(Selection { search: self.get("search"), verdict, page })
+        let order = match self.get("sort") {
+            "" => None,
+            text => Some(Order::parse(text).ok_or(StatusCode::BAD_REQUEST)?),
+        };
+        Ok(Selection { search: self.get("search"), verdict, order, page })
     }
 }

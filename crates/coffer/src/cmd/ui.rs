@@ -10,7 +10,7 @@ use coffer_control_plane::encryption;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::key::DEFAULT_PREFIX;
 use coffer_trace::text::quote;
-use coffer_trace::{Life, Options, Overview, RecentReads, gather};
+use coffer_trace::{Life, Listing, Options, Overview, RecentReads, Trace, gather};
 use coffer_types::random::Random;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
 use serde_json::json;
@@ -154,11 +154,19 @@ impl Commands {
 #[async_trait]
 impl Reports for Commands {
     async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable> {
-        let overview = coffer_trace::overview(&self.server.client, namespace, &self.options).await;
-        Ok(overview.map_err(|error| trace::failed(&self.server, &error))?)
+        Ok(self.listing(namespace).await?.into())
     }
 
     async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable> {
+        Ok(self.trace(namespace, name).await?.life)
+    }
+
+    async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable> {
+        let listing = coffer_trace::listing(&self.server.client, namespace, &self.options).await;
+        Ok(listing.map_err(|error| trace::failed(&self.server, &error))?)
+    }
+
+    async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable> {
         let mut options = self.options.clone();
         if !self.audit.store.api_server {
             let (global, Audit { store, mut config, .. }) = (self.global.clone(), self.audit.clone());
@@ -168,8 +176,8 @@ impl Reports for Commands {
             });
             options.at_rest.insert(name.to_owned(), copy.await?);
         }
-        let life = gather::trace(&self.server.client, namespace, name, &options).await;
-        Ok(life.map_err(|error| trace::failed(&self.server, &error))?)
+        let traces = gather::report(&self.server.client, namespace, &[name.to_owned()], &options).await;
+        Ok(traces.map_err(|error| trace::failed(&self.server, &error))?.items.remove(0))
     }
 
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
-use coffer_trace::{Life, Overview, Row};
+use coffer_trace::{Life, ListedSecret, Listing, Overview};
 use coffer_types::time::Timestamp;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ const REFRESH: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 struct Cluster {
-    rows: Vec<Row>,
+    rows: Vec<ListedSecret>,
     reads: AtomicUsize,
     /// Of the write key.
     revision: AtomicUsize,
@@ -47,8 +47,14 @@ impl Cluster {
 
 #[async_trait]
 impl Reports for Cluster {
-    async fn overview(&self, _: &str) -> Result<Overview, Unavailable> {
-        self.read(Overview { secrets: self.rows.clone(), ..Overview::default() }).await
+    async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable> {
+        Ok(self.listing(namespace).await?.into())
+    }
+
+    async fn listing(&self, _: &str) -> Result<Listing, Unavailable> {
+        let mut listing = Listing::default();
+        listing.secrets.clone_from(&self.rows);
+        self.read(listing).await
     }
 
     async fn secret(&self, _: &str, name: &str) -> Result<Life, Unavailable> {
@@ -79,7 +85,7 @@ struct Response {
 }
 
 impl Running {
-    async fn start(rows: Vec<Row>) -> Self {
+    async fn start(rows: Vec<ListedSecret>) -> Self {
         let (cluster, clock) =
             (Arc::new(Cluster { rows, ..Cluster::default() }), SimClock::new(Timestamp::UNIX_EPOCH));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

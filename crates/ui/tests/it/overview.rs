@@ -1,19 +1,25 @@
 //! The overview of a large cluster.
 
-use coffer_trace::Verdict;
+use coffer_trace::{Consumer, Row, UseKind, Verdict};
 use serde_json::json;
 
 use super::*;
 
-/// Every tenth Secret is stale, and one is unknown.
-fn row(number: usize) -> Row {
+/// Every tenth Secret is stale, and one is unknown. Later ones are younger, and three have an owner.
+fn row(number: usize) -> ListedSecret {
     let (verdict, findings) = match number {
         9_999 => (Verdict::Unknown, vec!["1 pod unknown".to_owned()]),
         _ if number % 10 == 5 => (Verdict::Stale, vec!["1 pod stale".to_owned()]),
         _ => (Verdict::Current, Vec::new()),
     };
     let (namespace, name) = (format!("team-{:02}", number / 100), format!("app-{number:04}"));
-    Row { namespace, name, verdict, findings, exists: true, pods: 1, ..Row::default() }
+    let (mut listed, pods) = (ListedSecret::default(), number % 12);
+    listed.row = Row { namespace, name, verdict, findings, exists: true, pods, ..Row::default() };
+    listed.created = format!("2026-01-01T{:02}:{:02}:{:02}Z", number / 3600, number / 60 % 60, number % 60);
+    if [7_000, 8_000, 9_000].contains(&number) {
+        listed.owner = format!("Certificate/tls-{number}");
+    }
+    listed
 }
 
 #[tokio::test]
@@ -28,10 +34,19 @@ async fn ten_thousand_secrets_are_read_once_and_sent_one_page_at_a_time() {
         ("verdict=current", 8_999, 50, "app-0000"),
         ("search=APP-7777", 1, 1, "app-7777"),
         ("search=stale+team-42%2F", 10, 10, "app-4205"),
+        ("search=certificate", 3, 3, "app-7000"),
+        ("sort=name", 10_000, 50, "app-0000"),
+        ("sort=-name&page=2", 10_000, 50, "app-9949"),
+        ("sort=age", 10_000, 50, "app-9999"),
+        ("sort=-age&verdict=stale", 1_000, 50, "app-0005"),
+        ("sort=owner", 10_000, 50, "app-7000"),
+        ("sort=-owner", 10_000, 50, "app-9000"),
+        ("sort=pods", 10_000, 50, "app-0025"),
+        ("sort=-pods", 10_000, 50, "app-0035"),
         ("search=nothing", 0, 0, ""),
     ] {
         let body = console.get(&format!("/api/overview?{query}")).await.body;
-        assert!(body.len() < 20_000, "{query}: {} bytes", body.len());
+        assert!(body.len() < 25_000, "{query}: {} bytes", body.len());
         let page = &serde_json::from_str::<Value>(&body).expect("JSON")["data"];
         let secrets = page["secrets"].as_array().expect("rows");
         let name = page["secrets"][0]["name"].as_str().unwrap_or_default();
@@ -39,5 +54,53 @@ async fn ten_thousand_secrets_are_read_once_and_sent_one_page_at_a_time() {
     }
     let counts = &console.json("/api/overview?verdict=stale").await["data"]["counts"];
     assert_eq!(counts, &json!({"stale": 1000, "unknown": 1, "current": 8999}));
+    for sort in ["size", "-", "--age"] {
+        assert_eq!(console.get(&format!("/api/overview?sort={sort}")).await.status, 400, "{sort}");
+    }
     assert_eq!(console.reads(), 1);
+}
+
+#[tokio::test]
+async fn a_column_is_offered_if_a_matching_row_on_any_page_fills_it() {
+    let console = Running::start((0..10_000).map(row).collect()).await;
+    for (query, columns) in [
+        ("", json!(["name", "findings", "owner", "pods", "age"])),
+        ("verdict=stale", json!(["name", "findings", "pods", "age"])),
+        ("search=app-0000", json!(["name", "age"])),
+    ] {
+        assert_eq!(
+            console.json(&format!("/api/overview?{query}")).await["data"]["columns"],
+            columns,
+            "{query}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn reports_with_only_the_required_methods_provide_listings_and_traces() {
+    struct Plain;
+
+    #[async_trait]
+    impl Reports for Plain {
+        async fn overview(&self, _: &str) -> Result<Overview, Unavailable> {
+            Ok(Overview { secrets: vec![row(5).row], ..Overview::default() })
+        }
+
+        async fn secret(&self, _: &str, _: &str) -> Result<Life, Unavailable> {
+            let consumer = |kind: &str| Consumer { kind: kind.to_owned(), ..Consumer::default() };
+            Ok(Life { consumers: vec![consumer("environment"), consumer("file")], ..Life::default() })
+        }
+
+        async fn keys(&self, _: Site) -> Result<Assessment, Unavailable> {
+            Ok(Assessment::default())
+        }
+
+        async fn audit(&self) -> Result<Assessment, Unavailable> {
+            Ok(Assessment::default())
+        }
+    }
+
+    assert_eq!(Plain.listing("").await.expect("a listing").secrets[0].row, row(5).row);
+    let trace = Plain.trace("ns", "db").await.expect("a trace");
+    assert_eq!(Vec::from_iter(trace.consumers_of(UseKind::File)), [&trace.life.consumers[1]]);
 }

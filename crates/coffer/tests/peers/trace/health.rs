@@ -34,7 +34,7 @@ pub(super) fn crashing_pods_are_not_current_and_are_not_restarted(ns: &Namespace
     let life = ns.json("trace db --verify", 1);
     assert_eq!(rows(&life["consumers"], &["state", "verdict", "needsRestart"]), ["current stale false"]);
     assert_eq!(rows(&life["workloads"], &["verdict", "fix"]), ["stale "]);
-    ns.expect("trace db --wait --verify --timeout 2s", 124, &[]);
+    ns.expect("trace db --skip-copies --wait --verify --timeout 2s", 124, &[]);
     let all = rows(&ns.json("trace --all", 1)["secrets"], &["name", "findings"]);
     assert_eq!(all, [r#"db ["1 pod failing"]"#, "pull []"]);
     assert_eq!(rows(&ns.json("restart db", 0)["workloads"], &["action"]), ["notNeeded"]);
@@ -73,19 +73,16 @@ pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     report(ns, "new", false, json!({"state": {"waiting": {"reason": "ContainerCreating"}}}));
     let text = ns.expect("trace db", 4, &["pod new is not ready: container c is in ContainerCreating"]);
     assert!(!text.contains("--verify"), "{text}");
-    let directory = tempfile::tempdir().expect("a directory");
-    let mut command = crate::quiet();
-    command.env("KUBECONFIG", &ns.kubeconfig).args(["trace", "db", "--wait", "-n", ns.name]);
-    let mut waiting = Process::start("wait", &mut command, directory.path());
+    let waiting = ns.wait("db --skip-copies", "ContainerCreating");
     let running = |since| json!({"state": {"running": {"startedAt": time(since)}}});
     report(ns, "new", false, running(0));
-    until("the readiness", || waiting.log().contains("the pod's condition Ready is not true").then_some(()));
+    waiting.shows("the pod's condition Ready is not true");
     // A start in the future stays recent however slow the test is.
     report(ns, "new", true, running(3600));
-    until("the probation", || waiting.log().contains("has no readiness probe").then_some(()));
+    waiting.shows("has no readiness probe");
     ns.expect("trace db", 0, &[]);
     report(ns, "new", true, running(0));
-    assert_eq!(until("the end of the wait", || waiting.ended()), 0, "{}", waiting.log());
+    waiting.passes();
 }
 
 pub(super) fn an_optional_secret_is_neutral_unless_it_existed(ns: &Namespace<'_>) {
@@ -96,7 +93,7 @@ pub(super) fn an_optional_secret_is_neutral_unless_it_existed(ns: &Namespace<'_>
     ns.expect("trace deployment/server --verify", 0, &parts);
     ns.expect("trace --all", 0, &["does not exist"]);
     ns.expect("restart db", 0, &["not needed"]);
-    ns.expect("trace db --wait --timeout 2s", 124, &[]);
+    ns.expect("trace db --skip-copies --wait --timeout 2s", 124, &[]);
     ns.expect("trace misspelt", 1, &["does not exist"]);
 
     ns.secret("db");

@@ -6,6 +6,7 @@ mod copies;
 mod health;
 mod holders;
 mod monitor;
+mod projects;
 mod references;
 mod restarts;
 mod sources;
@@ -22,7 +23,8 @@ const NEW: &str = "second0marked0value";
 
 type Scenario = fn(&Namespace<'_>);
 
-/// The scenarios share one server and run at once, each in its own namespace.
+/// The scenarios share one server and run at once, each in its own namespace. They all use the same values, so a
+/// wait needs `--skip-copies`.
 #[test]
 fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     let etcd = Etcd::start();

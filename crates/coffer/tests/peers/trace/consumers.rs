@@ -12,7 +12,11 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     ns.status("pod/done", json!({"phase": "Succeeded"}));
     next_second();
     ns.kubectl("label secret db team=a --field-manager=kubectl-create");
-    ns.expect("trace Secret/db --skip-copies --wait", 0, &["No problem was found. Not checked: encryption at rest, copies by value.\n"]);
+    ns.expect(
+        "trace Secret/db --skip-copies --wait",
+        0,
+        &["No problem was found. Not checked: encryption at rest, copies by value.\n"],
+    );
 
     ns.pod(json!({"name": "files"}), &mount());
     next_second();

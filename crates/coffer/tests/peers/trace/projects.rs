@@ -5,6 +5,7 @@
 //! projects' own.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 
 use coffer_types::codec::{json, yaml};
 
@@ -16,7 +17,8 @@ const USERS: &str = "test.coffer.dev/users";
 fn the_secrets_of_common_operators_have_their_references() {
     let etcd = Etcd::start();
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let cluster = Namespace { server: &server, etcd: &etcd, name: "default", kubeconfig: server.kubeconfig().into() };
+    let cluster =
+        Namespace { server: &server, etcd: &etcd, name: "default", kubeconfig: server.kubeconfig().into() };
     let objects = install(&server);
     let mut secrets = BTreeMap::<_, Vec<_>>::new();
     for secret in objects.iter().filter(|it| it["kind"] == "Secret") {
@@ -25,20 +27,27 @@ fn the_secrets_of_common_operators_have_their_references() {
     let (mut used, mut references, mut missed, mut wrong) = (0, 0, Vec::new(), Vec::new());
     for (namespace, secrets) in secrets {
         let names = Vec::from_iter(secrets.iter().map(|it| format!("secret/{}", text(&it["name"]))));
-        let output = run(crate::quiet().env("KUBECONFIG", &cluster.kubeconfig).args(["trace", "-ojson", "--skip-source", "--skip-copies", "-n", namespace]).args(&names).arg(&names[0]));
+        let output = run(crate::quiet()
+            .env("KUBECONFIG", &cluster.kubeconfig)
+            .args(["trace", "-ojson", "--skip-source", "--skip-copies", "-n", namespace])
+            .args(&names)
+            .arg(&names[0]));
         let report: Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
         for life in report["items"].as_array().expect("items") {
             let secret = secrets.iter().find(|it| it["name"] == life["name"]).expect("a Secret");
             let users = Vec::from_iter(text(&secret["annotations"][USERS]).split(',').map(str::trim));
-            let (right, others): (Vec<_>, Vec<_>) = rows(&life["references"], &["object", "usage"]).into_iter().partition(|it| is_among(it, &users));
+            let (right, others): (Vec<_>, Vec<_>) = rows(&life["references"], &["object", "usage"])
+                .into_iter()
+                .partition(|it| is_among(it, &users));
             let name = format!("{namespace}/{}", text(&life["name"]));
             (used, references) = (used + usize::from(users != [""]), references + right.len() + others.len());
             missed.extend((users != [""] && right.is_empty()).then(|| format!("{name}: {users:?}")));
             wrong.extend(others.iter().map(|it| format!("{name}: {it}")));
         }
     }
-    let result = format!("{used} Secrets in use, missed: {missed:#?}\n{references} references, false: {wrong:#?}");
-    println!("{result}");
+    let result =
+        format!("{used} Secrets in use, missed: {missed:#?}\n{references} references, false: {wrong:#?}");
+    writeln!(std::io::stdout(), "{result}").expect("written");
     assert!(100 < used && missed.len() * 100 <= used * 5 && wrong.len() * 100 <= references * 2, "{result}");
     cluster.expect("trace -A", 0, &[]);
 }
@@ -56,7 +65,9 @@ fn is_among(reference: &str, users: &[&str]) -> bool {
 
 fn install(server: &KubeApiserver) -> Vec<Value> {
     let mut objects: Vec<Value> = Vec::new();
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/peers/trace/projects")).expect("the projects") {
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/peers/trace/projects"))
+        .expect("the projects")
+    {
         for document in yaml::documents(&std::fs::read(file.expect("a file").path()).expect("read")) {
             let mut encoded = Vec::new();
             json::encode_untyped(&document.expect("YAML").object, &mut encoded);
@@ -66,12 +77,15 @@ fn install(server: &KubeApiserver) -> Vec<Value> {
     objects.sort_by_key(|it| it["kind"] != "Namespace");
     let apply = |items: Value| {
         let list = json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string();
-        let output = server.kubectl().run_with_input(&["apply", "--server-side", "--validate=false", "-f-"], &list);
+        let output =
+            server.kubectl().run_with_input(&["apply", "--server-side", "--validate=false", "-f-"], &list);
         assert_eq!(output.code, 0, "{}", output.stderr);
     };
     match std::env::var("COFFER_PROJECT_CRDS") {
         Ok(directory) => drop(server.kubectl().ok(&["create", "--validate=false", "-f", &directory])),
-        Err(_) => apply(objects.iter().filter_map(definition).collect::<BTreeMap<_, _>>().into_values().collect()),
+        Err(_) => {
+            apply(objects.iter().filter_map(definition).collect::<BTreeMap<_, _>>().into_values().collect())
+        }
     }
     server.kubectl().ok(&["wait", "--for=condition=Established", "--all", "crd", "--timeout=170s"]);
     apply(json!(objects));
@@ -81,7 +95,9 @@ fn install(server: &KubeApiserver) -> Vec<Value> {
 /// A CRD for the kind of a custom resource, with its name.
 fn definition(object: &Value) -> Option<(String, Value)> {
     let (group, version) = text(&object["apiVersion"]).split_once('/')?;
-    if !group.contains('.') || ["rbac.authorization.k8s.io", "networking.k8s.io", "admissionregistration.k8s.io"].contains(&group) {
+    if !group.contains('.')
+        || ["rbac.authorization.k8s.io", "networking.k8s.io", "admissionregistration.k8s.io"].contains(&group)
+    {
         return None;
     }
     let plural = format!("{}s", text(&object["kind"]).to_lowercase());

@@ -23,8 +23,11 @@ pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
         "create secret generic tls --from-file=tls.crt={}",
         ns.server.pki().path("ca.crt").display()
     ));
-    let expected =
-        [r#"absent ["Ingress/web is missing the Secret"]"#, "db []", r#"tls ["no reference found"]"#];
+    let expected = [
+        r#"absent ["Ingress/web is missing the Secret"]"#,
+        r#"db ["not checked: the value in ClusterSecretStore/vault and default:Gateway/edge and Ingress/web and 2 more"]"#,
+        r#"tls ["no reference found"]"#,
+    ];
     assert_eq!(
         rows(&ns.json("trace --all --expires-within 1s", 1)["secrets"], &["name", "findings"]),
         expected

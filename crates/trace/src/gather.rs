@@ -95,7 +95,11 @@ pub fn report<'a>(
         let (needles, scan) = match &options.value_search {
             Some(search) => {
                 let needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
-                let scan = Scan::read(client, namespace, table, &needles).await;
+                let mut scan = Scan::read(client, namespace, table, &needles).await;
+                subjects
+                    .iter()
+                    .zip(&mut scan.contained)
+                    .for_each(|(it, found)| search.recall(&it.key, found));
                 (needles, scan)
             }
             None => Default::default(),
@@ -202,10 +206,15 @@ impl Tracer<'_> {
         }
         facts.origin = self.origin(secret).await;
         facts.matches = self.matches_of(subject);
-        facts.acknowledged = Acknowledged::new(&options.acknowledged, &key.namespace, secret);
+        facts.acknowledged = Acknowledged::new(options, &key.namespace, secret);
         let mut holders: Vec<Match> =
             unchecked::among(&facts.referrers).chain(facts.matches.clone()).collect();
-        holders.extend(copies.iter().flat_map(|it| self.holders_of(it)));
+        holders.extend(
+            copies
+                .iter()
+                .filter(|it| !facts.acknowledged.ignores(&it.copy.object))
+                .flat_map(|it| self.holders_of(it)),
+        );
         facts.unchecked = facts.acknowledged.holders(holders);
         let checked: Vec<_> = copies.into_iter().map(|it| self.copy(it).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
@@ -285,7 +294,7 @@ impl Tracer<'_> {
                 unchecked::among(&referrers).chain(self.matches_of(subject)).map(through).collect()
             }
             None if copy.object.kind == CONFIG_MAPS.kind && copy.verdict == Verdict::Current => {
-                let usage = "it contains the value, and its consumers are not traced".to_owned();
+                let usage = "it has or had the value, and its consumers are not traced".to_owned();
                 vec![Match {
                     object: copy.object.clone(),
                     usage,
@@ -330,8 +339,14 @@ impl Tracer<'_> {
             let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
             local = Inventory::read(client, &*options.clock, &subject.key.namespace, &resources).await;
         }
+        let is_unused =
+            local.users(&subject.key).iter().all(|pod| pod.finished) && local.failure(&kinds::PODS).is_none();
+        if subject.secret.is_none() && copy.kind == CopyKind::SameValue && is_unused {
+            return copy;
+        }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
-        let options = &Options { source: options.source.clone().filter(|_| is_sibling), ..options.clone() };
+        let source = options.source.clone().filter(|_| is_sibling);
+        let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
         let tracer = Tracer { options, ..*self };
         let facts = tracer.delivery(&subject, &local).await;
         let conclusion = Judge { subject: &subject, inventory: &local, options }.conclude(&facts);
@@ -355,8 +370,8 @@ fn unsearched_values(needles: Option<&Needles>, scan: &Scan) -> Vec<String> {
     let ignored = Vec::from_iter(needles.ignored.iter().map(String::as_str));
     gaps.extend(match ignored.len() {
         0 => None,
-        1..=3 => Some(format!("copies of short values ({})", ignored.join(" "))),
-        number => Some(format!("copies of short values ({})", text::count(number, "key"))),
+        1..=3 => Some(format!("copies of short or public values ({})", ignored.join(" "))),
+        number => Some(format!("copies of short or public values ({})", text::count(number, "key"))),
     });
     gaps
 }

@@ -361,7 +361,7 @@ impl Judge<'_> {
             let counts = self.options.follow_copies && !copy.kind.is_record();
             match (copy.verdict, &copy.fix) {
                 (Verdict::Current, _) => {}
-                (Verdict::Stale, _) if counts && !facts.acknowledged.waives(&copy.object) => {
+                (Verdict::Stale, _) if counts && !facts.acknowledged.ignores(&copy.object) => {
                     found.add(Problem, line)
                 }
                 (Verdict::Stale, Some(fix)) if copy.kind.is_record() => {
@@ -410,8 +410,14 @@ impl Judge<'_> {
                 &format!("--acknowledge {}", text::quote(&name)),
             );
         }
-        for Search { resource, message, .. } in failed(&facts.searched_widely) {
-            found.add(Undetermined, format!("the list of {resource} failed: {message}"));
+        for (Search { resource, message, .. }, list) in facts.acknowledged.failed(&facts.searched_widely) {
+            let flag = format!("--acknowledge {}", text::quote(&list.to_string()));
+            found.with_fix(
+                Undetermined,
+                format!("the list of {resource} failed: {message}"),
+                "to pass without it, add",
+                &flag,
+            );
         }
     }
 }

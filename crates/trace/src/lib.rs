@@ -92,8 +92,10 @@ pub struct Options {
     pub value_search: Option<Arc<ValueSearch>>,
     /// The special cases of the search for references and copies.
     pub reference_table: Arc<ReferenceTable>,
-    /// The holders and copies that do not count towards the verdict.
+    /// The holders, copies and lists that do not count towards the verdict while they cannot be evaluated.
     pub acknowledged: Vec<Acknowledgement>,
+    /// The copies that do not count towards the verdict, even if they are stale.
+    pub ignored_copies: Vec<Acknowledgement>,
     /// Whether processes are assumed to read mounted files only when they start.
     pub files_read_once: bool,
     /// How long a container without a readiness probe must have run before its pod counts as ready.
@@ -123,6 +125,7 @@ impl Options {
             value_search: None,
             reference_table: ReferenceTable::built_in(),
             acknowledged: Vec::new(),
+            ignored_copies: Vec::new(),
             files_read_once: false,
             probation: Duration::ZERO,
             awaited: Vec::new(),

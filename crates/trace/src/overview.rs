@@ -42,7 +42,7 @@ pub fn listing<'a>(
             let key = secret.key();
             absent.remove(&key);
             rows.push(row(&inventory, options, &key, Some(&secret.outline())));
-            let acknowledged = Acknowledged::new(&options.acknowledged, &key.namespace, Some(&secret));
+            let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
             own.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
         };
         list::each(client, &format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED), &mut visit)
@@ -96,7 +96,9 @@ fn conclude(
     let verdicts: Vec<Verdict> = secrets.iter().map(|it| it.row.verdict).collect();
     let mut verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
     let mut summary = judge::tally(&verdicts, &not_checked);
-    let wide = judge::failed(&matches.searched).filter(|_| options.follow_copies);
+    let acknowledged = Acknowledged::new(options, namespace, None);
+    let wide =
+        acknowledged.failed(&matches.searched).filter(|_| options.follow_copies).map(|(search, _)| search);
     if let Some(Search { resource, message, .. }) = judge::failed(&searched).chain(wide).next() {
         verdict = verdict.max(Verdict::Unknown);
         summary = format!("The list of {resource} failed: {message}. {summary}");

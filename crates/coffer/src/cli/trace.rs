@@ -42,7 +42,11 @@ pub(crate) struct Trace {
     #[arg(long)]
     pub(crate) skip_copies: bool,
 
-    /// Let --wait pass this holder or copy. The namespace and the name can be *. Can be repeated
+    /// Let --wait pass this copy, even if it has an old value. Can be repeated
+    #[arg(long, value_name = "[NAMESPACE:]KIND/NAME", conflicts_with_all = ["overview", "value_file"])]
+    pub(crate) ignore_copy: Vec<Acknowledgement>,
+
+    /// Let --wait pass this holder, which trace cannot check. The namespace and the name can be *. Can be repeated
     #[arg(long, value_name = "[NAMESPACE:]KIND/NAME")]
     pub(crate) acknowledge: Vec<Acknowledgement>,
 

@@ -38,6 +38,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
     options.value_search = Some(Arc::new(ValueSearch::new(old?))).filter(|_| !flags.skip_copies);
     options.acknowledged.clone_from(&flags.acknowledge);
+    options.ignored_copies.clone_from(&flags.ignore_copy);
     let server = client::connect(global).await?;
     let names = secret_names(&server, &targets).await?;
     if flags.wait {

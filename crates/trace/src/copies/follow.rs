@@ -1,8 +1,10 @@
 //! Joins the evidence about copies into one item for each object, and follows copies of copies.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
+use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
@@ -27,6 +29,27 @@ const CONCURRENT: usize = 4;
 pub(crate) struct Followed {
     pub(crate) copy: OtherCopy,
     pub(crate) subject: Option<Subject>,
+}
+
+impl Followed {
+    /// Applies the `links` from a Secret with the values `source` to this copy.
+    fn compare(&mut self, source: &SecretMap, links: &[&Link]) {
+        let copy = &mut self.copy;
+        if copy.kind == CopyKind::SameValue && links[0].kind != CopyKind::SameValue {
+            let known = std::mem::replace(&mut copy.message, links[0].through.clone());
+            copy.kind = links[0].kind;
+            copy.add(Verdict::Current, &known);
+        }
+        let Some(subject) = &self.subject else { return };
+        let lacked =
+            links.iter().map(|link| (link.otherwise, lacking(source, &link.keys, subject.secret.as_ref())));
+        let (verdicts, keys): (Vec<_>, Vec<_>) = lacked.filter(|(_, keys)| !keys.is_empty()).unzip();
+        if let Some(verdict) = verdicts.into_iter().max() {
+            copy.keys = keys.concat().into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+            let caveat = if verdict == Verdict::Unknown { ", unless in another form" } else { "" };
+            copy.add(verdict, &format!("it lacks the current value of {}{caveat}", text::keys(&copy.keys)));
+        }
+    }
 }
 
 /// A reason to expect values of one Secret in another.
@@ -71,43 +94,37 @@ impl Follower<'_> {
         let mut pending = vec![(root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default(), links)];
         while let Some((data, mut links)) = pending.pop() {
             links.retain(|link| link.target != root.key);
+            let mut by_target = BTreeMap::<_, Vec<_>>::new();
+            links.iter().for_each(|link| by_target.entry(&link.target).or_default().push(link));
             for (key, subject) in self.read(&links, &found).await {
-                let own = || links.iter().filter(|link| link.target == key);
-                let Some(first) = own().next() else { continue };
-                if own().all(|it| it.may_be_elsewhere) && subject.as_ref().is_ok_and(|it| it.secret.is_none())
-                {
+                let is_absent = subject.as_ref().is_ok_and(|it| it.secret.is_none());
+                if is_absent && by_target[&key].iter().all(|it| it.may_be_elsewhere) {
                     continue;
                 }
-                let mut copy = OtherCopy {
-                    verdict: Verdict::Current,
-                    message: first.through.clone(),
-                    ..OtherCopy::secret(first.kind, &key)
-                };
-                copy.fix = Some(self.options.command(
+                let fix = Some(self.options.command(
                     "coffer trace",
                     &key.namespace,
                     &[&format!("secret/{}", key.name)],
                 ));
+                let mut copy = OtherCopy {
+                    verdict: Verdict::Current,
+                    fix,
+                    ..OtherCopy::secret(CopyKind::SameValue, &key)
+                };
                 match &subject {
                     Err(why) => copy.add(Verdict::Unknown, why),
                     Ok(subject) => {
-                        let lacks = |link: &Link| lacking(&data, &link.keys, subject.secret.as_ref());
-                        copy.keys = own().flat_map(lacks).collect::<BTreeSet<_>>().into_iter().collect();
-                        if let Some(verdict) =
-                            own().filter(|it| !lacks(it).is_empty()).map(|it| it.otherwise).max()
-                        {
-                            let caveat =
-                                if verdict == Verdict::Unknown { ", unless in another form" } else { "" };
-                            copy.add(
-                                verdict,
-                                &format!("it lacks the current value of {}{caveat}", text::keys(&copy.keys)),
-                            );
-                        }
                         let data = subject.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
                         pending.push((data, self.links(subject, &mut found)));
                     }
                 }
                 found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
+            }
+            for (target, links) in by_target {
+                if let Some(followed) = found.get_mut(&OtherCopy::secret(CopyKind::SameValue, target).object)
+                {
+                    followed.compare(&data, &links);
+                }
             }
         }
         let own = OtherCopy::secret(CopyKind::SameValue, &root.key).object;
@@ -122,6 +139,8 @@ impl Follower<'_> {
                 if copy.kind == CopyKind::SameValue {
                     (copy.kind, copy.keys) = (CopyKind::OldValue, keys.old.clone());
                 }
+            } else if keys.current.is_empty() {
+                copy.add(Verdict::Current, "it had an old value earlier in this wait");
             } else if copy.kind == CopyKind::SameValue {
                 copy.add(Verdict::Current, &format!("a current value is in {}", text::keys(&keys.current)));
             }
@@ -245,15 +264,16 @@ fn pushed(push: &Push, changed: Option<i64>) -> (Verdict, &'static str) {
 }
 
 /// Those `keys` of `source` whose values `copy` does not have.
-pub(crate) fn lacking(
-    source: &coffer_providers::contract::SecretMap,
-    keys: &[String],
-    copy: Option<&Secret>,
-) -> Vec<String> {
+pub(crate) fn lacking(source: &SecretMap, keys: &[String], copy: Option<&Secret>) -> Vec<String> {
+    /// The values that are searched for under other keys. The rest have to be under the same key.
+    const MAX_MOVED: usize = 100;
     let data = copy.map(|copy| &copy.data);
-    let views: Vec<_> = data.into_iter().flatten().map(|(_, value)| Views::new(value.expose())).collect();
-    keys.iter()
-        .filter(|key| source.get(*key).is_some_and(|value| !values::has(&views, value)))
-        .cloned()
-        .collect()
+    let views = LazyCell::new(|| {
+        Vec::from_iter(data.into_iter().flatten().map(|(_, value)| Views::new(value.expose())))
+    });
+    let values = keys.iter().filter_map(|key| source.get_key_value(key));
+    let differing = values.filter(|(key, value)| data.and_then(|data| data.get(*key)) != Some(value));
+    let lacked =
+        differing.enumerate().filter(|(at, (_, value))| MAX_MOVED <= *at || !values::has(&views, value));
+    lacked.map(|(_, (key, _))| key.clone()).collect()
 }

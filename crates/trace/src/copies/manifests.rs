@@ -1,7 +1,5 @@
 //! The values that tools leave in their records of a Secret's manifest: kubectl's annotation and Helm's releases.
 
-use std::io::Read as _;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_providers::contract::SecretMap;
@@ -12,6 +10,7 @@ use kube::Client;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::values::gunzipped;
 use super::{CopyKind, OtherCopy};
 use crate::cluster::list;
 use crate::cluster::object::{filled, items, members, string};
@@ -90,13 +89,9 @@ fn in_release(
 
 /// Helm stores JSON, normally gzipped, in a second layer of base64.
 pub(super) fn unpack_release(stored: &SecretBytes) -> Option<SecretBytes> {
-    let mut bytes = SecretBytes::new(STANDARD.decode(stored).ok()?);
-    if bytes.expose().starts_with(&[0x1f, 0x8b]) {
-        let mut plain = Vec::new();
-        flate2::read::GzDecoder::new(bytes.expose()).take(MAX_RELEASE).read_to_end(&mut plain).ok()?;
-        bytes = plain.into();
-    }
-    Some(bytes)
+    let bytes = SecretBytes::new(STANDARD.decode(stored).ok()?);
+    let plain = gunzipped(bytes.expose(), MAX_RELEASE).unwrap_or(bytes);
+    plain.expose().trim_ascii_end().ends_with(b"}").then_some(plain)
 }
 
 fn parse_yaml(document: &str) -> Option<Json> {

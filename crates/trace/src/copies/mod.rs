@@ -64,7 +64,7 @@ impl OtherCopy {
     /// Adds a piece of evidence, which cannot improve the verdict.
     pub(crate) fn add(&mut self, verdict: Verdict, evidence: &str) {
         self.verdict = self.verdict.max(verdict);
-        self.message += if self.message.is_empty() { "" } else { "; " };
+        self.message += if self.message.is_empty() || evidence.is_empty() { "" } else { "; " };
         self.message += evidence;
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn views(object: &Secret) -> Vec<(&str, Views<'_>)> {
 #[derive(Default)]
 pub(crate) struct Scan {
     /// The objects that contain a value, for each of the searched [`Needles`].
-    pub(super) contained: Vec<BTreeMap<ObjectRef, Contained>>,
+    pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
     /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     pub(crate) searched: Vec<Search>,

@@ -1,12 +1,15 @@
 //! The values that are searched for, and how they are recognized inside other values. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io::Read as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
+use flate2::read::GzDecoder;
 use memchr::memmem;
 use parking_lot::Mutex;
 
@@ -18,10 +21,12 @@ use crate::gather::Subject;
 pub(super) const MIN_BYTES: usize = 8;
 /// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
 const MIN_WORD_BYTES: usize = 16;
+/// The bytes of a gzipped value that are searched.
+const MAX_UNPACKED: u64 = 16 << 20;
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 
-/// A value to search for, without the white space around it.
+/// A value to search for, without the white space around it and around its lines.
 #[derive(Clone, PartialEq)]
 pub struct Value(SecretBytes);
 
@@ -37,8 +42,8 @@ impl Value {
     /// # Errors
     /// If fewer than 8 bytes remain.
     pub fn new(bytes: &[u8]) -> Result<Self, TooShort> {
-        let trimmed = bytes.trim_ascii();
-        if trimmed.len() < MIN_BYTES { Err(TooShort) } else { Ok(Self(trimmed.to_vec().into())) }
+        let trimmed = unindented(bytes.trim_ascii());
+        if trimmed.len() < MIN_BYTES { Err(TooShort) } else { Ok(Self(trimmed)) }
     }
 
     /// `None` for a value that is short or a word.
@@ -51,6 +56,11 @@ impl Value {
 
     pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
         views.all().any(|view| self.is_in_bytes(view))
+    }
+
+    /// Whether it is `other` with a few more bytes, which are too few to make it a URL or a file.
+    fn extends(&self, other: &Self) -> bool {
+        self.0.expose().strip_prefix(other.0.expose()).is_some_and(|rest| (1..=4).contains(&rest.len()))
     }
 
     fn is_in_bytes(&self, bytes: &[u8]) -> bool {
@@ -75,7 +85,7 @@ impl fmt::Debug for Value {
     }
 }
 
-/// A text, and what it says after one level of percent-encoding, backslash escapes or base64 is undone.
+/// A text, and what it says after gzip, percent-encoding, backslash escapes, base64 or indentation is undone.
 pub(super) struct Views<'a> {
     plain: &'a [u8],
     decoded: Vec<SecretBytes>,
@@ -83,24 +93,42 @@ pub(super) struct Views<'a> {
 
 impl<'a> Views<'a> {
     pub(super) fn new(plain: &'a [u8]) -> Self {
-        let mut decoded: Vec<SecretBytes> = Vec::new();
-        if plain.contains(&b'%') {
-            decoded.push(percent_encoding::percent_decode(plain).collect::<Vec<u8>>().into());
-        }
-        decoded.extend(plain.contains(&b'\\').then(|| unescaped(plain)));
-        let text = decoded.last().filter(|_| plain.contains(&b'\\')).map_or(plain, SecretBytes::expose);
-        let runs = text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
-        let runs: Vec<_> = runs
-            .filter(|run| MIN_BYTES < run.len())
-            .filter_map(|run| STANDARD_NO_PAD.decode(run).ok())
-            .collect();
-        decoded.extend(runs.into_iter().map(SecretBytes::new));
-        Self { plain, decoded }
+        let unpacked = gunzipped(plain, MAX_UNPACKED);
+        let text = unpacked.as_ref().map_or(plain, SecretBytes::expose);
+        let unquoted = text.contains(&b'\\').then(|| unescaped(text));
+        let runs = unquoted
+            .as_ref()
+            .map_or(text, SecretBytes::expose)
+            .split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
+        let runs =
+            runs.filter(|run| MIN_BYTES < run.len()).filter_map(|run| STANDARD_NO_PAD.decode(run).ok());
+        let mut decoded: Vec<SecretBytes> = runs.map(SecretBytes::new).collect();
+        decoded.extend(
+            text.contains(&b'%').then(|| Vec::from_iter(percent_encoding::percent_decode(text)).into()),
+        );
+        decoded.extend(unpacked.into_iter().chain(unquoted));
+        let mut views = Self { plain, decoded };
+        let lines = Vec::from_iter(views.all().filter(|view| view.contains(&b'\n')).map(unindented));
+        views.decoded.extend(lines);
+        views
     }
 
     fn all(&self) -> impl Iterator<Item = &[u8]> {
         [self.plain].into_iter().chain(self.decoded.iter().map(SecretBytes::expose))
     }
+}
+
+/// The first `limit` bytes of a gzip stream, or as many as are intact.
+pub(super) fn gunzipped(bytes: &[u8], limit: u64) -> Option<SecretBytes> {
+    let mut plain = Vec::new();
+    let read = bytes
+        .starts_with(&[0x1f, 0x8b])
+        .then(|| GzDecoder::new(bytes).take(limit).read_to_end(&mut plain))?;
+    (read.is_ok() || !plain.is_empty()).then(|| plain.into())
+}
+
+fn unindented(text: &[u8]) -> SecretBytes {
+    Vec::from_iter(text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii)).join(&b'\n').into()
 }
 
 /// Undoes the escapes of JSON and of YAML's double quotes.
@@ -149,12 +177,22 @@ pub(super) fn has(copy: &[Views<'_>], value: &SecretBytes) -> bool {
 pub struct ValueSearch {
     given: Vec<Value>,
     seen: Mutex<BTreeMap<ObjectKey, Vec<(String, Value)>>>,
+    /// The objects that had an old value. Their consumers keep it after it is removed from them.
+    stale: Mutex<BTreeMap<ObjectKey, BTreeSet<ObjectRef>>>,
 }
 
 impl ValueSearch {
     /// `old` are values that the traced Secrets had earlier.
     pub fn new(old: Vec<Value>) -> Self {
-        Self { given: old, seen: Mutex::default() }
+        Self { given: old, ..Self::default() }
+    }
+
+    /// Adds the objects that had an old value of `secret` in an earlier search.
+    pub(crate) fn recall(&self, secret: &ObjectKey, contained: &mut BTreeMap<ObjectRef, Contained>) {
+        let mut stale = self.stale.lock();
+        let stale = stale.entry(secret.clone()).or_default();
+        stale.extend(contained.iter().filter(|(_, it)| !it.old.is_empty()).map(|(object, _)| object.clone()));
+        stale.iter().for_each(|object| _ = contained.entry(object.clone()).or_default());
     }
 
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
@@ -164,8 +202,13 @@ impl ValueSearch {
         let seen = seen.entry(subject.key.clone()).or_default();
         let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
         for (age, data) in versions.enumerate() {
-            for (key, bytes) in data.iter().filter(|(key, bytes)| !bytes.is_empty() && !table.is_public(key))
-            {
+            for (key, bytes) in data.iter().filter(|(_, bytes)| !bytes.is_empty()) {
+                if table.is_public(key) {
+                    let has_changed =
+                        subject.secret.as_ref().is_some_and(|it| it.data.get(key) != Some(bytes));
+                    needles.ignored.extend(has_changed.then(|| key.clone()));
+                    continue;
+                }
                 let is_current = age == 0 && subject.secret.is_some();
                 let Some(value) = Value::distinctive(bytes) else {
                     needles.ignored.insert(key.clone());
@@ -191,8 +234,8 @@ pub(crate) struct Needles {
     current: BTreeMap<String, Value>,
     /// With the key, unless a person gave the value.
     old: Vec<(Option<String>, Value)>,
-    /// The keys with a value that is short or a word.
-    pub(crate) ignored: std::collections::BTreeSet<String>,
+    /// The keys with a value that is short or a word, and the public ones that have changed.
+    pub(crate) ignored: BTreeSet<String>,
 }
 
 /// The keys of another object that contain a Secret's values.
@@ -219,7 +262,8 @@ impl Needles {
                     successor.is_some_and(|it| it.is_none_or(has))
                         && self.current.values().any(|it| it == value)
                 };
-                value.is_outside(successor.flatten(), views) && !has_moved()
+                let extension = || self.current.values().find(|it| it.extends(value));
+                value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
             };
             if self.old.iter().any(is_old) {
                 found.old.push((*name).to_owned());
@@ -262,6 +306,15 @@ mod tests {
     }
 
     #[test]
+    fn a_value_is_found_in_gzip_and_indented() {
+        let key = value("BEGIN\n  abc\nEND\n");
+        let mut packed = Vec::new();
+        let file = "key: |\r\n    BEGIN\r\n      abc\r\n    END\r\n".as_bytes();
+        flate2::read::GzEncoder::new(file, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
+        assert!(key.is_in(&Views::new(file)) && key.is_in(&Views::new(&packed)));
+    }
+
+    #[test]
     fn short_values_and_words_are_ignored() {
         let searched = ["5432", "hunter2\n", "postgres", "PRODUCTION", "hunter22", "correcthorsebattery"]
             .map(|text| Value::distinctive(&text.to_owned().into()).is_some());
@@ -279,11 +332,15 @@ mod tests {
             needles(&[("password", "value-0012")]),
             needles(&[("password", "value-002"), ("previous", "value-001")]),
         );
+        let given =
+            Needles { old: vec![(None, value("value-001"))], ..needles(&[("password", "value-0012")]) };
         for (needles, texts, is_old) in [
             (&extended, ["value-0012", ""], false),
             (&extended, ["value-0012 value-001", ""], true),
             (&moved, ["value-001", "value-002"], false),
             (&moved, ["value-001", ""], true),
+            (&given, ["value-0012", ""], false),
+            (&given, ["value-001", ""], true),
             (&needles(&[("renamed", "value-001")]), ["value-001", ""], false),
         ] {
             let entries = texts.map(|text| ("k", Views::new(text.as_bytes())));

@@ -2,8 +2,11 @@
 
 use serde_json::Value as Json;
 
-use super::{Confidence, words};
+use super::{Confidence, Wanted, words};
 use crate::cluster::object::{items, string};
+
+/// The longest flag or variable that is quoted.
+const MAX_LABEL: usize = 64;
 
 /// A word that may be the name of a Secret.
 pub(super) struct Argument<'a> {
@@ -15,7 +18,7 @@ pub(super) struct Argument<'a> {
     pub(super) confidence: Confidence,
 }
 
-pub(super) fn of(pod_spec: &Json) -> Vec<Argument<'_>> {
+pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
     let mut found = Vec::new();
     for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
         let line = items(&container["command"]).iter().chain(items(&container["args"]));
@@ -30,19 +33,32 @@ pub(super) fn of(pod_spec: &Json) -> Vec<Argument<'_>> {
             .map(|it| ("variable", (string(&it["name"]), string(&it["value"]))));
         for (what, (label, values)) in flags.map(|pair| ("argument", pair)).chain(variables) {
             let label_words = words::split(label);
+            let is_certificate =
+                label_words.iter().any(|it| it.starts_with("cert") || it == "tls" || it == "ssl");
+            let by_name = words::of_string(&label_words);
+            // A word with one dash can be a flag with its value, as in `-pVALUE`.
+            let is_quotable =
+                label.len() <= MAX_LABEL && (label.starts_with("--") || !label.starts_with('-'));
+            let usage = || {
+                format!(
+                    "{what} {}of container {}",
+                    if is_quotable { format!("{label} ") } else { String::new() },
+                    string(&container["name"])
+                )
+            };
             for value in values.split(',').map(|value| value.trim_matches(['"', '\'', ';'])) {
                 let (namespace, name) =
                     value.split_once('/').map_or((None, value), |(first, name)| (Some(first), name));
-                let is_certificate =
-                    label_words.iter().any(|it| it.starts_with("cert") || it == "tls" || it == "ssl");
-                let rated = words::of_string(&label_words)
-                    .or((namespace.is_some() && is_certificate).then_some(Confidence::Possible));
-                found.extend(rated.filter(|_| namespace != Some("")).map(|confidence| Argument {
-                    // A variable in this place is the pod's namespace by convention.
-                    namespace: namespace.filter(|it| !it.starts_with('$')),
-                    name,
-                    usage: format!("{what} {label} of container {}", string(&container["name"])),
-                    confidence,
+                let rated =
+                    by_name.or((namespace.is_some() && is_certificate).then_some(Confidence::Possible));
+                found.extend(rated.filter(|_| namespace != Some("") && wanted.has(name)).map(|confidence| {
+                    Argument {
+                        // A variable in this place is the pod's namespace by convention.
+                        namespace: namespace.filter(|it| !it.starts_with('$')),
+                        name,
+                        usage: usage(),
+                        confidence,
+                    }
                 }));
             }
         }
@@ -55,6 +71,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn wanted() -> Wanted {
+        ["a", "b"].map(|name| coffer_runtime::api::ObjectKey::new("ns", name)).into_iter().collect()
+    }
+
+    #[test]
+    fn a_flag_that_may_include_a_value_is_not_quoted() {
+        let spec = json!({"containers": [{"name": "c", "args": ["-pSuperSecret", "a"]}]});
+        assert_eq!(of(&spec, &wanted())[0].usage, "argument of container c");
+    }
 
     #[test]
     fn flags_and_variables_name_secrets() {
@@ -69,7 +95,7 @@ mod tests {
             (json!({"args": ["--password", "my-secret", "a"]}), ""),
         ] {
             let spec = json!({"containers": [container]});
-            let found: Vec<_> = of(&spec)
+            let found: Vec<_> = of(&spec, &wanted())
                 .iter()
                 .map(|it| format!("{}/{}", it.namespace.unwrap_or_default(), it.name))
                 .collect();

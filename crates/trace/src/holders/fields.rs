@@ -3,6 +3,8 @@
 //! [`candidates`] finds the strings that equal a wanted name. [`Candidate::rate`] decides from the table, the field's
 //! name and shape, and the descriptions in the schema.
 
+use std::sync::Arc;
+
 use coffer_model::ObjectRef;
 use coffer_runtime::api::Resource;
 use serde_json::Value as Json;
@@ -16,9 +18,14 @@ const REFERENCE_MEMBERS: [&str; 4] = ["name", "namespace", "key", "optional"];
 /// The fields below which a reference reaches pods, whose verdicts cover it.
 const POD_FIELDS: [&str; 4] = ["containers", "initContainers", "volumes", "imagePullSecrets"];
 
+/// The bytes of a field's name that are used.
+const MAX_FIELD: usize = 253;
+/// The candidates that are kept for one object.
+const MAX_CANDIDATES: usize = 10_000;
+
 #[derive(Clone)]
 enum Step {
-    Field(String),
+    Field(Arc<str>),
     Item,
 }
 
@@ -63,7 +70,7 @@ pub(super) fn candidates<'a>(
     {
         walk.field(field, value, object);
     }
-    walk.steps.push(Step::Field("metadata".to_owned()));
+    walk.steps.push(Step::Field("metadata".into()));
     walk.field("annotations", &metadata["annotations"], metadata);
     walk.field("name", &metadata["name"], &Json::Null);
     walk.found
@@ -79,7 +86,9 @@ struct Walk<'a, 'b> {
 
 impl Walk<'_, '_> {
     fn field(&mut self, field: &str, value: &Json, parent: &Json) {
-        self.steps.push(Step::Field(field.to_owned()));
+        // Every candidate below has a copy of the step.
+        let field = &field[..field.floor_char_boundary(MAX_FIELD)];
+        self.steps.push(Step::Field(field.into()));
         self.value(field, value, parent);
         self.steps.pop();
     }
@@ -99,23 +108,25 @@ impl Walk<'_, '_> {
     fn string(&mut self, field: &str, text: &str, parent: &Json) {
         let (stated, name) =
             text.split_once('/').map_or((None, text), |(namespace, name)| (Some(namespace), name));
-        if self.rules.is_empty() && !self.wanted.has(name) {
+        let is_derived = |rule: &&FieldRule| self.wanted.has(&rule.secret_name(name));
+        if MAX_CANDIDATES <= self.found.len() || !(self.wanted.has(name) || self.rules.iter().any(is_derived))
+        {
             return;
         }
         let path = path(&self.steps);
         let mut rules: Vec<_> =
             self.rules.iter().rev().filter(|rule| rule.path == path).map(|it| Some(*it)).collect();
-        // The last rule for each suffix counts, and without a rule for the string itself it is guessed.
+        // The last rule for each name counts, and without a rule for the string itself it is guessed.
         rules.push(None);
-        let suffix = |rule: &Option<&FieldRule>| rule.map_or(String::new(), |it| it.suffix.clone());
-        rules.sort_by_key(suffix);
-        rules.dedup_by_key(|rule| suffix(rule));
+        let derived = |rule: &Option<&FieldRule>| rule.map_or(name.to_owned(), |it| it.secret_name(name));
+        rules.sort_by_key(derived);
+        rules.dedup_by_key(|rule| derived(rule));
         let stem = field.strip_suffix("Name").unwrap_or(field);
         let beside = [&format!("{stem}Namespace"), "secretNamespace", "namespace"]
             .into_iter()
             .find_map(|it| filled(&parent[it]));
         for rule in rules {
-            let name = format!("{name}{}", suffix(&rule));
+            let name = derived(&rule);
             let own = match rule.is_some_and(|it| it.any_namespace) {
                 true => "",
                 false => self.object.namespace.as_deref().unwrap_or_default(),
@@ -162,7 +173,7 @@ fn shape(field: &str, parent: &Json) -> Shape {
 /// As in `spec.endpoints[].name`.
 fn path(steps: &[Step]) -> String {
     let texts = steps.iter().flat_map(|step| match step {
-        Step::Field(field) => [".", field.as_str()],
+        Step::Field(field) => [".", &**field],
         Step::Item => ["[]", ""],
     });
     texts.skip(1).collect()
@@ -193,7 +204,7 @@ impl Candidate<'_> {
 
     fn fields(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.steps.iter().filter_map(|step| match step {
-            Step::Field(field) => Some(field.as_str()),
+            Step::Field(field) => Some(&**field),
             Step::Item => None,
         })
     }
@@ -235,7 +246,9 @@ impl Candidate<'_> {
         for step in &self.steps {
             let node = nodes[nodes.len() - 1];
             nodes.push(match step {
-                Step::Field(field) => node["properties"].get(field).unwrap_or(&node["additionalProperties"]),
+                Step::Field(field) => {
+                    node["properties"].get(&**field).unwrap_or(&node["additionalProperties"])
+                }
                 Step::Item => &node["items"],
             });
         }

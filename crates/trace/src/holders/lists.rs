@@ -192,7 +192,7 @@ impl Searcher<'_> {
                 return;
             }
             let spec = if resource == kinds::PODS { &object.spec } else { &object.template()["spec"] };
-            for argument in arguments::of(spec) {
+            for argument in arguments::of(spec, self.wanted) {
                 let arguments::Argument { namespace, name, usage, confidence } = argument;
                 let controller = object.controller().filter(|_| resource == kinds::PODS);
                 let workload: ObjectRef = controller.unwrap_or_else(|| object.reference(resource.kind));

@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{NAMESPACES, ObjectKey};
 use serde::Serialize;
 
 pub(crate) use self::lists::search;
 use self::table::ReferenceTable;
 use crate::cluster::kinds::EXTERNAL_SECRETS;
-use crate::secret::Secret;
+use crate::secret::{Owner, Secret};
 use crate::{Reference, Search};
 
 /// How sure trace is that an object refers to a Secret, from least to most.
@@ -128,23 +128,21 @@ impl Matches {
 
 /// The references that a Secret's own metadata shows: its owner, and the controllers that find it by a convention.
 pub(crate) fn implied(secret: &Secret, table: &ReferenceTable) -> Vec<Match> {
-    let mut found = table.conventions(secret);
-    // An owner that is only named by an annotation may be gone.
+    // An owner that is only named by an annotation may be gone. Coffer's operator makes a namespace a second owner.
     let has_reference = secret.metadata.owner_references.as_ref().is_some_and(|it| !it.is_empty());
-    if let Some(owner) = secret.owner().filter(|it| has_reference && it.object.kind != EXTERNAL_SECRETS.kind)
-        && let Some((group, _)) = owner.custom_api
-    {
-        let object = ObjectRef::new(
-            format!("{}.{group}", owner.object.kind),
-            &secret.key().namespace,
-            owner.object.name,
-        );
-        found.push(Match {
-            object,
-            usage: "owns it".to_owned(),
-            confidence: Confidence::Certain,
-            holds: false,
-        });
-    }
-    found
+    let is_user = |it: &Owner| ![EXTERNAL_SECRETS.kind, NAMESPACES.kind].contains(&it.object.kind.as_str());
+    let owner = secret.owner().filter(|it| has_reference && is_user(it)).map(
+        |Owner { mut object, custom_api, .. }| {
+            object.kind.extend(custom_api.map(|(group, _)| format!(".{group}")));
+            object
+        },
+    );
+    let owner = owner.or_else(|| table.labelled_owner(secret));
+    let owner = owner.map(|object| Match {
+        object,
+        usage: "owns it".to_owned(),
+        confidence: Confidence::Certain,
+        holds: false,
+    });
+    table.conventions(secret).into_iter().chain(owner).collect()
 }

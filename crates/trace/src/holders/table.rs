@@ -1,5 +1,6 @@
 //! The special cases of the search for references and copies, as data. `table.yaml` has the built-in ones.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use coffer_model::ObjectRef;
@@ -19,6 +20,7 @@ pub(crate) const CONTROLLER: &str = "Controller";
 pub struct ReferenceTable {
     fields: Vec<FieldRule>,
     secrets: Vec<Convention>,
+    owners: Vec<OwnerLabels>,
     mirrors: Vec<Mirror>,
     skip: Vec<Skip>,
     public_keys: Vec<String>,
@@ -38,12 +40,20 @@ pub(super) struct FieldRule {
     pub(super) path: String,
     #[serde(default)]
     pub(super) role: Role,
-    /// Follows the field's value in the Secret's name.
+    /// Precedes the field's value in the Secret's name.
     #[serde(default)]
-    pub(super) suffix: String,
+    prefix: String,
+    #[serde(default)]
+    suffix: String,
     /// Whether the Secret is not necessarily in the object's namespace.
     #[serde(default)]
     pub(super) any_namespace: bool,
+}
+
+impl FieldRule {
+    pub(super) fn secret_name(&self, value: &str) -> String {
+        [&self.prefix, value, &self.suffix].concat()
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -64,6 +74,16 @@ struct Convention {
     /// `KEY` or `KEY=VALUE`.
     label: Option<String>,
     name: Option<String>,
+    #[serde(default)]
+    role: Role,
+}
+
+/// The labels with which a controller names the owner of a Secret.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct OwnerLabels {
+    kind_label: String,
+    name_label: String,
 }
 
 /// The annotations of a controller that copies Secrets.
@@ -138,6 +158,7 @@ impl ReferenceTable {
             }
             self.fields.extend(more.fields);
             self.secrets.extend(more.secrets);
+            self.owners.extend(more.owners);
             self.mirrors.extend(more.mirrors);
             self.skip.extend(more.skip);
             self.public_keys.extend(more.public_keys);
@@ -167,13 +188,23 @@ impl ReferenceTable {
         let applies = |it: &&Convention| {
             it.label.as_deref().is_none_or(has) && (it.name.is_none() || it.name == secret.metadata.name)
         };
-        let found = self.secrets.iter().filter(applies).map(|it| Match {
+        // The last entry of each controller counts.
+        let entries: BTreeMap<_, _> =
+            self.secrets.iter().filter(applies).map(|it| (&it.controller, it)).collect();
+        let found = entries.into_values().filter(|it| it.role != Role::None).map(|it| Match {
             object: ObjectRef::new(CONTROLLER, "", &it.controller),
             usage: it.label.as_ref().map_or("its name".to_owned(), |label| format!("label {label}")),
             confidence: Confidence::Likely,
-            holds: true,
+            holds: it.role == Role::Reads,
         });
         found.collect()
+    }
+
+    pub(super) fn labelled_owner(&self, secret: &Secret) -> Option<ObjectRef> {
+        let labels = secret.metadata.labels.as_ref()?;
+        let (kind, name) =
+            self.owners.iter().find_map(|it| labels.get(&it.kind_label).zip(labels.get(&it.name_label)))?;
+        Some(ObjectRef::new(kind, &secret.key().namespace, name))
     }
 
     /// The controller that copies another Secret into this one, and that Secret. Its namespace is empty if only the
@@ -202,10 +233,17 @@ impl ReferenceTable {
             .map(|it| it.controller.as_str())
     }
 
-    /// Whether the name of a key ends in the words of an entry of `publicKeys`.
+    /// Whether the name of a key ends in the words of an entry of `publicKeys`, and has none of a credential.
     pub(crate) fn is_public(&self, key: &str) -> bool {
         let key = words::split(key);
-        self.public_keys.iter().map(|it| words::split(it)).any(|it| !it.is_empty() && key.ends_with(&it))
+        let is_credential =
+            |word: &String| ["pass", "secret", "token", "conn"].iter().any(|it| word.starts_with(it));
+        !key.iter().any(is_credential)
+            && self
+                .public_keys
+                .iter()
+                .map(|it| words::split(it))
+                .any(|it| !it.is_empty() && key.ends_with(&it))
     }
 }
 
@@ -216,8 +254,9 @@ mod tests {
     #[test]
     fn the_built_in_table_tells_public_keys() {
         let table = ReferenceTable::built_in();
-        let public = ["DB_HOST", "ca.crt", "adminUsername", "password", "tls.crt", "host.key"]
-            .map(|key| table.is_public(key));
+        let public =
+            ["DB_HOST", "ca.crt", "adminUsername", "password", "tls.crt", "ConnectionStrings__Database"]
+                .map(|key| table.is_public(key));
         assert_eq!(public, [true, true, true, false, false, false]);
     }
 

@@ -5,15 +5,26 @@ fields:
 - {group: bitnami.com, kind: SealedSecret, path: metadata.name, role: writes}
 # Istio reads the Secret in the namespace of the gateway's pods.
 - {group: networking.istio.io, kind: Gateway, path: "spec.servers[].tls.credentialName", anyNamespace: true}
+- {group: networking.istio.io, kind: Gateway, path: "spec.servers[].tls.credentialName", anyNamespace: true, suffix: -cacert}
+- {group: monitoring.coreos.com, kind: Alertmanager, path: metadata.name, prefix: alertmanager-}
+- {group: keda.sh, kind: TriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
+- {group: keda.sh, kind: ClusterTriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
 
 secrets:
 - {controller: argo-cd, label: argocd.argoproj.io/secret-type}
 - {controller: argo-cd, label: app.kubernetes.io/part-of=argocd}
 - {controller: argo-cd, name: argocd-secret}
-- {controller: argo-cd, name: argocd-notifications-secret}
+- {controller: argo-cd, name: argocd-server-tls}
+- {controller: argo-cd, name: argocd-initial-admin-secret, role: writes}
+- {controller: eck, label: license.k8s.elastic.co/scope}
+- {controller: helm, label: owner=helm, role: writes}
+- {controller: istio, name: istio-ca-secret}
 - {controller: istio, label: istio/multiCluster=true}
 - {controller: sealed-secrets, label: sealedsecrets.bitnami.com/sealed-secrets-key}
 - {controller: grafana, label: grafana_datasource}
+
+owners:
+- {kindLabel: eck.k8s.elastic.co/owner-kind, nameLabel: eck.k8s.elastic.co/owner-name}
 
 mirrors:
 - controller: reflector

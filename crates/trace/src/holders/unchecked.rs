@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::{Confidence, Match};
 use crate::cluster::references::{Referrer, Usage};
 use crate::secret::Secret;
+use crate::{Options, Search, judge};
 
 /// The annotation of a Secret with acknowledgements, separated by commas.
 pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
@@ -95,26 +96,36 @@ impl Acknowledgement {
 #[derive(Clone, Default)]
 pub(crate) struct Acknowledged {
     home: String,
-    flags: Vec<Acknowledgement>,
-    /// An item that cannot be parsed acknowledges nothing.
-    annotated: Vec<Acknowledgement>,
+    /// From the options and the annotation. An item of that which cannot be parsed acknowledges nothing.
+    acknowledged: Vec<Acknowledgement>,
+    ignored: Vec<Acknowledgement>,
 }
 
 impl Acknowledged {
-    pub(crate) fn new(flags: &[Acknowledgement], namespace: &str, secret: Option<&Secret>) -> Self {
+    pub(crate) fn new(options: &Options, namespace: &str, secret: Option<&Secret>) -> Self {
         let annotation = secret.and_then(|secret| secret.annotation(ANNOTATION)).unwrap_or_default();
-        let annotated = annotation.split(',').filter_map(|item| item.parse().ok()).collect();
-        Self { home: namespace.to_owned(), flags: flags.to_vec(), annotated }
+        let annotated = annotation.split(',').filter_map(|item| item.parse().ok());
+        let acknowledged = annotated.chain(options.acknowledged.iter().cloned()).collect();
+        Self { home: namespace.to_owned(), acknowledged, ignored: options.ignored_copies.clone() }
     }
 
-    /// For an object that cannot be evaluated.
+    /// For an object that cannot be evaluated. An acknowledgement outlasts a rotation, so it excuses nothing stale.
     pub(crate) fn covers(&self, object: &ObjectRef) -> bool {
-        self.waives(object) || self.annotated.iter().any(|it| it.covers(object, &self.home))
+        self.ignores(object) || self.acknowledged.iter().any(|it| it.covers(object, &self.home))
     }
 
-    /// For an object that is stale. An annotation outlasts the rotation, so it would hide the next one's problem.
-    pub(crate) fn waives(&self, object: &ObjectRef) -> bool {
-        self.flags.iter().any(|it| it.covers(object, &self.home))
+    pub(crate) fn ignores(&self, copy: &ObjectRef) -> bool {
+        self.ignored.iter().any(|it| it.covers(copy, &self.home))
+    }
+
+    /// The lists among `searched` that ended in an error and are not acknowledged, with their names.
+    pub(crate) fn failed<'a>(
+        &'a self,
+        searched: &'a [Search],
+    ) -> impl Iterator<Item = (&'a Search, ObjectRef)> {
+        let named =
+            judge::failed(searched).map(|search| (search, ObjectRef::new("List", "", search.resource)));
+        named.filter(|(_, list)| !self.covers(list))
     }
 
     /// One item for each object that holds the value, with its surest use.

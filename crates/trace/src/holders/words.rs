@@ -27,7 +27,7 @@ pub(super) fn split(text: &str) -> Vec<String> {
 fn is_secret(words: &[String], at: usize) -> bool {
     let word = |at: Option<usize>| at.and_then(|at| words.get(at)).map_or("", String::as_str);
     matches!(word(Some(at)), "secret" | "secrets")
-        && !matches!(word(at.checked_sub(1)), "external" | "sealed" | "push")
+        && !matches!(word(at.checked_sub(1)), "external" | "sealed")
         && !matches!(word(Some(at + 1)), "store" | "stores" | "manager" | "provider" | "engine")
 }
 

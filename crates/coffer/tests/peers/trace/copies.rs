@@ -71,21 +71,22 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     }
 
     // The wait remembers the old value after the history has lost it.
-    let waiting = hub.wait("db", "an old value is in key file");
+    let waiting = hub.wait("db --acknowledge spoke:ConfigMap/settings", "an old value is in key file");
     hub.kubectl("delete secret db");
     write(hub, "db", NEW, json!({}));
     assert_eq!(copies(hub, "db"), [""; 0]);
     assert_eq!(copies(hub, &format!("db --old-value-file {}", file("old", OLD))), stale);
     spoke.kubectl("delete configmap settings");
     waiting.shows("an old value is in key a");
-    write(spoke, "url", &format!("postgres://app:{NEW}@db.example.com/app"), json!({}));
+    // The pod keeps the value that is removed from the copy.
+    write(spoke, "url", "none", json!({}));
     waiting.shows("pod web (environment c) holds an older value");
     spoke.kubectl("delete pod web --force");
     waiting.passes();
     hub.expect(&leaked, 0, &["No Secret or ConfigMap contains the value"]);
 }
 
-/// The values are too short for the search by value.
+/// The changing value is too short for the search by value.
 fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let allowed = json!({format!("{REFLECTOR}/reflection-allowed"): "true", format!("{REPLICATOR}/replicate-to"): "spoke"});
     let mirrors = [
@@ -95,6 +96,10 @@ fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     ];
     write(hub, "origin", "2", allowed);
     mirrors.iter().for_each(|(name, annotations)| write(spoke, name, "1", annotations.clone()));
+    // The search by value finds each of them through another key, which must not hide the first.
+    for (ns, name) in [(hub, "origin"), (spoke, "reflected"), (spoke, "second-hand")] {
+        ns.kubectl(&format!("patch secret {name} -p {}", json!({"stringData": {"b": "unchanged-token"}})));
+    }
     let expected = ["origin mirror stale", "reflected mirror stale", "second-hand mirror current"];
     assert_eq!(copies(hub, "origin"), expected.map(|it| format!("spoke Secret/{it}")));
     spoke.expect(
@@ -103,7 +108,10 @@ fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         &["reflector copies the Secret from hub/origin, which differs in key a"],
     );
     drop(hub.wait("origin --skip-copies", "--acknowledge Controller/kubernetes-replicator"));
-    let waiting = hub.wait("origin --acknowledge spoke:Secret/origin", "reflector copies hub/origin into it");
+    let waiting = hub.wait(
+        "origin --ignore-copy spoke:Secret/origin --acknowledge *:Secret/*",
+        "reflector copies hub/origin into it",
+    );
     write(spoke, "reflected", "2", mirrors[0].1.clone());
     waiting.shows("Secret/second-hand in spoke");
     write(spoke, "second-hand", "2", mirrors[1].1.clone());

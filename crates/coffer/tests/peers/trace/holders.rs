@@ -111,7 +111,7 @@ fn users_extend_the_table(ns: &Namespace<'_>) {
     std::fs::write(&file, entry.replace("path", "pth")).expect("written");
     let output = ns.run(&format!("trace {arguments}"));
     assert!(
-        output.code == 2 && output.stderr.contains("fields[0]: unknown field `pth`"),
+        output.code == 2 && output.stderr.contains("fields[0].pth: unknown field `pth`"),
         "{}",
         output.stderr
     );

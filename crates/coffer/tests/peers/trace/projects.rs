@@ -59,8 +59,9 @@ fn text(value: &Value) -> &str {
 fn is_among(reference: &str, users: &[&str]) -> bool {
     let (kind, rest) = reference.split_once('/').expect("KIND/NAME");
     let (kind, name) = (kind.split('.').next().expect("a kind"), rest.split(' ').next().expect("a name"));
+    // The list of a Secret that is found by a label or a derived name states no object.
     let is_convention = users.iter().any(|it| ["label", "convention"].contains(it));
-    users.contains(&format!("{kind}/{name}").as_str()) || kind == "Controller" && is_convention
+    users.contains(&format!("{kind}/{name}").as_str()) || is_convention
 }
 
 fn install(server: &KubeApiserver) -> Vec<Value> {

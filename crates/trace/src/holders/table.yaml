@@ -21,6 +21,7 @@ secrets:
 - {controller: istio, name: istio-ca-secret}
 - {controller: istio, label: istio/multiCluster=true}
 - {controller: sealed-secrets, label: sealedsecrets.bitnami.com/sealed-secrets-key}
+- {controller: velero, name: velero-repo-credentials}
 - {controller: grafana, label: grafana_datasource}
 
 owners:

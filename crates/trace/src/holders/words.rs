@@ -55,7 +55,7 @@ pub(super) fn of_string(words: &[String]) -> Option<Confidence> {
 pub(super) fn describe_a_reference(description: &str) -> bool {
     /// The most words between "name" or "reference" and "secret".
     const REACH: usize = 6;
-    let words = split(description.split(". ").next().unwrap_or_default());
+    let words = split(description.split(". ").flat_map(|it| it.split(".\n")).next().unwrap_or_default());
     let points = |word: &String| {
         POINTERS.contains(&word.as_str())
             || matches!(word.as_str(), "refers" | "selects" | "specifies" | "defines" | "is" | "points")
@@ -96,6 +96,7 @@ mod tests {
             ("Refers to a Secret in the same namespace", true),
             ("The name of the key in the Secret.", false),
             ("The name of the user. Its password is a Secret.", false),
+            ("The name of the cluster.\nSet either name or connectionSecret.", false),
             ("The name of the secret store.", false),
         ] {
             assert_eq!(describe_a_reference(description), expected, "{description}");

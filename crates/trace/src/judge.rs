@@ -361,7 +361,9 @@ impl Judge<'_> {
             let counts = self.options.follow_copies && !copy.kind.is_record();
             match (copy.verdict, &copy.fix) {
                 (Verdict::Current, _) => {}
-                (Verdict::Stale, _) if counts && !facts.acknowledged.ignores(&copy.object) => {
+                (Verdict::Stale, _)
+                    if !copy.kind.is_record() && !facts.acknowledged.ignores(&copy.object) =>
+                {
                     found.add(Problem, line)
                 }
                 (Verdict::Stale, Some(fix)) if copy.kind.is_record() => {

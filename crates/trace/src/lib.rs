@@ -86,7 +86,7 @@ pub struct Options {
     pub recent_reads: Option<Arc<RecentReads>>,
     /// Whether to read variables and files in the containers, through exec.
     pub verify: bool,
-    /// Whether copies, their consumers, and holders that cannot be evaluated count towards the verdict.
+    /// Whether the consumers of copies, and the holders and copies that cannot be evaluated, count towards the verdict.
     pub follow_copies: bool,
     /// The search of all Secrets and ConfigMaps for the values and for mirrors. With `None`, they are not read.
     pub value_search: Option<Arc<ValueSearch>>,

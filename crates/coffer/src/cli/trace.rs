@@ -42,7 +42,7 @@ pub(crate) struct Trace {
     #[arg(long)]
     pub(crate) skip_copies: bool,
 
-    /// Let --wait pass this copy, even if it has an old value. Can be repeated
+    /// Leave this copy out of the verdict, even if it has an old value. Can be repeated
     #[arg(long, value_name = "[NAMESPACE:]KIND/NAME", conflicts_with_all = ["overview", "value_file"])]
     pub(crate) ignore_copy: Vec<Acknowledgement>,
 

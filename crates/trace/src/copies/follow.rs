@@ -254,7 +254,7 @@ impl Follower<'_> {
 /// Whether the stores of a PushSecret have received the last change, as far as its status shows.
 fn pushed(push: &Push, changed: Option<i64>) -> (Verdict, &'static str) {
     match push {
-        Push { ready: false, .. } => (Verdict::Stale, "it is not ready"),
+        Push { ready: false, .. } => (Verdict::Unknown, "it is not ready"),
         Push { replaces: false, .. } => (Verdict::Unknown, "it does not replace a value that exists"),
         Push { refreshed, .. } if *refreshed < changed || changed.is_none() => {
             (Verdict::Unknown, "it has not pushed since the Secret was last written")

@@ -13,7 +13,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     next_second();
     ns.kubectl("label secret db team=a --field-manager=kubectl-create");
     ns.expect(
-        "trace Secret/db --skip-copies --wait",
+        "trace Secret/db --wait",
         0,
         &["No problem was found. Not checked: encryption at rest, copies by value.\n"],
     );
@@ -27,7 +27,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     assert_eq!(rows(&life["consumers"], &["pod", "verdict", "evidence"]), expected);
     assert_eq!(life["workloads"][0]["fix"], "kubectl rollout restart -n rotation deployment/web");
     assert_eq!(rows(&ns.json("trace pod/web secret/absent", 1)["items"], &["name"]), ["absent", "db"]);
-    ns.expect("trace db --skip-copies --wait --timeout 2s", 124, &[]);
+    ns.expect("trace db --wait --timeout 2s", 124, &[]);
     ns.expect("trace --all", 1, &["db     possibly stale"]);
     Namespace { name: "misspelt", ..ns.clone() }.expect("trace --all", 3, &[]);
 

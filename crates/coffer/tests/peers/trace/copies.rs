@@ -12,7 +12,13 @@ fn copies_are_found_and_followed_to_their_consumers() {
     let more = ["--etcd-compaction-interval=0".to_owned()];
     let server =
         KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
-    let hub = Namespace { server: &server, etcd: &etcd, name: "hub", kubeconfig: server.kubeconfig().into() };
+    let hub = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "hub",
+        shares_values: false,
+        kubeconfig: server.kubeconfig().into(),
+    };
     let spoke = Namespace { name: "spoke", ..hub.clone() };
     for name in [hub.name, spoke.name] {
         hub.kubectl(&format!("create namespace {name}"));
@@ -35,8 +41,13 @@ fn write(ns: &Namespace<'_>, name: &str, value: &str, annotations: Value) {
     );
 }
 
+/// Also checks that exactly a stale copy fails the trace.
 fn copies(ns: &Namespace<'_>, arguments: &str) -> Vec<String> {
-    rows(&ns.json(&format!("trace {arguments}"), 0)["copies"], &["namespace", "object", "kind", "verdict"])
+    let output = ns.run(&format!("trace {arguments} -o json"));
+    let report: Value = serde_json::from_str(&output.stdout).expect("JSON");
+    let found = rows(&report["copies"], &["namespace", "object", "kind", "verdict"]);
+    assert_eq!(output.code, i32::from(found.iter().any(|it| it.ends_with("stale"))), "{report}");
+    found
 }
 
 fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

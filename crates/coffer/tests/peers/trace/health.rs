@@ -34,7 +34,7 @@ pub(super) fn crashing_pods_are_not_current_and_are_not_restarted(ns: &Namespace
     let life = ns.json("trace db --verify", 1);
     assert_eq!(rows(&life["consumers"], &["state", "verdict", "needsRestart"]), ["current stale false"]);
     assert_eq!(rows(&life["workloads"], &["verdict", "fix"]), ["stale "]);
-    ns.expect("trace db --skip-copies --wait --verify --timeout 2s", 124, &[]);
+    ns.expect("trace db --wait --verify --timeout 2s", 124, &[]);
     let all = rows(&ns.json("trace --all", 1)["secrets"], &["name", "findings"]);
     assert_eq!(all, [r#"db ["1 pod failing"]"#, "pull []"]);
     assert_eq!(rows(&ns.json("restart db", 0)["workloads"], &["action"]), ["notNeeded"]);
@@ -73,7 +73,7 @@ pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     report(ns, "new", false, json!({"state": {"waiting": {"reason": "ContainerCreating"}}}));
     let text = ns.expect("trace db", 4, &["pod new is not ready: container c is in ContainerCreating"]);
     assert!(!text.contains("--verify"), "{text}");
-    let waiting = ns.wait("db --skip-copies", "ContainerCreating");
+    let waiting = ns.wait("db", "ContainerCreating");
     let running = |since| json!({"state": {"running": {"startedAt": time(since)}}});
     report(ns, "new", false, running(0));
     waiting.shows("the pod's condition Ready is not true");
@@ -93,7 +93,7 @@ pub(super) fn an_optional_secret_is_neutral_unless_it_existed(ns: &Namespace<'_>
     ns.expect("trace deployment/server --verify", 0, &parts);
     ns.expect("trace --all", 0, &["does not exist"]);
     ns.expect("restart db", 0, &["not needed"]);
-    ns.expect("trace db --skip-copies --wait --timeout 2s", 124, &[]);
+    ns.expect("trace db --wait --timeout 2s", 124, &[]);
     ns.expect("trace misspelt", 1, &["does not exist"]);
 
     ns.secret("db");

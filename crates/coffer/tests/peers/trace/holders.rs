@@ -7,7 +7,13 @@ use super::*;
 fn holders_are_found_anywhere_and_block_a_wait_until_acknowledged() {
     let etcd = Etcd::start();
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let ns = Namespace { server: &server, etcd: &etcd, name: "apps", kubeconfig: server.kubeconfig().into() };
+    let ns = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "apps",
+        shares_values: true,
+        kubeconfig: server.kubeconfig().into(),
+    };
     ns.kubectl("create namespace apps");
     install(&ns);
     let scenarios: [Scenario; 4] = [
@@ -87,15 +93,14 @@ fn a_wait_needs_an_acknowledgement(ns: &Namespace<'_>) {
     let report = ns.expect("trace git", 0, &[]);
     let holder = "GitRepository.source.toolkit.fluxcd.io/app";
     assert!(report.lines().last().is_some_and(|line| line.contains(holder)), "{report}");
-    drop(ns.wait("git --skip-copies --acknowledge GitRepository/other", &format!("--acknowledge {holder}")));
+    drop(ns.wait("git --acknowledge GitRepository/other", &format!("--acknowledge {holder}")));
     drop(ns.wait("-A", "6 unknown"));
-    let passed = ns.json("trace git --wait --skip-copies --acknowledge gitrepository/app", 0);
+    let passed = ns.json("trace git --wait --acknowledge gitrepository/app", 0);
     let holders = rows(&passed["uncheckedHolders"], &["object", "confidence", "acknowledged"]);
     assert_eq!(holders, [format!("{holder} likely true")]);
-    ns.expect("trace tls --wait --skip-copies", 0, &[]);
+    ns.expect("trace tls --wait", 0, &[]);
     // The ServiceAccount is in another namespace.
-    let waiting =
-        ns.wait("api --skip-copies --acknowledge ServiceAccount/agent", "default:ServiceAccount/agent");
+    let waiting = ns.wait("api --acknowledge ServiceAccount/agent", "default:ServiceAccount/agent");
     ns.kubectl("annotate secret api coffer.dev/acknowledged-holders=User/x,default:ServiceAccount/agent");
     waiting.passes();
     ns.expect("trace git --wait --acknowledge app", 2, &[]);
@@ -124,8 +129,7 @@ fn a_restricted_user_gets_field_names_and_the_gaps(ns: &Namespace<'_>) {
     let report = ns.restricted(resource).json("trace git", 0);
     assert_eq!(rows(&report["references"], &["usage"]), ["spec.secretRef.name (likely)"]);
     let gaps = report["notChecked"].as_array().expect("a list");
-    for gap in ["some custom resources", "the schemas of custom resources", "RBAC rules", "copies in secrets"]
-    {
+    for gap in ["some custom resources", "the schemas of custom resources", "RBAC rules", "copies by value"] {
         assert!(gaps.contains(&gap.into()), "{gap}: {gaps:?}");
     }
 }

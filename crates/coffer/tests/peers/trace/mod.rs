@@ -23,8 +23,7 @@ const NEW: &str = "second0marked0value";
 
 type Scenario = fn(&Namespace<'_>);
 
-/// The scenarios share one server and run at once, each in its own namespace. They all use the same values, so a
-/// wait needs `--skip-copies`.
+/// The scenarios share one server and run at once, each in its own namespace.
 #[test]
 fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     let etcd = Etcd::start();
@@ -32,8 +31,13 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     let more = ["--etcd-compaction-interval=0".to_owned()];
     let server =
         KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
-    let shared =
-        Namespace { server: &server, etcd: &etcd, name: "default", kubeconfig: server.kubeconfig().into() };
+    let shared = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "default",
+        shares_values: true,
+        kubeconfig: server.kubeconfig().into(),
+    };
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(shared.operator("--install-crds"));
     let scenarios: [(&str, Scenario); 18] = [
@@ -78,6 +82,8 @@ struct Namespace<'a> {
     server: &'a KubeApiserver,
     etcd: &'a Etcd,
     name: &'static str,
+    /// Whether unrelated Secrets of the server have the same values, so that trace must not search for copies.
+    shares_values: bool,
     /// Of the user who runs Coffer.
     kubeconfig: PathBuf,
 }
@@ -168,12 +174,19 @@ impl Namespace<'_> {
         Self { kubeconfig: self.server.pki().kubeconfig(user, self.server.url()), ..self.clone() }
     }
 
+    fn arguments<'a>(&self, line: &'a str) -> Vec<&'a str> {
+        let mut words = Vec::from_iter(line.split(' '));
+        let is_named_trace = words[0] == "trace" && !words.iter().any(|it| ["-A", "--all"].contains(it));
+        words.extend((self.shares_values && is_named_trace).then_some("--skip-copies"));
+        words
+    }
+
     /// Runs Coffer, and checks that it prints no value, digest or control character.
     fn run(&self, line: &str) -> Output {
         let output = run(crate::quiet()
             .env("KUBECONFIG", &self.kubeconfig)
             .args(["-n", self.name, "-vvv"])
-            .args(line.split(' ')));
+            .args(self.arguments(line)));
         let text = format!("{}{}", output.stdout, output.stderr);
         [OLD, NEW].iter().for_each(|value| Mark::new(value).assert_absent(line, &text));
         assert!(
@@ -191,8 +204,11 @@ impl Namespace<'_> {
     fn wait(&self, arguments: &str, part: &str) -> Waiting {
         let directory = tempfile::tempdir().expect("a directory");
         let mut command = crate::quiet();
-        command.env("KUBECONFIG", &self.kubeconfig).args(["trace", "-n", self.name, "--wait"]);
-        let process = Process::start("trace", command.args(arguments.split(' ')), directory.path());
+        command
+            .env("KUBECONFIG", &self.kubeconfig)
+            .args(["-n", self.name])
+            .args(self.arguments(&format!("trace --wait {arguments}")));
+        let process = Process::start("trace", &mut command, directory.path());
         let waiting = Waiting { process, _directory: directory };
         waiting.shows(part);
         waiting

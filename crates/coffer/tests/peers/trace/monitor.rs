@@ -141,7 +141,7 @@ fn the_monitors_gauges_equal_trace_through_a_rotation_and_an_outage() {
 }
 
 fn admin<'a>(server: &'a KubeApiserver, etcd: &'a Etcd) -> Namespace<'a> {
-    Namespace { server, etcd, name: "default", kubeconfig: server.kubeconfig().into() }
+    Namespace { server, etcd, name: "default", shares_values: true, kubeconfig: server.kubeconfig().into() }
 }
 
 fn a_rotation(ns: &Namespace<'_>, monitor: &Monitor) {

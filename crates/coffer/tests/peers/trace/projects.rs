@@ -17,8 +17,13 @@ const USERS: &str = "test.coffer.dev/users";
 fn the_secrets_of_common_operators_have_their_references() {
     let etcd = Etcd::start();
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let cluster =
-        Namespace { server: &server, etcd: &etcd, name: "default", kubeconfig: server.kubeconfig().into() };
+    let cluster = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "default",
+        shares_values: true,
+        kubeconfig: server.kubeconfig().into(),
+    };
     let objects = install(&server);
     let mut secrets = BTreeMap::<_, Vec<_>>::new();
     for secret in objects.iter().filter(|it| it["kind"] == "Secret") {

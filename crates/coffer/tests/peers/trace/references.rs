@@ -89,7 +89,7 @@ pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
         assert_eq!(output.code, 0, "{}", output.stderr);
     }
     let expected = ["Secret/sh.helm.release.v1.app.v1 stale", "Secret/sh.helm.release.v1.app.v2 current"];
-    assert_eq!(rows(&ns.json("trace db --skip-copies", 0)["copies"], &["object", "verdict"]), expected);
+    assert_eq!(rows(&ns.json("trace db", 0)["copies"], &["object", "verdict"]), expected);
     ns.expect(&format!("trace db --etcd-servers {}", ns.etcd.url()), 1, &["the stored copy is plaintext"]);
     let snapshot = home.path().join("snapshot").display().to_string();
     ns.etcd.ctl(&["snapshot", "save", &snapshot]);

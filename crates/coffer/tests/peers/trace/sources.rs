@@ -152,12 +152,9 @@ pub(super) fn waiting_covers_secrets_with_the_same_remote_key(ns: &Namespace<'_>
     ns.expect("trace db", 1, &["the Secret differs from the store in key a"]);
     next_second();
     refresh(ns, "db", "now");
-    assert_eq!(
-        rows(&ns.json("trace db --skip-copies", 0)["copies"], &["object", "verdict"]),
-        ["Secret/twin stale"]
-    );
+    assert_eq!(rows(&ns.json("trace db", 1)["copies"], &["object", "verdict"]), ["Secret/twin stale"]);
     refresh(ns, "twin", "now");
-    let waiting = ns.wait("db --skip-copies", "pod web (environment c) holds an older value");
+    let waiting = ns.wait("db", "pod web (environment c) holds an older value");
     ns.kubectl("delete pod web --force");
     waiting.passes();
 }

@@ -36,7 +36,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     }
     let old: Result<Vec<_>, _> =
         flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
-    options.value_search = Some(Arc::new(ValueSearch::new(old?))).filter(|_| !flags.skip_copies);
+    options.value_search = Some(Arc::new(ValueSearch::new(old?.concat()))).filter(|_| !flags.skip_copies);
     options.acknowledged.clone_from(&flags.acknowledge);
     options.ignored_copies.clone_from(&flags.ignore_copy);
     let server = client::connect(global).await?;
@@ -64,14 +64,14 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
 }
 
 /// The error does not name the file, because a common mistake is to give the value instead.
-fn value(flag: &str, file: &Path) -> Result<Value, Failure> {
+fn value(flag: &str, file: &Path) -> Result<Vec<Value>, Failure> {
     let invalid = |why: &dyn Display| Failure::usage(format!("{flag}: {why}"));
     let file = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
     let bytes = SecretBytes::new(config_files::read(file).map_err(|error| invalid(&error))?);
-    Value::new(bytes.expose()).map_err(|error| invalid(&error))
+    Value::from_file(bytes.expose()).map_err(|error| invalid(&error))
 }
 
-async fn locate(global: &Global, value: &Value, options: &Options) -> Result<Exit, Failure> {
+async fn locate(global: &Global, value: &[Value], options: &Options) -> Result<Exit, Failure> {
     let client = client::connect(global).await?.client;
     let found = coffer_trace::locate(&client, client.default_namespace(), value, options).await;
     put(&match global.output {

@@ -47,16 +47,16 @@ pub struct Location {
     pub workloads: Vec<String>,
 }
 
-/// Searches all namespaces, or `namespace` if that is forbidden. Failures are part of the report.
+/// Searches all namespaces for the forms of one value, or `namespace` if that is forbidden. Failures are part of the report.
 pub fn locate<'a>(
     client: &'a Client,
     namespace: &'a str,
-    value: &'a Value,
+    values: &'a [Value],
     options: &'a Options,
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
         let (mut found, mut unread) = (Vec::new(), Vec::new());
-        let mut visit = |kind: &'static str, object: &Secret| match keys_with(value, object) {
+        let mut visit = |kind: &'static str, object: &Secret| match keys_with(values, object) {
             Some(keys) if keys.is_empty() => {}
             Some(keys) => found.push((kind, object.key(), keys)),
             None => unread.push(format!("the Helm revision {}", object.key())),
@@ -94,7 +94,7 @@ pub fn locate<'a>(
 }
 
 /// `None` for a Helm revision that cannot be unpacked.
-fn keys_with(value: &Value, object: &Secret) -> Option<Vec<String>> {
+fn keys_with(values: &[Value], object: &Secret) -> Option<Vec<String>> {
     let release = match object.data.get("release").filter(|_| object.secret_type == HELM_RELEASE) {
         Some(packed) => Some(manifests::unpack_release(packed)?),
         None => None,
@@ -104,7 +104,13 @@ fn keys_with(value: &Value, object: &Secret) -> Option<Vec<String>> {
         None => scan::views(object),
     };
     entries.extend(object.annotation(LAST_APPLIED).map(|text| (LAST_APPLIED, Views::new(text.as_bytes()))));
-    Some(entries.iter().filter(|(_, views)| value.is_in(views)).map(|(key, _)| (*key).to_owned()).collect())
+    Some(
+        entries
+            .iter()
+            .filter(|(_, views)| values.iter().any(|it| it.is_in(views)))
+            .map(|(key, _)| (*key).to_owned())
+            .collect(),
+    )
 }
 
 fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {

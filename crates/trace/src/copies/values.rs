@@ -37,11 +37,38 @@ pub struct Value(SecretBytes);
 pub struct TooShort;
 
 impl Value {
-    /// Copies `bytes`.
+    /// The values that a file can stand for: its text and, if that is base64 as in a manifest, the decoded bytes.
     ///
     /// # Errors
-    /// If fewer than 8 bytes remain.
-    pub fn new(bytes: &[u8]) -> Result<Self, TooShort> {
+    /// If the text has fewer than 8 bytes.
+    pub fn from_file(file: &[u8]) -> Result<Vec<Self>, TooShort> {
+        let text = match file {
+            [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
+            [0xff, 0xfe, rest @ ..] => {
+                Self::from_utf16(rest, u16::from_le_bytes).map_or_else(|| Self::new(file), Ok)?
+            }
+            [0xfe, 0xff, rest @ ..] => {
+                Self::from_utf16(rest, u16::from_be_bytes).map_or_else(|| Self::new(file), Ok)?
+            }
+            _ => Self::new(file)?,
+        };
+        let encoded =
+            SecretBytes::new(text.0.expose().iter().copied().filter(|byte| !b"\n=".contains(byte)).collect());
+        let decoded = STANDARD_NO_PAD
+            .decode(&encoded)
+            .ok()
+            .and_then(|bytes| Self::new(SecretBytes::new(bytes).expose()).ok());
+        Ok([text].into_iter().chain(decoded).collect())
+    }
+
+    /// PowerShell's redirection writes this encoding.
+    fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Self> {
+        let text: Result<String, _> =
+            char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)).collect();
+        Self::new(SecretBytes::from(text.ok()?).expose()).ok()
+    }
+
+    fn new(bytes: &[u8]) -> Result<Self, TooShort> {
         let trimmed = unindented(bytes.trim_ascii());
         if trimmed.len() < MIN_BYTES { Err(TooShort) } else { Ok(Self(trimmed)) }
     }
@@ -312,6 +339,14 @@ mod tests {
         let file = "key: |\r\n    BEGIN\r\n      abc\r\n    END\r\n".as_bytes();
         flate2::read::GzEncoder::new(file, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
         assert!(key.is_in(&Views::new(file)) && key.is_in(&Views::new(&packed)));
+    }
+
+    #[test]
+    fn a_file_can_come_from_windows_or_a_manifest() {
+        let utf16 = Vec::from_iter("\u{feff}pässword\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+        for file in ["\u{feff}pässword\r\n".as_bytes(), &utf16, STANDARD.encode("pässword\n").as_bytes()] {
+            assert!(Value::from_file(file).unwrap().contains(&value("pässword")));
+        }
     }
 
     #[test]

@@ -24,9 +24,11 @@ use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
 use crate::{
-    AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, health, judge, source, text,
+    AtRest, Evidence, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health, judge, source, text,
 };
 
+/// The longest chain of mirrors that is followed to its source.
+const MAX_MIRRORS: usize = 8;
 /// The copies that are traced at once.
 const CONCURRENT: usize = 4;
 
@@ -306,28 +308,51 @@ impl Tracer<'_> {
         }
     }
 
-    /// Compares a mirror with the Secret that it names as its source.
+    /// Compares a mirror with the Secret that it names as its source, and that with its own source.
     async fn origin(&self, secret: Option<&Secret>) -> Option<(Verdict, String)> {
-        let (controller, source) = self.options.reference_table.mirrored_from(secret?)?;
-        if source.namespace.is_empty() {
-            return Some((
-                Verdict::Unknown,
-                format!("{controller} writes the Secret and does not state its source"),
-            ));
-        }
-        let (verdict, result) = match Secret::get(self.client, &source).await {
-            Ok(Some(Secret { data, .. })) => {
-                match follow::lacking(&data, &Vec::from_iter(data.keys().cloned()), secret).as_slice() {
-                    [] => return None,
-                    keys => (Verdict::Stale, format!("which differs in {}", text::keys(keys))),
+        let mut previous: Option<Secret> = None;
+        for _ in 0..MAX_MIRRORS {
+            let mirror = previous.as_ref().or(secret)?;
+            let (controller, source) = self.options.reference_table.mirrored_from(mirror)?;
+            let found = |verdict, result: &str| {
+                Some((verdict, format!("{controller} copies {} from {source}, {result}", mirror.key())))
+            };
+            if source.namespace.is_empty() {
+                return found(Verdict::Unknown, "whose namespace it does not state");
+            }
+            let subject = match Subject::read(self.client, source.clone()).await {
+                Ok(subject) => subject,
+                Err(error) => {
+                    return found(
+                        Verdict::Unknown,
+                        &format!("which cannot be read: {}", ApiError::from(error).message),
+                    );
                 }
+            };
+            let Some(Secret { data, .. }) = &subject.secret else {
+                return found(Verdict::Unknown, "which does not exist");
+            };
+            let keys = follow::lacking(data, &Vec::from_iter(data.keys().cloned()), Some(mirror));
+            if !keys.is_empty() {
+                return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
             }
-            Ok(None) => (Verdict::Unknown, "which does not exist".to_owned()),
-            Err(error) => {
-                (Verdict::Unknown, format!("which cannot be read: {}", ApiError::from(error).message))
+            let life = self.life(&subject, &Inventory::default()).await;
+            match life.obstacle() {
+                Some(obstacle) => return found(life.verdict, &format!("where {obstacle}")),
+                None if life.not_checked.iter().any(|it| it == judge::SOURCE_VALUE) => {
+                    return found(Verdict::Unknown, "whose store was not read");
+                }
+                None => previous = subject.secret,
             }
-        };
-        Some((verdict, format!("{controller} copies the Secret from {source}, {result}")))
+        }
+        Some((Verdict::Unknown, format!("more than {MAX_MIRRORS} mirrors precede the Secret")))
+    }
+
+    /// The report on another Secret's source, and on the consumers that `local` has.
+    async fn life(&self, subject: &Subject, local: &Inventory) -> Life {
+        let facts = self.delivery(subject, local).await;
+        let conclusion = Judge { subject, inventory: local, options: self.options }.conclude(&facts);
+        Trace::new(&subject.key, facts, conclusion).life
     }
 
     /// Adds the copy's own source and, if copies are followed, its consumers.
@@ -347,10 +372,7 @@ impl Tracer<'_> {
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
         let source = options.source.clone().filter(|_| is_sibling);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
-        let tracer = Tracer { options, ..*self };
-        let facts = tracer.delivery(&subject, &local).await;
-        let conclusion = Judge { subject: &subject, inventory: &local, options }.conclude(&facts);
-        let life = Trace::new(&subject.key, facts, conclusion).life;
+        let life = Tracer { options, ..*self }.life(&subject, &local).await;
         let compared = options.source.is_some() || options.follow_copies;
         copy.keys.extend(life.sources().flat_map(|source| source.differing_keys.clone()));
         let evidence = life.source.as_ref().filter(|_| is_sibling).map(|source| source.evidence.clone());
@@ -364,8 +386,9 @@ impl Tracer<'_> {
 /// What the search by value has left out.
 fn unsearched_values(needles: Option<&Needles>, scan: &Scan) -> Vec<String> {
     let Some(needles) = needles else { return vec!["copies by value".to_owned()] };
-    let mut gaps: Vec<String> =
-        judge::unsearched(&scan.searched).iter().map(|it| format!("copies in {it}")).collect();
+    let is_incomplete = scan.searched.iter().any(Search::is_incomplete);
+    let mut gaps =
+        Vec::from_iter(is_incomplete.then(|| "copies in objects that could not be listed".to_owned()));
     gaps.extend((!needles.knows_old_value()).then(|| "copies of earlier values".to_owned()));
     let ignored = Vec::from_iter(needles.ignored.iter().map(String::as_str));
     gaps.extend(match ignored.len() {

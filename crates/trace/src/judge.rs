@@ -15,8 +15,8 @@ use crate::secret::Secret;
 use crate::source::External;
 use crate::text::{self, count};
 use crate::{
-    AtRest, Consumer, Evidence, Finding, Life, Options, Part, Search, SearchResult, Severity, Source, State,
-    Traces, Verdict,
+    AtRest, Consumer, Entry, Evidence, Finding, Life, Options, Part, Search, SearchResult, Severity, Source,
+    State, Traces, Verdict,
 };
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
@@ -153,6 +153,13 @@ impl Judge<'_> {
         }
         if source.verdict == Verdict::Unknown {
             found.skipped(SOURCE_VALUE);
+        }
+        for Entry { remote, version, .. } in source.entries.iter().filter(|entry| entry.pinned) {
+            found.add(
+                Warning,
+                format!("{external} pins version {version} of {remote}, so a newer one does not arrive"),
+            );
+            found.skipped("newer versions of pinned values");
         }
         if source.entries.iter().any(|entry| entry.generated) {
             found.skipped("generated values");
@@ -412,13 +419,12 @@ impl Judge<'_> {
                 &format!("--acknowledge {}", text::quote(&name)),
             );
         }
-        for (Search { resource, message, .. }, list) in facts.acknowledged.failed(&facts.searched_widely) {
-            let flag = format!("--acknowledge {}", text::quote(&list.to_string()));
+        for (message, list) in facts.acknowledged.gaps(&facts.searched_widely) {
             found.with_fix(
                 Undetermined,
-                format!("the list of {resource} failed: {message}"),
-                "to pass without it, add",
-                &flag,
+                message,
+                "to pass without that, add",
+                &format!("--acknowledge {}", text::quote(&list.to_string())),
             );
         }
     }

@@ -12,7 +12,7 @@ use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Matches};
 use crate::row::row;
 use crate::secret::Secret;
-use crate::{ListedSecret, Listing, Options, Overview, Search, Verdict, judge};
+use crate::{ListedSecret, Listing, Options, Overview, Search, Verdict, judge, text};
 
 /// [`listing`], reduced to the fields of an [`Overview`].
 ///
@@ -96,12 +96,22 @@ fn conclude(
     let verdicts: Vec<Verdict> = secrets.iter().map(|it| it.row.verdict).collect();
     let mut verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
     let mut summary = judge::tally(&verdicts, &not_checked);
-    let acknowledged = Acknowledged::new(options, namespace, None);
-    let wide =
-        acknowledged.failed(&matches.searched).filter(|_| options.follow_copies).map(|(search, _)| search);
-    if let Some(Search { resource, message, .. }) = judge::failed(&searched).chain(wide).next() {
+    let failure = judge::failed(&searched)
+        .next()
+        .map(|it| format!("The list of {} failed: {}", it.resource, it.message));
+    let gap = Acknowledged::new(options, namespace, None)
+        .gaps(&matches.searched)
+        .into_iter()
+        .find(|_| options.follow_copies);
+    let gap = gap.map(|(message, list)| {
+        format!(
+            "Unknown: {message}; to pass without that, add --acknowledge {}",
+            text::quote(&list.to_string())
+        )
+    });
+    if let Some(obstacle) = failure.or(gap) {
         verdict = verdict.max(Verdict::Unknown);
-        summary = format!("The list of {resource} failed: {message}. {summary}");
+        summary = format!("{obstacle}. {summary}");
     }
     searched.extend(matches.searched);
     Listing { verdict, summary, not_checked, searched, secrets }

@@ -30,7 +30,7 @@ pub(crate) struct Trace {
     #[command(flatten)]
     pub(crate) consumers: ConsumerFlags,
 
-    /// List the Secrets and ConfigMaps of all namespaces that contain the value in this file; - is standard input
+    /// List the Secrets, ConfigMaps and pod specs that contain the value in this file; - is standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["targets", "all", "wait", "verify", "store", "skip_copies", "old_value_file", "acknowledge"])]
     pub(crate) value_file: Option<PathBuf>,
 
@@ -38,7 +38,7 @@ pub(crate) struct Trace {
     #[arg(long, value_name = "FILE", conflicts_with = "skip_copies")]
     pub(crate) old_value_file: Vec<PathBuf>,
 
-    /// Do not search Secrets and ConfigMaps for copies of the values
+    /// Do not search Secrets, ConfigMaps and pod specs for copies of the values
     #[arg(long)]
     pub(crate) skip_copies: bool,
 

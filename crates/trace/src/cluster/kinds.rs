@@ -20,6 +20,9 @@ pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 /// Pods and the controllers that can roll them.
 pub(crate) const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS];
 
+/// Pods and the objects whose templates start them.
+pub(crate) const PROGRAMS: [Resource; 6] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, CRON_JOBS, JOBS, PODS];
+
 /// The kinds that show whether a kubelet still updates files.
 pub(crate) const HEALTH: &[Resource] = &[NODES, EVENTS];
 

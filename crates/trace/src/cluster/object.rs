@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
+use coffer_runtime::api::Resource;
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
+
+use super::kinds::{CRON_JOBS, PODS};
 
 /// The top-level fields of all searched kinds. They stay untyped, so that an odd object cannot fail a list.
 #[derive(Default, Deserialize)]
@@ -66,6 +69,14 @@ impl Object {
     /// Whether it is a Job that starts no more pods.
     pub(crate) fn has_finished(&self) -> bool {
         ["Complete", "Failed"].iter().any(|end| self.condition(end)["status"] == "True")
+    }
+
+    /// The spec of a pod or of a workload's pods, unless it has ended or its CronJob stands for it.
+    pub(crate) fn live_pod_spec(&self, resource: &Resource) -> Option<&Json> {
+        let has_ended =
+            matches!(string(&self.status["phase"]), "Succeeded" | "Failed") || self.has_finished();
+        let is_live = !has_ended && self.controller().is_none_or(|it| it.kind != CRON_JOBS.kind);
+        is_live.then(|| if *resource == PODS { &self.spec } else { &self.template()["spec"] })
     }
 
     /// The pod template of a workload.

@@ -1,4 +1,4 @@
-//! Finds one value, such as a leaked credential, in all Secrets and ConfigMaps that the caller may list.
+//! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps and pod specs that the caller may list.
 
 use std::collections::BTreeSet;
 
@@ -56,13 +56,15 @@ pub fn locate<'a>(
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
         let (mut found, mut unread) = (Vec::new(), Vec::new());
-        let mut visit = |kind: &'static str, object: &Secret| match keys_with(values, object) {
+        let mut visit = |kind: &str, object: &Secret| match keys_with(values, object) {
             Some(keys) if keys.is_empty() => {}
-            Some(keys) => found.push((kind, object.key(), keys)),
+            Some(keys) => found.push((kind.to_owned(), object.key(), keys)),
             None => unread.push(format!("the Helm revision {}", object.key())),
         };
         let searched = scan::each(client, namespace, &mut visit).await;
         unread.extend(judge::unsearched(&searched));
+        found.sort();
+        found.dedup();
         let mut locations = Vec::new();
         let mut not_checked = BTreeSet::new();
         for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {
@@ -76,7 +78,7 @@ pub fn locate<'a>(
         locations.sort();
         let (verdict, result) = match locations.len() {
             0 if unread.is_empty() => {
-                (Verdict::Current, "No Secret or ConfigMap contains the value".to_owned())
+                (Verdict::Current, "No Secret, ConfigMap or pod spec contains the value".to_owned())
             }
             0 => (Verdict::Unknown, "Unknown: the value is not in what could be read".to_owned()),
             number => (Verdict::Stale, format!("Found the value in {}", count(number, "object"))),

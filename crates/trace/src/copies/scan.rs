@@ -1,4 +1,4 @@
-//! Reads every Secret and ConfigMap, one page at a time, and keeps the names of those that contain a value.
+//! Reads every Secret, ConfigMap and pod spec, one page at a time, and keeps the names of those that contain a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +7,24 @@ use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
+use serde_json::Value as Json;
 
 use super::values::{Contained, Needles, Views};
-use crate::cluster::list;
+use crate::cluster::object::{Object, items, string};
+use crate::cluster::{kinds, list};
 use crate::secret::Secret;
 use crate::{ReferenceTable, Search, SearchResult};
 
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
-/// Passes each object to `visit`, with its kind. A ConfigMap has the form of a Secret without a type.
+/// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
+/// under the name of its controller, which can therefore occur more than once.
 pub(super) async fn each(
     client: &Client,
     namespace: &str,
-    visit: &mut (dyn FnMut(&'static str, &Secret) + Send),
+    visit: &mut (dyn FnMut(&str, &Secret) + Send),
 ) -> Vec<Search> {
     let mut secret = |secret: Secret| visit(SECRETS.kind, &secret);
     let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, namespace, "", &mut secret).await;
@@ -33,7 +37,42 @@ pub(super) async fn each(
     searched.extend(
         list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
     );
+    for resource in kinds::PROGRAMS {
+        let mut program = |object: Object| {
+            if let Some(spec) = object.live_pod_spec(&resource) {
+                let owner = object.controller().filter(|_| resource == kinds::PODS);
+                let ObjectRef { kind, namespace, name, .. } =
+                    owner.unwrap_or_else(|| object.reference(resource.kind));
+                visit(
+                    &kind,
+                    &Secret::of(
+                        ObjectMeta { namespace, name: Some(name), ..ObjectMeta::default() },
+                        literals(spec),
+                    ),
+                );
+            }
+        };
+        searched
+            .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
+    }
     searched
+}
+
+/// The variables and arguments that a pod spec states literally, under `CONTAINER/VARIABLE` and `CONTAINER/args`.
+fn literals(pod_spec: &Json) -> SecretMap {
+    let mut data = SecretMap::new();
+    for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
+        let line =
+            Vec::from_iter(items(&container["command"]).iter().chain(items(&container["args"])).map(string))
+                .join(" ");
+        let variables =
+            items(&container["env"]).iter().map(|it| (string(&it["name"]), string(&it["value"]).to_owned()));
+        let filled = variables.chain([("args", line)]).filter(|(_, text)| !text.is_empty());
+        data.extend(
+            filled.map(|(name, text)| (format!("{}/{name}", string(&container["name"])), text.into())),
+        );
+    }
+    data
 }
 
 pub(super) fn views(object: &Secret) -> Vec<(&str, Views<'_>)> {
@@ -59,7 +98,7 @@ impl Scan {
     ) -> Self {
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
-        let mut visit = |kind: &'static str, object: &Secret| {
+        let mut visit = |kind: &str, object: &Secret| {
             if object.secret_type == HELM_RELEASE {
                 return;
             }
@@ -67,7 +106,10 @@ impl Scan {
             for (needles, contained) in needles.iter().zip(&mut scan.contained) {
                 let found = needles.search(&entries);
                 if !(found.current.is_empty() && found.old.is_empty()) {
-                    contained.insert(ObjectRef::new(kind, &key.namespace, &key.name), found);
+                    let known = contained.entry(ObjectRef::new(kind, &key.namespace, &key.name)).or_default();
+                    if known.old.is_empty() {
+                        *known = found;
+                    }
                 }
             }
             if let Some((controller, source)) = table.mirrored_from(object).filter(|_| kind == SECRETS.kind) {

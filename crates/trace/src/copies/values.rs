@@ -58,7 +58,29 @@ impl Value {
             .decode(&encoded)
             .ok()
             .and_then(|bytes| Self::new(SecretBytes::new(bytes).expose()).ok());
-        Ok([text].into_iter().chain(decoded).collect())
+        let unquoted = match text.0.expose() {
+            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => Self::new(inner).ok(),
+            _ => None,
+        };
+        let forms = Vec::from_iter([text].into_iter().chain(decoded).chain(unquoted));
+        Ok(forms.iter().filter_map(Self::password).chain(forms.iter().cloned()).collect())
+    }
+
+    /// The password of a URL or of a connection string with `password=`, if it is distinctive.
+    fn password(&self) -> Option<Self> {
+        let text = self.0.expose();
+        let after = |start: usize, ends: &[u8]| text[start..].split(|byte| ends.contains(byte)).next();
+        let in_url = || {
+            let authority = after(memmem::find(text, b"://")? + 3, b"/ \n")?;
+            let login = &authority[..memchr::memrchr(b'@', authority)?];
+            Some(Vec::from_iter(percent_encoding::percent_decode(&login[memchr::memchr(b':', login)? + 1..])))
+        };
+        let assigned = || {
+            let name = b"password=";
+            let at = text.windows(name.len()).position(|it| it.eq_ignore_ascii_case(name))?;
+            after(at + name.len(), b";& \n").map(<[u8]>::to_vec)
+        };
+        Self::distinctive(&in_url().or_else(assigned)?.into())
     }
 
     /// PowerShell's redirection writes this encoding.
@@ -112,7 +134,7 @@ impl fmt::Debug for Value {
     }
 }
 
-/// A text, and what it says after gzip, percent-encoding, backslash escapes, base64 or indentation is undone.
+/// A text, and what it says after gzip, percent-encoding, backslash escapes, XML's entities, base64 or indentation is undone.
 pub(super) struct Views<'a> {
     plain: &'a [u8],
     decoded: Vec<SecretBytes>,
@@ -133,6 +155,7 @@ impl<'a> Views<'a> {
         decoded.extend(
             text.contains(&b'%').then(|| Vec::from_iter(percent_encoding::percent_decode(text)).into()),
         );
+        decoded.extend(without_entities(text));
         decoded.extend(unpacked.into_iter().chain(unquoted));
         let mut views = Self { plain, decoded };
         let lines = Vec::from_iter(views.all().filter(|view| view.contains(&b'\n')).map(unindented));
@@ -152,6 +175,23 @@ pub(super) fn gunzipped(bytes: &[u8], limit: u64) -> Option<SecretBytes> {
         .starts_with(&[0x1f, 0x8b])
         .then(|| GzDecoder::new(bytes).take(limit).read_to_end(&mut plain))?;
     (read.is_ok() || !plain.is_empty()).then(|| plain.into())
+}
+
+/// Undoes the escapes of XML, if the text has any.
+fn without_entities(text: &[u8]) -> Option<SecretBytes> {
+    const ENTITIES: [(&[u8], u8); 5] =
+        [(b"amp;", b'&'), (b"lt;", b'<'), (b"gt;", b'>'), (b"quot;", b'"'), (b"apos;", b'\'')];
+    let mut parts = text.split(|byte| *byte == b'&');
+    let first = parts.next().filter(|first| first.len() < text.len())?;
+    let mut bytes = Vec::with_capacity(text.len());
+    bytes.extend(first);
+    for part in parts {
+        let entity = ENTITIES.iter().find_map(|(name, byte)| Some((*byte, part.strip_prefix(*name)?)));
+        let (byte, rest) = entity.unwrap_or((b'&', part));
+        bytes.push(byte);
+        bytes.extend(rest);
+    }
+    Some(bytes.into())
 }
 
 fn unindented(text: &[u8]) -> SecretBytes {
@@ -241,10 +281,12 @@ impl ValueSearch {
                     needles.ignored.insert(key.clone());
                     continue;
                 };
-                needles.current.extend(is_current.then(|| (key.clone(), value.clone())));
-                let pair = (key.clone(), value);
-                if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
-                    seen.push(pair);
+                let password = value.password().map(|it| (format!("{key} (password)"), it));
+                for pair in password.into_iter().chain([(key.clone(), value)]) {
+                    needles.current.extend(is_current.then(|| pair.clone()));
+                    if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
+                        seen.push(pair);
+                    }
                 }
             }
         }
@@ -318,6 +360,7 @@ mod tests {
         let auth = |user: &str| format!(r#"{{"auth":"{}"}}"#, STANDARD.encode(format!("{user}:p@ss&\"w0rd")));
         let found = [
             "x=p@ss&\"w0rd",
+            "<p>p@ss&amp;&quot;w0rd</p>",
             "db://u:p%40ss%26%22w0rd@h",
             r#"{"p":"p@ss\u0026\"w0rd"}"#,
             &auth("a"),
@@ -347,6 +390,18 @@ mod tests {
         for file in ["\u{feff}pässword\r\n".as_bytes(), &utf16, STANDARD.encode("pässword\n").as_bytes()] {
             assert!(Value::from_file(file).unwrap().contains(&value("pässword")));
         }
+    }
+
+    #[test]
+    fn the_password_inside_a_value_is_searched_for_too() {
+        for text in ["pg://app:p%40ssw0rd@h/a@b", "Server=h;Password=p@ssw0rd;", "'p@ssw0rd'"] {
+            assert!(Value::from_file(text.as_bytes()).unwrap().contains(&value("p@ssw0rd")), "{text}");
+        }
+        assert!(
+            ["https://example.com:8443/a@b", "pg://app:postgres@h"]
+                .iter()
+                .all(|it| value(it).password().is_none())
+        );
     }
 
     #[test]

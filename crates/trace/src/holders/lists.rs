@@ -16,7 +16,7 @@ use super::rbac::Grants;
 use super::table::ReferenceTable;
 use super::{Match, Matches, Wanted, arguments, fields};
 use crate::Search;
-use crate::cluster::object::{items, string};
+use crate::cluster::object::{Object, items};
 use crate::cluster::{kinds, list};
 
 /// Requests that run at once.
@@ -28,15 +28,7 @@ const GRANTS: [Resource; 4] = [
     Resource::cluster(RBAC, "v1", "clusterroles", "ClusterRole"),
     Resource::cluster(RBAC, "v1", "clusterrolebindings", "ClusterRoleBinding"),
 ];
-const PROGRAMS: [Resource; 6] = [
-    kinds::DEPLOYMENTS,
-    kinds::STATEFUL_SETS,
-    kinds::DAEMON_SETS,
-    kinds::CRON_JOBS,
-    kinds::JOBS,
-    kinds::PODS,
-];
-/// Leaves out the pods of those controllers, whose templates have their arguments.
+/// Leaves out the pods of the built-in controllers, whose templates have their arguments.
 const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-revision-hash%2C%21job-name";
 const DEFINITIONS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
@@ -64,7 +56,11 @@ pub(crate) fn search<'a>(
                 undiscovered,
                 Vec::from_iter(custom.into_iter().map(|it| searcher.custom(it).boxed())),
             ),
-            ("container arguments", Vec::new(), PROGRAMS.map(|it| searcher.programs(it).boxed()).into()),
+            (
+                "container arguments",
+                Vec::new(),
+                kinds::PROGRAMS.map(|it| searcher.programs(it).boxed()).into(),
+            ),
             ("RBAC rules", Vec::new(), GRANTS.map(|it| searcher.grants(it).boxed()).into()),
         ];
         let (mut searched, mut gaps) = (Vec::new(), Vec::new());
@@ -185,13 +181,8 @@ impl Searcher<'_> {
     }
 
     async fn programs(&self, resource: Resource) -> Vec<Search> {
-        let mut visit = |object: crate::cluster::object::Object| {
-            let has_ended =
-                matches!(string(&object.status["phase"]), "Succeeded" | "Failed") || object.has_finished();
-            if has_ended || object.controller().is_some_and(|it| it.kind == kinds::CRON_JOBS.kind) {
-                return;
-            }
-            let spec = if resource == kinds::PODS { &object.spec } else { &object.template()["spec"] };
+        let mut visit = |object: Object| {
+            let Some(spec) = object.live_pod_spec(&resource) else { return };
             for argument in arguments::of(spec, self.wanted) {
                 let arguments::Argument { namespace, name, usage, confidence } = argument;
                 let controller = object.controller().filter(|_| resource == kinds::PODS);

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{Confidence, Match};
 use crate::cluster::references::{Referrer, Usage};
 use crate::secret::Secret;
-use crate::{Options, Search, judge};
+use crate::{Options, Search, SearchResult, judge};
 
 /// The annotation of a Secret with acknowledgements, separated by commas.
 pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
@@ -118,14 +118,22 @@ impl Acknowledged {
         self.ignored.iter().any(|it| it.covers(copy, &self.home))
     }
 
-    /// The lists among `searched` that ended in an error and are not acknowledged, with their names.
-    pub(crate) fn failed<'a>(
-        &'a self,
-        searched: &'a [Search],
-    ) -> impl Iterator<Item = (&'a Search, ObjectRef)> {
-        let named =
-            judge::failed(searched).map(|search| (search, ObjectRef::new("List", "", search.resource)));
-        named.filter(|(_, list)| !self.covers(list))
+    /// The incomplete lists among `searched` that are not acknowledged, each with a name for that. The forbidden ones
+    /// share a name, because a user of one namespace has many.
+    pub(crate) fn gaps(&self, searched: &[Search]) -> Vec<(String, ObjectRef)> {
+        let list = |name: &str| ObjectRef::new("List", "", name);
+        let failed = judge::failed(searched)
+            .map(|it| (format!("the list of {} failed: {}", it.resource, it.message), list(it.resource)));
+        let forbidden = searched.iter().find(|it| it.result == SearchResult::Forbidden).map(|it| {
+            (
+                format!(
+                    "you may not list everything that can hold the value, such as {} in all namespaces",
+                    it.resource
+                ),
+                list("forbidden"),
+            )
+        });
+        failed.chain(forbidden).filter(|(_, list)| !self.covers(list)).collect()
     }
 
     /// One item for each object that holds the value, with its surest use.

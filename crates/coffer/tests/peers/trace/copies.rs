@@ -25,7 +25,14 @@ fn copies_are_found_and_followed_to_their_consumers() {
     }
     hub.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(hub.operator("--install-crds"));
-    let scenarios = [by_value, mirrors, through_the_kubernetes_provider, through_a_push_secret];
+    let scenarios = [
+        by_value,
+        mirrors,
+        through_the_kubernetes_provider,
+        through_a_push_secret,
+        inside_a_pod_spec,
+        behind_a_mirror,
+    ];
     std::thread::scope(|scope| {
         for scenario in scenarios {
             let (hub, spoke) = (&hub, &spoke);
@@ -77,6 +84,16 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let found = rows(&hub.json(&leaked, 1)["locations"], &["object", "keys", "workloads"]);
     assert_eq!(found, [r#"ConfigMap/settings ["file"] []"#, r#"Secret/url ["a"] ["Pod/web"]"#]);
     hub.restricted("secrets").expect(&leaked, 4, &["Not checked: secrets in other namespaces, configmaps"]);
+    let restricted =
+        Namespace { kubeconfig: hub.server.pki().kubeconfig(hub.name, hub.server.url()), ..hub.clone() };
+    hub.kubectl("create role pods --verb=list --resource=pods");
+    hub.kubectl("create rolebinding pods --role=pods --user=hub");
+    drop(restricted.wait("db", "--acknowledge List/forbidden"));
+    restricted.expect(
+        "trace db --wait --acknowledge List/forbidden",
+        0,
+        &["copies in objects that could not be listed"],
+    );
     for mistake in [file("short", "short"), OLD.to_owned()] {
         hub.expect(&format!("trace --value-file {mistake}"), 2, &[]);
     }
@@ -94,7 +111,7 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     waiting.shows("pod web (environment c) holds an older value");
     spoke.kubectl("delete pod web --force");
     waiting.passes();
-    hub.expect(&leaked, 0, &["No Secret or ConfigMap contains the value"]);
+    hub.expect(&leaked, 0, &["No Secret, ConfigMap or pod spec contains the value"]);
 }
 
 /// The changing value is too short for the search by value.
@@ -116,7 +133,7 @@ fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     spoke.expect(
         "trace reflected",
         1,
-        &["reflector copies the Secret from hub/origin, which differs in key a"],
+        &["reflector copies spoke/reflected from hub/origin, which differs in key a"],
     );
     drop(hub.wait("origin --skip-copies", "--acknowledge Controller/kubernetes-replicator"));
     let waiting = hub.wait(
@@ -193,4 +210,19 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     waiting.shows("it has not pushed since the Secret was last written");
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
     waiting.passes();
+}
+
+fn inside_a_pod_spec(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "dsn", "pg://app:literal-1@db/app", json!({}));
+    let container = json!({"name": "c", "image": "app", "args": ["--password=literal-1"]});
+    spoke.pod(json!({"name": "literal"}), &json!({"containers": [container]}));
+    write(hub, "dsn", "pg://app:literal-2@db/app", json!({}));
+    assert_eq!(copies(hub, "dsn"), ["spoke Pod/literal oldValue stale"]);
+}
+
+fn behind_a_mirror(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    store(hub, "ahead", json!({"fake": {"data": [{"key": "k", "value": r#"{"a": "2"}"#}]}}));
+    synced(hub, "behind", "ahead", "k", "1");
+    write(spoke, "behind", "1", json!({format!("{REFLECTOR}/reflects"): "hub/behind"}));
+    spoke.expect("trace behind", 1, &["from hub/behind, where ExternalSecret/behind"]);
 }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
-    Address, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt, RemoteKey,
-    RemoteRef, SecretWriter, SecretsClient, SourceSecret,
+    Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt,
+    RemoteKey, RemoteRef, SecretWriter, SecretsClient, SourceSecret,
 };
 use coffer_resolver::stores::Writable;
 use serde_json::Value as Json;
@@ -99,9 +99,9 @@ impl Remote {
         receipt.map(|receipt| self.qualify(receipt.address)).map_err(|error| self.write_failed(write, &error))
     }
 
-    /// Whether the store is known to return the values that were pushed.
+    /// Whether the store returns its values, so that a foreign one has to be taken for a different one.
     pub(super) fn compares(&self) -> bool {
-        self.writer.version_prefix().is_some()
+        self.provider.capabilities() != Capabilities::WriteOnly || self.writer.version_prefix().is_some()
     }
 
     /// Whether the store's versions can show a later write to the remote secret of `entry`.

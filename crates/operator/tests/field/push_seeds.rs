@@ -369,16 +369,18 @@ async fn a_failing_new_address_does_not_rotate_the_password_at_the_others() {
 
 #[tokio::test]
 async fn an_empty_value_replaces_another_only_with_the_annotation() {
-    let test = Pushing::new();
-    test.store("s", json!({"versions": "all"}));
-    test.start().await;
-    let template = |key| json!({"data": {"u": format!("{{{{ index . \"{key}\" }}}}")}});
-    test.apply("p", with(push_secret(&["u>k"]), "template", template("a"))).await;
-    test.edit("p", "template", template("typo")).await;
-    assert_eq!(test.backends.shown(), "main/k=1");
-    test.expect_message("p", "is empty");
-    test.adopt("p").await;
-    assert_eq!(test.backends.shown(), "main/k=");
+    for provider in [json!({"memory": {"versions": "all"}}), json!({"readable": {}})] {
+        let test = Pushing::new();
+        test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": provider}}));
+        test.start().await;
+        let template = |key| json!({"data": {"u": format!("{{{{ index . \"{key}\" }}}}")}});
+        test.apply("p", with(push_secret(&["u>k"]), "template", template("a"))).await;
+        test.edit("p", "template", template("typo")).await;
+        assert_eq!(test.backends.shown(), "main/k=1", "{provider}");
+        test.expect_message("p", "is empty");
+        test.adopt("p").await;
+        assert_eq!(test.backends.shown(), "main/k=", "{provider}");
+    }
 }
 
 #[tokio::test]

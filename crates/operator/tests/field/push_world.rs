@@ -29,7 +29,7 @@ impl Pushing {
 
     pub(crate) fn config(&self, name: &'static str) -> OperatorConfig {
         let mut config = self.world.config(name);
-        config.providers = ["memory", "kubernetes", "vault", "cluster", "guarded"]
+        config.providers = ["memory", "kubernetes", "vault", "cluster", "guarded", "readable"]
             .map(|key| self.backends.provider(key))
             .into();
         config

@@ -79,6 +79,7 @@ impl Backends {
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
     /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
+    /// All but `readable` declare that they are write-only.
     pub(crate) fn provider(self: &Arc<Self>, key: &'static str) -> Arc<dyn Provider> {
         Arc::new(Writable { key, backends: self.clone() })
     }
@@ -123,7 +124,7 @@ impl Provider for Writable {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::WriteOnly
+        if self.key == "readable" { Capabilities::ReadWrite } else { Capabilities::WriteOnly }
     }
 
     fn check(&self, _: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {

@@ -171,19 +171,26 @@ impl fmt::Display for Symptom {
     }
 }
 
-impl Holder<'_> {
+impl<'a> Holder<'a> {
     /// Lowers the verdict to that of the pod's health. The state still describes the value.
     pub(crate) fn with_health(mut self, inventory: &Inventory, options: &Options) -> Self {
-        // The status of a pod on a lost node is out of date.
-        if self.consumer.state == State::Silent {
-            return self;
-        }
-        let worst = self.pod.health.worst(self.kind, inventory.now.as_second(), options.probation);
+        let worst = self.health(inventory, options);
         if let Some((verdict, symptom)) = worst.filter(|(verdict, _)| self.consumer.verdict < *verdict) {
             let (certain, message) = (verdict == Verdict::Stale, symptom.to_string());
             self.consumer = Consumer { verdict, certain, evidence: Evidence::Pod, message, ..self.consumer };
         }
         self
+    }
+
+    /// Whether the pod fails, whatever the state of its value.
+    pub(crate) fn is_failing(&self, inventory: &Inventory, options: &Options) -> bool {
+        self.health(inventory, options).is_some_and(|(verdict, _)| verdict == Verdict::Stale)
+    }
+
+    fn health(&self, inventory: &Inventory, options: &Options) -> Option<(Verdict, &'a Symptom)> {
+        let worst = self.pod.health.worst(self.kind, inventory.now.as_second(), options.probation);
+        // The status of a pod on a lost node is out of date.
+        worst.filter(|_| self.consumer.state != State::Silent)
     }
 }
 

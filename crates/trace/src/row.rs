@@ -50,7 +50,7 @@ pub struct ListedSecret {
     pub owner: String,
     /// Whether an object requires the Secret or a key, and it does not exist.
     pub missing: bool,
-    /// The number of the stale pods that fail, rather than hold an old value.
+    /// The number of the stale pods that fail, whatever the value that they hold.
     pub failing_pods: usize,
     /// The number of the unknown pods that are not ready.
     pub unready_pods: usize,
@@ -245,14 +245,13 @@ impl Row {
         // The number of pods and whether all are certain, by verdict and the label of their health.
         let mut groups = BTreeMap::new();
         for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
-            let consumers = uses
-                .iter()
-                .map(|(pod, usage)| evaluator.infer(pod, usage).with_health(inventory, options).consumer);
+            let holders = Vec::from_iter(uses.iter().map(|(pod, usage)| evaluator.infer(pod, usage)));
+            failing += usize::from(holders.iter().any(|it| it.is_failing(inventory, options)));
+            let consumers = holders.into_iter().map(|it| it.with_health(inventory, options).consumer);
             let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
             self.pods += 1;
             self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
             self.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
-            failing += usize::from(worst.is_unhealthy() && worst.verdict == Verdict::Stale);
             unready += usize::from(worst.is_unhealthy() && worst.verdict == Verdict::Unknown);
             let is_noted = worst.state == State::Missing && self.verdict == Verdict::Stale;
             if worst.verdict != Verdict::Current && !is_noted {

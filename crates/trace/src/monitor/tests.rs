@@ -144,6 +144,18 @@ fn verdicts_change_with_time_alone_at_the_right_second() {
 }
 
 #[test]
+fn a_pod_fails_whatever_its_value() {
+    for (case, changed, key) in [("current", 0, "a"), ("stale", NOW, "a"), ("missing", 0, "absent")] {
+        let (mut cluster, mut pod) = (Cluster::new(Settings::default()), with_variable("db", key));
+        let crashing = json!({"name": "other", "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
+        pod["status"]["containerStatuses"].as_array_mut().unwrap().push(crashing);
+        cluster.put_secret("ns", "db", secret(changed));
+        cluster.put(&PODS, "p", pod);
+        assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db failing=1"], "{case}");
+    }
+}
+
+#[test]
 fn a_certificate_is_reported_as_it_nears_and_passes_its_expiry() {
     let (mut cluster, expiry) = (Cluster::new(Settings::default()), NOW + 31 * 86_400);
     let outline = Outline { certificate_expiry: Some(expiry), ..Secret::default().outline() };

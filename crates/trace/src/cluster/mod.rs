@@ -47,6 +47,8 @@ pub(crate) struct Inventory {
     nodes: HashMap<String, Option<String>>,
     /// The time of the last FailedMount event, by pod UID and volume.
     pub(crate) failed_mounts: HashMap<(String, String), i64>,
+    /// The time by which a Secret was deleted. Only a watch can know it.
+    pub(crate) deletions: HashMap<ObjectKey, i64>,
     pub(crate) searched: Vec<Search>,
 }
 

@@ -263,7 +263,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             return match pod.reported(usage) {
                 Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
                 Some(_) => by_node(State::Stale),
-                None if self.deleted => Finding::unknown(
+                None if self.deleted || self.predates_deletion(pod) => Finding::unknown(
                     "the optional Secret may have been deleted, and the pod may still have its values",
                 ),
                 None => Finding::likely(State::Current, Evidence::Pod, "the optional Secret does not exist"),
@@ -287,6 +287,10 @@ impl<'a, 's> Evaluator<'a, 's> {
             ),
             _ => finding,
         }
+    }
+
+    fn predates_deletion(&self, pod: &Pod) -> bool {
+        self.inventory.deletions.get(&self.key).is_some_and(|deleted| pod.created <= *deleted)
     }
 
     fn by_report(&self, reported: &report::Consumer, usage: &Use, secret: &Timeline) -> Finding {

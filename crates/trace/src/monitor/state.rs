@@ -37,6 +37,8 @@ pub(super) struct State {
 
 struct Entry {
     secret: Option<Arc<Outline>>,
+    /// A time by which it was deleted, while it stays absent. The next evaluation lowers it to the present.
+    deleted: Option<i64>,
     status: Option<Box<Status>>,
     due: i64,
     /// The earliest time of its next evaluation.
@@ -75,6 +77,7 @@ impl State {
     pub(super) fn replace_secret(&mut self, key: &ObjectKey, secret: Option<Arc<Outline>>) {
         self.touch(key);
         if let Some(entry) = self.entries.get_mut(key) {
+            entry.deleted = secret.is_none().then_some(i64::MAX);
             entry.secret = secret;
         }
     }
@@ -91,7 +94,7 @@ impl State {
         }
         let known = self.entries.get_key_value(key);
         let key = known.map_or_else(|| Arc::new(key.clone()), |(key, _)| key.clone());
-        let new = Entry { secret: None, status: None, due: AT_ONCE, rested: AT_ONCE };
+        let new = Entry { secret: None, deleted: None, status: None, due: AT_ONCE, rested: AT_ONCE };
         let entry = self.entries.entry(key.clone()).or_insert(new);
         self.schedule.remove(&(entry.due, key.clone()));
         entry.due = entry.due.min(entry.rested);
@@ -109,18 +112,21 @@ impl State {
             self.caught_up = true;
             return false;
         };
-        let secret = self.entries.remove(&key).and_then(|entry| entry.secret);
+        let (secret, deleted) =
+            self.entries.remove(&key).map(|it| (it.secret, it.deleted)).unwrap_or_default();
+        let deleted = deleted.map(|time| time.min(now));
         let objects = self.index.concerning(&key);
         let rested = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
             Ok(rest @ 1..) => now + rest,
             _ => AT_ONCE,
         };
-        let inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
+        let mut inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
+        inventory.deletions.extend(deleted.map(|time| (ObjectKey::clone(&key), time)));
         self.evaluations += 1;
         if secret.is_some() || inventory.expected().contains(&*key) {
             let (status, due) = Status::forecast(inventory, options, &key, secret.as_deref(), now);
             self.schedule.insert((due, key.clone()));
-            self.entries.insert(key, Entry { secret, status: Some(Box::new(status)), due, rested });
+            self.entries.insert(key, Entry { secret, deleted, status: Some(Box::new(status)), due, rested });
         }
         true
     }

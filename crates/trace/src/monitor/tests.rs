@@ -236,6 +236,23 @@ fn deleted_objects_leave_nothing_behind() {
 }
 
 #[test]
+fn pods_that_outlive_an_optional_secret_are_unknown() {
+    let (mut cluster, mut pod) = (Cluster::new(Settings::default()), with_variable("db", "a"));
+    pod["spec"]["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"]["optional"] = true.into();
+    cluster.put(&PODS, "old", pod.clone());
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"], "it never existed");
+    cluster.put_secret("ns", "db", secret(NOW));
+    assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db stale=1"]);
+    cluster.state.replace_secret(&ObjectKey::new("ns", "db"), None);
+    assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db unknown=1"]);
+    pod["metadata"]["creationTimestamp"] = time(NOW + 1).into();
+    cluster.put(&PODS, "new", pod);
+    assert_eq!(cluster.series(NOW + HORIZON, "secret_consumers"), ["ns db unknown=1"]);
+    cluster.delete(&PODS, "old");
+    assert_eq!(cluster.series(NOW + HORIZON, "secrets"), ["ns current=1"]);
+}
+
+#[test]
 fn nothing_is_current_or_newly_missing_while_a_watch_is_not() {
     for phase in [Phase::Listing, Phase::Forbidden, Phase::Failed] {
         let mut cluster = Cluster::new(Settings::default());

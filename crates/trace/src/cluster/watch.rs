@@ -3,7 +3,9 @@
 //! kube's watcher resumes after a failure without a sign that it has succeeded, so every failure leads to a new
 //! list here.
 
+use std::convert::Infallible;
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coffer_runtime::api::{ApiError, EVENTS, Resource, SECRETS};
@@ -21,6 +23,8 @@ use super::list::Discovery;
 const RETRY_BASE: Duration = Duration::from_secs(1);
 /// Also the interval at which a missing CRD is looked for.
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The time for which the list after an expired watch can run before it counts as a gap.
+const GRACE: Duration = Duration::from_secs(5);
 /// A page is decoded as a whole, and one object may have 1 MiB.
 const PAGE: u32 = 50;
 
@@ -79,34 +83,21 @@ impl Watch<'_> {
         if self.resource == EVENTS {
             config = config.fields("reason=FailedMount");
         }
-        let (cache, mut failures) = (Informer::default(), 0);
-        loop {
-            let started = self.clock.monotonic();
-            let result = match self.served().await {
-                Ok(Some(resource)) => {
+        let (cache, attempts) = (Informer::default(), Attempts::new(self.clock, report));
+        let attempt = || async {
+            match self.served().await? {
+                Some(resource) => {
                     let api = informer::dynamic(self.client.clone(), &resource, self.namespace);
                     let events = watcher::watcher(api, config.clone());
-                    cache.follow(events, &keep, &changed, || report(Phase::Watching, "")).await
+                    cache.follow(events, &keep, &changed, || attempts.listed(Phase::Watching)).await
                 }
-                Ok(None) => {
+                None => {
                     let empty = futures::stream::iter([Event::Init, Event::InitDone].map(Ok));
-                    cache.follow(empty, &keep, &changed, || report(Phase::NotInstalled, "")).await
+                    cache.follow(empty, &keep, &changed, || attempts.listed(Phase::NotInstalled)).await
                 }
-                Err(error) => Err(error),
-            };
-            match result {
-                Ok(()) => {}
-                // The position is too old, which is routine.
-                Err(error) if error.code == 410 => report(Phase::Listing, ""),
-                Err(error) if error.code == 403 => report(Phase::Forbidden, &error.message),
-                Err(error) => report(Phase::Failed, &error.message),
             }
-            if RETRY_MAX < self.clock.monotonic().saturating_sub(started) {
-                failures = 0;
-            }
-            self.clock.sleep(backoff(RETRY_BASE, RETRY_MAX, failures)).await;
-            failures = failures.saturating_add(1);
-        }
+        };
+        attempts.repeat(attempt).await;
     }
 
     /// The version that can be watched, or `None` if the cluster lacks the resource. The request is a watch that
@@ -129,5 +120,131 @@ impl Watch<'_> {
 
     async fn lacks_group(&self) -> bool {
         Discovery::read(self.client).await.is_some_and(|discovery| discovery.lacks(self.resource.group))
+    }
+}
+
+/// Decides when a watch starts again, and which phase it reports meanwhile.
+struct Attempts<'a, R> {
+    clock: &'a dyn Clock,
+    report: R,
+    /// Whether the present attempt has completed its list.
+    has_listed: AtomicBool,
+}
+
+impl<'a, R: Fn(Phase, &str)> Attempts<'a, R> {
+    fn new(clock: &'a dyn Clock, report: R) -> Self {
+        Self { clock, report, has_listed: AtomicBool::new(false) }
+    }
+
+    /// An attempt calls this when its list is complete.
+    fn listed(&self, phase: Phase) {
+        self.has_listed.store(true, Ordering::Relaxed);
+        (self.report)(phase, "");
+    }
+
+    /// Never ends.
+    async fn repeat<F: Future<Output = Result<(), ApiError>>>(&self, attempt: impl Fn() -> F) {
+        let (mut failures, mut has_expired) = (0, false);
+        loop {
+            let started = self.clock.monotonic();
+            self.has_listed.store(false, Ordering::Relaxed);
+            let result = tokio::select! {
+                biased;
+                result = attempt() => result,
+                never = self.report_slow_list(), if has_expired => match never {},
+            };
+            let has_lasted = RETRY_MAX < self.clock.monotonic().saturating_sub(started);
+            if has_lasted {
+                failures = 0;
+            }
+            // A position that is too old is routine for events, whose watch gets no bookmarks.
+            has_expired = has_lasted && result.as_ref().is_err_and(|error| error.code == 410);
+            match result {
+                Ok(()) => {}
+                Err(_) if has_expired => continue,
+                Err(error) if error.code == 410 => (self.report)(Phase::Listing, ""),
+                Err(error) if error.code == 403 => (self.report)(Phase::Forbidden, &error.message),
+                Err(error) => (self.report)(Phase::Failed, &error.message),
+            }
+            self.clock.sleep(backoff(RETRY_BASE, RETRY_MAX, failures)).await;
+            failures = failures.saturating_add(1);
+        }
+    }
+
+    async fn report_slow_list(&self) -> Infallible {
+        self.clock.sleep(GRACE).await;
+        if !self.has_listed.load(Ordering::Relaxed) {
+            (self.report)(Phase::Listing, "");
+        }
+        std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::task::Poll;
+
+    use coffer_types::time::Sleep;
+    use futures::FutureExt as _;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// Wakes nobody, so its sleepers have to be polled.
+    #[derive(Clone, Default)]
+    struct Hand(Arc<Mutex<Duration>>);
+
+    impl Clock for Hand {
+        fn now(&self) -> Timestamp {
+            Timestamp::UNIX_EPOCH
+        }
+
+        fn monotonic(&self) -> Duration {
+            *self.0.lock()
+        }
+
+        fn sleep(&self, duration: Duration) -> Sleep {
+            let (clock, end) = (self.clone(), self.monotonic() + duration);
+            let poll = move || if clock.monotonic() < end { Poll::Pending } else { Poll::Ready(()) };
+            Box::pin(std::future::poll_fn(move |_| poll()))
+        }
+    }
+
+    /// The reports as `SECOND PHASE`. Each attempt has the seconds of its list, those of its watch unless the list
+    /// fails, and the code that ends it.
+    fn reports(script: &[(u64, Option<u64>, u16)]) -> String {
+        let (clock, reports, script) = (Hand::default(), Mutex::new(Vec::new()), Mutex::new(script.iter()));
+        let attempts = Attempts::new(&clock, |phase: Phase, _: &str| {
+            reports.lock().push(format!("{} {}", clock.monotonic().as_secs(), phase.name()));
+        });
+        let mut running = pin!(attempts.repeat(|| async {
+            let (listing, watching, code) = script.lock().next().copied().unwrap_or((0, Some(1000), 0));
+            clock.sleep(Duration::from_secs(listing)).await;
+            if let Some(watching) = watching {
+                attempts.listed(Phase::Watching);
+                clock.sleep(Duration::from_secs(watching)).await;
+            }
+            Err(ApiError { code, ..ApiError::unreachable("") })
+        }));
+        for second in 0..400 {
+            *clock.0.lock() = Duration::from_secs(second);
+            assert!(running.as_mut().now_or_never().is_none());
+        }
+        reports.lock().join(", ")
+    }
+
+    #[test]
+    fn an_expired_watch_is_a_gap_only_if_its_new_list_is_slow_or_fails() {
+        for (next, expected) in [
+            ((4, Some(1000), 0), "304 watching"),
+            ((6, Some(1000), 0), "305 listing, 306 watching"),
+            ((1, None, 500), "301 failed, 302 watching"),
+            ((1, None, 410), "301 listing, 302 watching"),
+            ((0, Some(0), 410), "300 watching, 300 listing, 301 watching"),
+        ] {
+            assert_eq!(reports(&[(0, Some(300), 410), next]), format!("0 watching, {expected}"));
+        }
     }
 }

@@ -42,7 +42,7 @@ impl Life {
         if self.source.is_none() && self.has(Part::Sync, Severity::Problem) {
             links.push(link(Part::Sync, &self.owner, "", (Verdict::Stale, "failed")));
         } else if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
-            links.push(link(Part::Sync, &self.owner, "", (Verdict::Unknown, "not readable")));
+            links.push(link(Part::Sync, &self.owner, "", (Verdict::Unknown, "source not checked")));
         }
         links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));
         links.push(link(Part::AtRest, "", "", at_rest(&self.at_rest)));
@@ -170,7 +170,7 @@ fn at_rest(copy: &AtRest) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Entry, SecretFacts, Workload};
+    use crate::{Entry, Finding, SecretFacts, Workload};
 
     fn labels(life: &Life) -> Vec<String> {
         life.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
@@ -218,6 +218,19 @@ mod tests {
             vec![Workload { name: "b".to_owned(), verdict: Verdict::Unknown, ..Workload::default() }];
         let life = Life { consumers: consumers.to_vec(), workloads, ..Life::default() };
         assert_eq!(labels(&life)[2..], ["a: failing", "b: no pod runs", "a-1: failing", "a-2: not ready"]);
+    }
+
+    #[test]
+    fn an_owner_whose_source_is_undetermined_is_not_called_unreadable() {
+        let finding = Finding {
+            severity: Severity::Undetermined,
+            part: Part::Sync,
+            message: String::new(),
+            action: "",
+            fix: String::new(),
+        };
+        let life = Life { owner: "SealedSecret/db".to_owned(), findings: vec![finding], ..Life::default() };
+        assert_eq!(labels(&life)[0], "SealedSecret/db: source not checked");
     }
 
     #[test]

@@ -103,9 +103,7 @@ function owner(report, link, edges) {
   /** @type {Box} */
   const box = link ??
     { part: "sync", object: report.owner, parent: "", verdict: "neutral", label: "manages it" };
-  // With conditions, the owner itself was readable.
-  const label = conditions && box.verdict === "unknown" ? "source not checked" : box.label;
-  return node({ ...box, label }, "source", conditions, edges);
+  return node(box, "source", conditions, edges);
 }
 
 /**

@@ -5,21 +5,16 @@ comes from the containers' main processes, which log their value on request; tra
 """
 
 import base64
-import hashlib
 import json
 import os
-import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-IMAGE = "registry.k8s.io/e2e-test-images/busybox:1.37.0-2"
-# The kubelet's syncFrequency in xtask/src/trace.rs.
-SYNC = 20
-OLD, NEW, OTHER = "first-marked-value", "second-marked-value", "third-marked-value"
+from cluster import ADMIN, IMAGE, SYNC, coffer, items, kubectl, marked, until
+
 CHANGES = ["rotate", "label", "unrelated", "recreate", "back", "restart"]
 # The uses, with the keys that each receives.
 USES = {"env": "a", "envfrom": "ab", "volume": "ab", "projected": "a", "subpath": "a", "expr": "a", "sidecar": "a"}
@@ -27,7 +22,7 @@ CLUSTER = Path(os.environ["CLUSTER"])
 # Containers poll files here, so that neither the truth nor a restart depends on exec.
 CONTROL = CLUSTER / "control"
 # The namespace's user may not list Secrets, and so has no access to their earlier versions.
-USERS = {"admin": os.environ["KUBECONFIG"], "namespace": str(CLUSTER / "namespace.kubeconfig")}
+USERS = {"admin": ADMIN, "namespace": str(CLUSTER / "namespace.kubeconfig")}
 SCRIPT = """trap exit TERM; exec 3<> <(:); read -r life </control/NAME
 while read -r now </control/NAME && [ "$now" = "$life" ]; do
   read -r round </control/round
@@ -36,30 +31,6 @@ while read -r now </control/NAME && [ "$now" = "$life" ]; do
 done"""
 
 Cell = tuple[str, str]
-
-
-def kubectl(*arguments: str, given: Any = None) -> str:
-    return subprocess.check_output(["kubectl", *arguments], input=json.dumps(given), text=True)
-
-
-def until(what: str, holds: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + 600
-    while not holds():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(2)
-
-
-def coffer(user: str, *arguments: str) -> tuple[int, Any]:
-    """Runs Coffer with its most detailed log, and checks that it prints no value or digest."""
-    command = [os.environ["COFFER_BINARY"], *arguments, f"--kubelet-sync-period={SYNC}s", "-o", "json"]
-    environment = os.environ | {"KUBECONFIG": USERS[user], "COFFER_LOG": "trace"}
-    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    for value in (text.encode() for text in [OLD, NEW, OTHER]):
-        digests = [hashlib.new(name, value).hexdigest()[:12] for name in ["md5", "sha1", "sha256", "sha3_224"]]
-        for form in [value.decode(), value.hex(), base64.b64encode(value).decode(), *digests]:
-            assert form not in result.stdout + result.stderr, f"{arguments} printed a value"
-    assert result.stdout, result.stderr[-2000:]
-    return result.returncode, json.loads(result.stdout)
 
 
 def signal(name: str) -> str:
@@ -99,14 +70,10 @@ def deployment(name: str) -> dict[str, Any]:
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": body}
 
 
-def write(name: str, a: str = OLD, b: str = OTHER, **labels: str) -> None:
+def write(name: str, a: str = "old", b: str = "other", **labels: str) -> None:
     """One field manager makes every change, which leaves the least evidence."""
-    secret = {"metadata": {"name": name, "labels": labels}, "stringData": {"a": a, "b": b}}
+    secret = {"metadata": {"name": name, "labels": labels}, "stringData": {"a": marked(name, a), "b": marked(name, b)}}
     kubectl("apply", "--validate=false", "-f-", given={"apiVersion": "v1", "kind": "Secret"} | secret)
-
-
-def items(resource: str) -> Any:
-    return json.loads(kubectl("get", resource, "-o", "json"))["items"]
 
 
 def running(name: str, restarts: int = 0) -> bool:
@@ -132,32 +99,39 @@ def truth() -> dict[Cell, str]:
     return {cell: "current" if values == wanted[cell] else "stale" for cell, values in held.items()}
 
 
+def claim(consumer: Any) -> str:
+    """What trace says about the value. Health may lower the verdict of the restarted pod, but of no other."""
+    restarted = consumer["workload"] == "Deployment/restart"
+    return "current" if restarted and consumer["state"] == "current" else str(consumer["verdict"])
+
+
 def compare(moment: str, totals: Counter[str]) -> None:
     """Traces in all four ways. A file that changes meanwhile may have either verdict."""
     for verify in [[], ["--verify"]]:
         before = truth()
-        reports = {user: coffer(user, "trace", "secret", *CHANGES, *verify)[1]["items"] for user in USERS}
-        rows = coffer("admin", "trace", "--all")[1]["secrets"]
+        reports = {user: coffer("trace", "secret", *CHANGES, *verify, kubeconfig=USERS[user])[1] for user in USERS}
+        rows = coffer("trace", "--all")[1]["secrets"]
         after = truth()
         for name in (row["name"] for row in rows if row["verdict"] == "current"):
             if any(before[name, use] == after[name, use] == "stale" for use in USES):
                 totals["FAILED"] += 1
                 print("FAILED: trace --all reports", name, "as current")
-        for user, lives in reports.items():
-            found = {(life["name"], it["container"]): it for life in lives for it in life["consumers"]}
+        for user, report in reports.items():
+            found = {(life["name"], it["container"]): it for life in report["items"] for it in life["consumers"]}
             assert found.keys() == before.keys(), found.keys()
             print(f"\n{moment}, {user} user", *verify, "(truth/verdict; ? is uncertain)")
             print(" " * 10, *(f"{use:<17}" for use in USES))
             for name in CHANGES:
                 real = {use: before[name, use] if before[name, use] == after[name, use] else "changed" for use in USES}
                 row = [(real[use], found[name, use]) for use in USES]
-                cells = [f"{held}/{it['verdict']}{'?' * (not it['certain'])}" for held, it in row]
+                cells = [f"{held}/{claim(it)}{'?' * (not it['certain'])}" for held, it in row]
                 print(f"{name:<10}", *(text.ljust(17) for text in cells))
             for cell, it in found.items():
-                right = it["verdict"] in (before[cell], after[cell])
-                result = "right" if right else "unknown" if it["verdict"] == "unknown" else f"false {it['verdict']}"
+                said = claim(it)
+                right = said in (before[cell], after[cell])
+                result = "right" if right else "unknown" if said == "unknown" else f"false {said}"
                 totals[f"{'verified' if verify else 'inferred'}: {result}"] += 1
-                if not right and (verify or it["certain"] or it["verdict"] == "current"):
+                if not right and (verify or it["certain"] or said == "current"):
                     totals["FAILED"] += 1
                     print("FAILED", cell, it)
 
@@ -180,24 +154,24 @@ def set_up() -> None:
 
 
 def change() -> None:
-    write("back", a=NEW)
-    write("restart", a=NEW)
+    write("back", a="new")
+    write("restart", a="new")
     signal("restart")
     until("the restarted containers", lambda: running("restart", 1))
     until("the temporary value", lambda: truth()["back", "volume"] == "current")
     write("label", team="a")
-    write("unrelated", b=NEW)
+    write("unrelated", b="new")
     kubectl("delete", "secret", "recreate")
-    write("recreate", a=NEW)
+    write("recreate", a="new")
     write("back")
-    write("rotate", a=NEW)
+    write("rotate", a="new")
 
 
 def finish_rotation() -> None:
     stale = {f"Deployment/{name}" for (name, _), real in truth().items() if real == "stale"}
-    code, report = coffer("admin", "restart", "secret", *CHANGES, "--verify")
+    code, report = coffer("restart", "secret", *CHANGES, "--verify")
     assert (code, {it["name"] for it in report["workloads"] if it["action"] == "restarted"}) == (0, stale), report
-    code, report = coffer("admin", "trace", "secret", *(name.split("/")[1] for name in stale), "--wait")
+    code, report = coffer("trace", "secret", *(name.split("/")[1] for name in stale), "--wait")
     assert code == 0, report
     assert set(truth().values()) == {"current"}
     print("\nrestart rolled exactly", *sorted(stale), "and after --wait every process has the current value")
@@ -206,7 +180,7 @@ def finish_rotation() -> None:
 def main() -> None:
     totals: Counter[str] = Counter()
     set_up()
-    assert coffer("namespace", "trace", "secret", *CHANGES)[0] == 0
+    assert coffer("trace", "secret", *CHANGES, kubeconfig=USERS["namespace"])[0] == 0
     change()
     settled = time.monotonic() + 2 * SYNC + 1
     compare("just after the change", totals)

@@ -10,10 +10,13 @@ use crate::peers::{install, root, run};
 /// Compares trace's verdicts with what processes hold, on upstream's API server and kubelet.
 pub(crate) fn conformance() -> anyhow::Result<()> {
     let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "syncFrequency: 20s" };
-    Cluster::start(setup)?.supervise(&["python3", "peers/trace/matrix.py"])
+    let mut cluster = Cluster::start(setup)?;
+    // First, because it needs a cluster in which everything else is current.
+    cluster.supervise(&["python3", "peers/trace/rotations.py"])?;
+    cluster.supervise(&["python3", "peers/trace/matrix.py"])
 }
 
-/// Compares `trace -A` with kubectl and measures the monitor, with so many Secrets and as many pods.
+/// Measures `trace -A`, kubectl, the search by value and the monitor, with so many Secrets and as many pods.
 pub(crate) fn bench(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl"])?;
     let coffer = crate::bench::binary()?;

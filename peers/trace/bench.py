@@ -1,8 +1,9 @@
-"""Compares `coffer trace -A` with `kubectl get secrets,pods -A -o json`. Run by `cargo xtask bench trace`.
+"""Compares `coffer trace -A` with `kubectl get` of the same kinds, and times the search by value.
 
-Each pod runs one container that has a variable and a volume from its own Secret. Every tenth container
-started before its Secret was written. Figures are the medians of three runs. `monitor.py` then measures
-`coffer monitor` once.
+Run by `cargo xtask bench trace`. Each pod runs one container that has a variable and a volume from its own
+Secret. Every tenth container started before its Secret was written. Each namespace has a Role that names a
+Secret, and `operators.py` adds custom resources. Figures are the medians of three runs. `monitor.py` then
+measures `coffer monitor` once.
 """
 
 import argparse
@@ -18,17 +19,27 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
+from urllib.parse import urljoin
 
 import monitor
+import operators
 
 PER_NAMESPACE = 100
 RUNS = 3
 RELABELLED = 1000
 MONITOR_MIB = 100
+# The factor by which `trace -A` must beat kubectl at the largest size, in time and in memory.
+FACTOR = 5
+# The first namespace has two Secrets. Custom resources name the current one, and a ConfigMap has a copy of it.
+FIRST, NAMESPACE, TRACED = range(2), "team-0", "app-1"
 # The namespace of each number.
 TEAMS: dict[int, str] = {}
 # The factor by which the cost per object may grow from the smallest size to the largest.
 LINEAR = 1.25
+
+
+def password(name: str) -> str:
+    return name.rjust(32, "x")
 
 
 def pod(name: str, node: str) -> dict[str, Any]:
@@ -43,7 +54,7 @@ def pod(name: str, node: str) -> dict[str, Any]:
 
 
 def connect(pki: str, port: int) -> Callable[..., Any]:
-    """Returns a function that sends one request."""
+    """Returns a function that sends one request. A relative path is in the core group."""
     context = ssl.create_default_context(cafile=f"{pki}/ca.crt")
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.load_cert_chain(f"{pki}/admin.crt", f"{pki}/admin.key")
@@ -51,7 +62,7 @@ def connect(pki: str, port: int) -> Callable[..., Any]:
 
     def send(path: str, body: dict[str, Any], method: str = "POST") -> Any:
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        connection.request(method, f"/api/v1/{path}", json.dumps(body).encode(), {"Content-Type": kind})
+        connection.request(method, urljoin("/api/v1/", path), json.dumps(body).encode(), {"Content-Type": kind})
         response = connection.getresponse()
         assert response.status < 300, response.read()
         return json.load(response)
@@ -60,15 +71,20 @@ def connect(pki: str, port: int) -> Callable[..., Any]:
 
 
 def fill(pki: str, port: int, numbers: range) -> None:
-    """Creates a namespace and a node, with one Secret and one pod for each number."""
+    """Creates a namespace, a node and a bound Role, with one Secret and one pod for each number."""
     send = connect(pki, port)
     team = f"team-{numbers.start}"
     send("namespaces", {"metadata": {"name": team}})
     send("nodes", {"metadata": {"name": team}})
     send(f"namespaces/{team}/serviceaccounts", {"metadata": {"name": "default"}})
+    rbac, reader = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{team}", {"metadata": {"name": "reader"}}
+    rule = {"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"], "resourceNames": [f"app-{numbers.start}"]}
+    send(f"{rbac}/roles", reader | {"rules": [rule]})
+    subject = {"kind": "ServiceAccount", "name": "default", "namespace": team}
+    send(f"{rbac}/rolebindings", reader | {"roleRef": {"kind": "Role", "name": "reader"}, "subjects": [subject]})
     for number in numbers:
         name, TEAMS[number] = f"app-{number}", team
-        data = {"user": "app", "password": name.rjust(32, "x")}
+        data = {"user": "app", "password": password(name)}
         send(f"namespaces/{team}/secrets", {"metadata": {"name": name}, "stringData": data})
         created = send(f"namespaces/{team}/pods", pod(name, team))
         started = created["metadata"]["creationTimestamp"] if number % 10 else "2020-01-01T00:00:00Z"
@@ -76,6 +92,30 @@ def fill(pki: str, port: int, numbers: range) -> None:
         created["status"] |= {"phase": "Running", "containerStatuses": [container]}
         del created["metadata"]["managedFields"]
         send(f"namespaces/{team}/pods/{name}/status", created, "PUT")
+
+
+def prepare(flags: argparse.Namespace) -> list[str]:
+    """Creates what all sizes share, and checks that trace finds it. Returns the kinds that `trace -A` lists."""
+
+    def output(*command: str) -> str:
+        return subprocess.check_output(command, text=True)
+
+    def trace(*arguments: str) -> Any:
+        command = [flags.coffer, "trace", *arguments, "-o", "json"]
+        return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
+
+    fill(flags.pki, flags.port, FIRST)
+    send = connect(flags.pki, flags.port)
+    url = f"postgres://app:{password(TRACED)}@db.example/app"
+    send(f"namespaces/{NAMESPACE}/configmaps", {"metadata": {"name": "copy"}, "data": {"url": url}})
+    established = partial(output, flags.kubectl, "wait", "--for=condition=Established", "--timeout=5m", "crd", "--all")
+    operators.install(send, established, NAMESPACE, TRACED)
+    assert [it["object"] for it in trace("-n", NAMESPACE, TRACED)["copies"]] == ["ConfigMap/copy"]
+    overview = trace("-A")
+    assert [it["references"] for it in overview["secrets"]] == [1, operators.CRDS], overview["secrets"]
+    # The arguments of workloads are a second list of the same kinds.
+    listed = {it["resource"] for it in overview["searched"] if it["result"] == "searched"}
+    return sorted({"secrets"} | {it for it in listed if not it.startswith("arguments of ")})
 
 
 def measure(command: list[str], code: int, ending: str) -> tuple[float, float]:
@@ -94,6 +134,18 @@ def measure(command: list[str], code: int, ending: str) -> tuple[float, float]:
     return statistics.median(seconds), statistics.median(memory)
 
 
+def search_by_value(coffer: str) -> dict[str, float]:
+    """Returns the seconds of each command."""
+    by_name = [coffer, "trace", "-n", NAMESPACE, TRACED]
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(password(TRACED), file=file, flush=True)
+        return {
+            "trace --value-file": measure([coffer, "trace", "--value-file", file.name], 1, "ConfigMap/copy")[0],
+            "trace NAME": measure(by_name, 0, "")[0],
+            "trace NAME --skip-copies": measure([*by_name, "--skip-copies"], 0, "")[0],
+        }
+
+
 def relabel(pki: str, port: int, size: int) -> int:
     """Changes some Secrets and their pods, but no verdict. Returns the number of those Secrets."""
     send, numbers = connect(pki, port), range(min(size, RELABELLED))
@@ -108,6 +160,10 @@ def verdict(holds: bool) -> str:
     return "holds" if holds else "MISSED"
 
 
+def growth(ratio: float) -> str:
+    return f"{ratio:.2f}x  <= {LINEAR}x {verdict(ratio <= LINEAR)}"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     for name in ["coffer", "kubectl", "pki"]:
@@ -119,30 +175,37 @@ def main() -> None:
     if sizes[0] < 2:
         parser.error("a size must be at least 2")
     print(f"{os.cpu_count()} CPUs, load average {os.getloadavg()[0]:.2f}")
+    kinds = prepare(flags)
+    built_in = [it for it in kinds if "." not in it]
+    print(f"kubectl gets {len(kinds) - len(built_in)} custom kinds and", ", ".join(built_in))
     costs, changes = [], []
-    for filled, size in zip([0, *sizes], sizes):
+    for filled, size in zip([len(FIRST), *sizes], sizes):
         chunks = [range(first, min(size, first + PER_NAMESPACE)) for first in range(filled, size, PER_NAMESPACE)]
         with ThreadPoolExecutor(12) as pool:
             list(pool.map(partial(fill, flags.pki, flags.port), chunks))
         expected = f"{size} Secrets: {len(range(0, size, 10))} stale or broken, 0 unknown"
         ours = measure([flags.coffer, "trace", "-A"], 1, expected)
-        theirs = measure([flags.kubectl, "get", "secrets,pods", "-A", "-o", "json"], 0, '"kind": "List"')
+        theirs = measure([flags.kubectl, "get", ",".join(kinds), "-A", "-o", "json"], 0, '"kind": "List"')
         print(f"{f'{size} Secrets and pods':<26}{'kubectl':>10}{'coffer':>10}{'factor':>8}")
-        for what, their, our, target in zip(["time (s)", "peak memory (MiB)"], theirs, ours, [1, 5]):
-            goal = f"  >= {target}x {verdict(target <= their / our)}" if size == sizes[-1] else ""
+        for what, their, our in zip(["time (s)", "peak memory (MiB)"], theirs, ours):
+            goal = f"  >= {FACTOR}x {verdict(FACTOR <= their / our)}" if size == sizes[-1] else ""
             print(f"  {what:<24}{their:>10.2f}{our:>10.2f}{their / our:>8.1f}{goal}", flush=True)
-        costs.append([figure / size for figure in ours])
+        searches = search_by_value(flags.coffer)
+        for what, seconds in searches.items():
+            print(f"  {f'{what} (s)':<34}{seconds:>10.2f}", flush=True)
+        figures = {"time of trace -A": ours[0], "memory of trace -A": ours[1]}
+        figures |= {f"time of {what}": seconds for what, seconds in searches.items()}
+        costs.append({what: figure / size for what, figure in figures.items()})
         watched = monitor.measure(flags.coffer, len(range(0, size, 10)), partial(relabel, flags.pki, flags.port, size))
         changes.append(watched.change_microseconds)
         print(f"  monitor: ready after {watched.ready_seconds:.1f} s, {changes[-1]:.0f} us of CPU per change,", end=" ")
         print(f"peak {watched.peak_mib:.0f} MiB  < {MONITOR_MIB} {verdict(watched.peak_mib < MONITOR_MIB)}", flush=True)
     if len(sizes) > 1:
         ratio = changes[-1] / changes[0]
-        growth = f"{ratio:.2f}x  <= {LINEAR}x {verdict(ratio <= LINEAR)}"
-        print(f"The monitor's CPU per change, largest size to smallest: {growth}")
-    for what, first, last in zip(["time", "memory"], costs[0], costs[-1]) if len(sizes) > 1 else []:
-        growth = f"{last / first:.2f}x  <= {LINEAR}x {verdict(last / first <= LINEAR)}"
-        print(f"Coffer's {what} per object, largest size to smallest: {growth}")
+        print(f"The monitor's CPU per change, largest size to smallest: {growth(ratio)}")
+        for what, first in costs[0].items():
+            ratio = costs[-1][what] / first
+            print(f"The {what} per object, largest size to smallest: {growth(ratio)}")
 
 
 main()

@@ -233,7 +233,7 @@ pub(crate) enum Bench {
     Transform,
     /// Compare a whole template render with External Secrets' engine
     Template,
-    /// Compare trace -A with kubectl
+    /// Compare trace -A with kubectl; measure the search by value and the monitor
     Trace {
         /// Numbers of Secrets and pods; defaults to 1000 and 10000
         sizes: Vec<NonZeroU32>,

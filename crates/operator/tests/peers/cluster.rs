@@ -78,6 +78,9 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     let failed = json!([{"namespace": namespace, "reason": reason}]);
     world.field(&PARENTS, "app", "/status/failedNamespaces", failed).await;
     world.delete(&EXTERNAL_SECRETS, "taken").await;
+    // Its Secret stays for the child. This server has no garbage collector to finish that deletion.
+    world.field(&EXTERNAL_SECRETS, "taken", FINALIZERS, json!(["orphan"])).await;
+    world.patch(&EXTERNAL_SECRETS, "taken", json!({"metadata": {"finalizers": null}})).await;
     world.field(&EXTERNAL_SECRETS, "taken", "/metadata/ownerReferences/0/name", json!("app")).await;
     world.field(&NAMESPACES, &namespace, FINALIZERS, held).await;
 

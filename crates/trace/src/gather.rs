@@ -218,7 +218,8 @@ impl Tracer<'_> {
                 .flat_map(|it| self.holders_of(it)),
         );
         facts.unchecked = facts.acknowledged.holders(holders);
-        let checked: Vec<_> = copies.into_iter().map(|it| self.copy(it).boxed()).collect();
+        let checked: Vec<_> =
+            copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
@@ -336,7 +337,7 @@ impl Tracer<'_> {
             if !keys.is_empty() {
                 return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
             }
-            let life = self.life(&subject, &Inventory::default()).await;
+            let life = self.life(&subject, &Inventory::default(), Acknowledged::default()).await;
             match life.obstacle() {
                 Some(obstacle) => return found(life.verdict, &format!("where {obstacle}")),
                 None if life.not_checked.iter().any(|it| it == judge::SOURCE_VALUE) => {
@@ -349,14 +350,14 @@ impl Tracer<'_> {
     }
 
     /// The report on another Secret's source, and on the consumers that `local` has.
-    async fn life(&self, subject: &Subject, local: &Inventory) -> Life {
-        let facts = self.delivery(subject, local).await;
+    async fn life(&self, subject: &Subject, local: &Inventory, acknowledged: Acknowledged) -> Life {
+        let facts = Facts { acknowledged, ..self.delivery(subject, local).await };
         let conclusion = Judge { subject, inventory: local, options: self.options }.conclude(&facts);
         Trace::new(&subject.key, facts, conclusion).life
     }
 
     /// Adds the copy's own source and, if copies are followed, its consumers.
-    async fn copy(&self, Followed { mut copy, subject }: Followed) -> OtherCopy {
+    async fn copy(&self, Followed { mut copy, subject }: Followed, acknowledged: &Acknowledged) -> OtherCopy {
         let (Self { client, options, .. }, is_sibling) = (*self, copy.kind == CopyKind::SameRemoteKey);
         let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
         let mut local = Inventory::default();
@@ -372,7 +373,7 @@ impl Tracer<'_> {
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
         let source = options.source.clone().filter(|_| is_sibling);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
-        let life = Tracer { options, ..*self }.life(&subject, &local).await;
+        let life = Tracer { options, ..*self }.life(&subject, &local, acknowledged.clone()).await;
         let compared = options.source.is_some() || options.follow_copies;
         copy.keys.extend(life.sources().flat_map(|source| source.differing_keys.clone()));
         let evidence = life.source.as_ref().filter(|_| is_sibling).map(|source| source.evidence.clone());

@@ -9,7 +9,7 @@ use crate::consumers::Holder;
 use crate::copies::CopyKind;
 use crate::facts::Facts;
 use crate::gather::Subject;
-use crate::holders::unchecked;
+use crate::holders::unchecked::{self, Gap};
 use crate::restart::Action;
 use crate::secret::Secret;
 use crate::source::External;
@@ -58,6 +58,11 @@ impl Findings {
     /// `action` is the purpose of the command `fix`.
     fn with_fix(&mut self, severity: Severity, message: String, action: &'static str, fix: &str) {
         self.all.push(Finding { severity, part: self.part, message, action, fix: fix.to_owned() });
+    }
+
+    fn gap(&mut self, Gap { message, flag }: Gap) {
+        let action = if flag.is_empty() { "" } else { "to pass without that, add" };
+        self.with_fix(Undetermined, message, action, &flag);
     }
 
     fn skipped(&mut self, part: &str) {
@@ -274,9 +279,10 @@ impl Judge<'_> {
         if let Some(error) = self.inventory.failure(&kinds::PODS) {
             found.add(Undetermined, format!("the consumers are unknown: {error}"));
         }
-        let failed = failed(&self.inventory.searched).filter(|search| search.resource != kinds::PODS.plural);
-        for Search { resource, message, .. } in failed {
-            found.add(Undetermined, format!("the list of {resource} failed: {message}"));
+        let mut others = self.inventory.searched.clone();
+        others.retain(|search| search.resource != kinds::PODS.plural);
+        for gap in facts.acknowledged.failures(&others, self.options.follow_copies) {
+            found.gap(gap);
         }
         let decisions: BTreeMap<_, _> = facts.decisions.iter().map(|it| (it.workload, it)).collect();
         for group in groups(&facts.holders, |holder| &holder.consumer) {
@@ -419,13 +425,8 @@ impl Judge<'_> {
                 &format!("--acknowledge {}", text::quote(&name)),
             );
         }
-        for (message, list) in facts.acknowledged.gaps(&facts.searched_widely) {
-            found.with_fix(
-                Undetermined,
-                message,
-                "to pass without that, add",
-                &format!("--acknowledge {}", text::quote(&list.to_string())),
-            );
+        for gap in facts.acknowledged.gaps(&self.inventory.searched, &facts.searched_widely) {
+            found.gap(gap);
         }
     }
 }

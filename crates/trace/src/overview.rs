@@ -8,11 +8,11 @@ use kube::{Client, Error};
 use serde::de::IgnoredAny;
 
 use crate::cluster::{Inventory, kinds, list};
-use crate::holders::unchecked::{self, Acknowledged};
+use crate::holders::unchecked::{self, Acknowledged, Gap};
 use crate::holders::{self, Matches};
 use crate::row::row;
 use crate::secret::Secret;
-use crate::{ListedSecret, Listing, Options, Overview, Search, Verdict, judge, text};
+use crate::{ListedSecret, Listing, Options, Overview, Search, Verdict, judge};
 
 /// [`listing`], reduced to the fields of an [`Overview`].
 ///
@@ -96,22 +96,15 @@ fn conclude(
     let verdicts: Vec<Verdict> = secrets.iter().map(|it| it.row.verdict).collect();
     let mut verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
     let mut summary = judge::tally(&verdicts, &not_checked);
-    let failure = judge::failed(&searched)
-        .next()
-        .map(|it| format!("The list of {} failed: {}", it.resource, it.message));
-    let gap = Acknowledged::new(options, namespace, None)
-        .gaps(&matches.searched)
-        .into_iter()
-        .find(|_| options.follow_copies);
-    let gap = gap.map(|(message, list)| {
-        format!(
-            "Unknown: {message}; to pass without that, add --acknowledge {}",
-            text::quote(&list.to_string())
-        )
-    });
-    if let Some(obstacle) = failure.or(gap) {
+    let acknowledged = Acknowledged::new(options, namespace, None);
+    let mut gaps = acknowledged.failures(&searched, options.follow_copies);
+    if options.follow_copies {
+        gaps.extend(acknowledged.gaps(&searched, &matches.searched));
+    }
+    if let Some(Gap { message, flag }) = gaps.first() {
+        let remedy = if flag.is_empty() { "" } else { "; to pass without that, add " };
         verdict = verdict.max(Verdict::Unknown);
-        summary = format!("{obstacle}. {summary}");
+        summary = format!("Unknown: {message}{remedy}{flag}. {summary}");
     }
     searched.extend(matches.searched);
     Listing { verdict, summary, not_checked, searched, secrets }
@@ -129,12 +122,26 @@ mod tests {
     use crate::gather::Subject;
 
     #[test]
-    fn a_failed_list_is_undetermined_and_a_forbidden_one_is_not_checked() {
-        let options = Options::new(Arc::new(SystemClock::new()));
-        for (result, expected) in
-            [(SearchResult::Failed, Verdict::Unknown), (SearchResult::Forbidden, Verdict::Current)]
-        {
-            let searched = vec![Search { resource: "externalsecrets", result, ..Search::default() }];
+    fn an_incomplete_list_counts_as_its_kind_and_the_acknowledgements_say() {
+        use SearchResult::{Failed, Forbidden};
+        use Verdict::{Current, Unknown};
+        for (resource, result, is_waiting, acknowledged, expected) in [
+            ("externalsecrets", Failed, false, "", Unknown),
+            ("externalsecrets", Failed, false, "List/*", Unknown),
+            ("externalsecrets", Failed, true, "List/forbidden", Unknown),
+            ("externalsecrets", Failed, true, "List/externalsecrets", Current),
+            ("externalsecrets", Forbidden, false, "", Current),
+            ("externalsecrets", Forbidden, true, "", Unknown),
+            ("externalsecrets", Forbidden, true, "List/forbidden", Current),
+            ("nodes", Forbidden, true, "", Current),
+            ("events", Forbidden, true, "", Current),
+            ("pods", Failed, true, "List/*", Unknown),
+            ("pods", Forbidden, true, "List/*", Unknown),
+        ] {
+            let mut options = Options::new(Arc::new(SystemClock::new()));
+            options.follow_copies = is_waiting;
+            options.acknowledged.extend(acknowledged.parse());
+            let searched = vec![Search { resource, result, ..Search::default() }];
             let mut inventory = Inventory::default();
             inventory.searched.clone_from(&searched);
             let subject = Subject {
@@ -144,12 +151,20 @@ mod tests {
                 timeline: None,
                 unreadable: false,
             };
-            let facts = Facts { secret: Some(Default::default()), searched, ..Facts::default() };
+            let facts = Facts {
+                secret: Some(Default::default()),
+                searched,
+                acknowledged: Acknowledged::new(&options, "ns", None),
+                ..Facts::default()
+            };
             let life =
                 judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(&facts);
-            let overview = conclude(Vec::new(), inventory, Matches::default(), &options, "");
-            assert_eq!((life.verdict, overview.verdict), (expected, expected));
-            assert!([life.summary, overview.summary].iter().all(|line| line.ends_with("externalsecrets.")));
+            let rows = vec![row(&inventory, &options, &subject.key, Some(&Secret::default().outline()))];
+            let overview = conclude(rows, inventory, Matches::default(), &options, "");
+            assert_eq!((life.verdict, overview.verdict), (expected, expected), "{resource} {acknowledged}");
+            assert!(
+                [life.summary, overview.summary].iter().all(|line| line.ends_with(&format!("{resource}.")))
+            );
         }
     }
 }

@@ -7,9 +7,10 @@ use coffer_model::ObjectRef;
 use serde::Serialize;
 
 use super::{Confidence, Match};
+use crate::cluster::kinds;
 use crate::cluster::references::{Referrer, Usage};
 use crate::secret::Secret;
-use crate::{Options, Search, SearchResult, judge};
+use crate::{Options, Search, SearchResult, judge, text};
 
 /// The annotation of a Secret with acknowledgements, separated by commas.
 pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
@@ -118,22 +119,36 @@ impl Acknowledged {
         self.ignored.iter().any(|it| it.covers(copy, &self.home))
     }
 
-    /// The incomplete lists among `searched` that are not acknowledged, each with a name for that. The forbidden ones
-    /// share a name, because a user of one namespace has many.
-    pub(crate) fn gaps(&self, searched: &[Search]) -> Vec<(String, ObjectRef)> {
-        let list = |name: &str| ObjectRef::new("List", "", name);
-        let failed = judge::failed(searched)
-            .map(|it| (format!("the list of {} failed: {}", it.resource, it.message), list(it.resource)));
-        let forbidden = searched.iter().find(|it| it.result == SearchResult::Forbidden).map(|it| {
-            (
-                format!(
-                    "you may not list everything that can hold the value, such as {} in all namespaces",
-                    it.resource
-                ),
-                list("forbidden"),
+    /// The lists of an inventory that failed. Only one that a wait can do without has a flag, and can be acknowledged.
+    pub(crate) fn failures(&self, inventory: &[Search], is_waiting: bool) -> Vec<Gap> {
+        let gap = |search: &Search| match is_waiting && search.resource != kinds::PODS.plural {
+            true => self.gap(failure(search), search.resource),
+            false => Some(Gap { message: failure(search), flag: String::new() }),
+        };
+        judge::failed(inventory).filter_map(gap).collect()
+    }
+
+    /// The other incomplete lists that block a wait: those of the `wide` searches, and the forbidden ones of the
+    /// `inventory`. The forbidden ones share a name, because a user of one namespace has many.
+    pub(crate) fn gaps(&self, inventory: &[Search], wide: &[Search]) -> Vec<Gap> {
+        let holding =
+            inventory.iter().filter(|it| kinds::HEALTH.iter().all(|kind| kind.plural != it.resource));
+        let forbidden = holding.chain(wide).find(|it| it.result == SearchResult::Forbidden).and_then(|it| {
+            let scope = if it.namespace.is_empty() { "all namespaces" } else { &it.namespace };
+            let example = format!("{} in {scope}", it.resource);
+            self.gap(
+                format!("you may not list everything that can hold the value, such as {example}"),
+                "forbidden",
             )
         });
-        failed.chain(forbidden).filter(|(_, list)| !self.covers(list)).collect()
+        judge::failed(wide).filter_map(|it| self.gap(failure(it), it.resource)).chain(forbidden).collect()
+    }
+
+    /// `None` if the list of this name is acknowledged.
+    fn gap(&self, message: String, name: &str) -> Option<Gap> {
+        let list = ObjectRef::new("List", "", name);
+        let flag = format!("--acknowledge {}", text::quote(&list.to_string()));
+        (!self.covers(&list)).then_some(Gap { message, flag })
     }
 
     /// One item for each object that holds the value, with its surest use.
@@ -150,6 +165,17 @@ impl Acknowledged {
         };
         all.into_iter().map(report).collect()
     }
+}
+
+/// An incomplete list that makes the verdict unknown.
+pub(crate) struct Gap {
+    pub(crate) message: String,
+    /// The flag that lets a wait pass it, or "".
+    pub(crate) flag: String,
+}
+
+fn failure(search: &Search) -> String {
+    format!("the list of {} failed: {}", search.resource, search.message)
 }
 
 /// The known references through which a controller, rather than a pod, receives the value.

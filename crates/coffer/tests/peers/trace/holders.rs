@@ -16,7 +16,8 @@ fn holders_are_found_anywhere_and_block_a_wait_until_acknowledged() {
     };
     ns.kubectl("create namespace apps");
     install(&ns);
-    let scenarios: [Scenario; 4] = [
+    let scenarios: [Scenario; 5] = [
+        a_forbidden_built_in_list_blocks_a_wait,
         each_match_says_how_sure_it_is,
         a_wait_needs_an_acknowledgement,
         users_extend_the_table,
@@ -132,4 +133,25 @@ fn a_restricted_user_gets_field_names_and_the_gaps(ns: &Namespace<'_>) {
     for gap in ["some custom resources", "the schemas of custom resources", "RBAC rules", "copies by value"] {
         assert!(gaps.contains(&gap.into()), "{gap}: {gaps:?}");
     }
+}
+
+fn a_forbidden_built_in_list_blocks_a_wait(ns: &Namespace<'_>) {
+    let user = "no-ingresses";
+    let mut resources = Vec::from_iter(
+        ns.kubectl("api-resources --verbs=list -o name")
+            .lines()
+            .map(|line| line.split('.').next().unwrap_or_default().to_owned()),
+    );
+    resources.retain(|it| !["ingresses", "nodes", "events"].contains(&it.as_str()));
+    resources.extend(["gitrepositories", "certificates", "clusters", "servicemonitors"].map(str::to_owned));
+    ns.apply(&json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": user},
+        "rules": [{"apiGroups": ["*"], "resources": resources, "verbs": ["get", "list"]}]}));
+    ns.kubectl(&format!("create clusterrolebinding {user} --clusterrole={user} --user={user}"));
+    until("the role", || (ns.server.kubectl().run(&["get", "pods", "--as", user]).code == 0).then_some(()));
+    ns.server.pki().certificate(user, user, &[], &[]);
+    let ns = Namespace { kubeconfig: ns.server.pki().kubeconfig(user, ns.server.url()), ..ns.clone() };
+    for target in ["tls", "--all"] {
+        drop(ns.wait(target, "such as ingresses in all namespaces"));
+    }
+    ns.expect("trace tls --wait --acknowledge List/forbidden", 0, &["ingresses"]);
 }

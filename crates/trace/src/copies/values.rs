@@ -23,6 +23,7 @@ pub(super) const MIN_BYTES: usize = 8;
 const MIN_WORD_BYTES: usize = 16;
 /// The bytes of a gzipped value that are searched.
 const MAX_UNPACKED: u64 = 16 << 20;
+const QUOTES: [u8; 2] = *b"\"'";
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 
@@ -37,10 +38,11 @@ pub struct Value(SecretBytes);
 pub struct TooShort;
 
 impl Value {
-    /// The values that a file can stand for: its text and, if that is base64 as in a manifest, the decoded bytes.
+    /// The values that a file can stand for: its text with and without quotes and, if that is base64 as in a
+    /// manifest, the decoded bytes.
     ///
     /// # Errors
-    /// If the text has fewer than 8 bytes.
+    /// If the text has fewer than 8 bytes without its quotes.
     pub fn from_file(file: &[u8]) -> Result<Vec<Self>, TooShort> {
         let text = match file {
             [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
@@ -52,21 +54,30 @@ impl Value {
             }
             _ => Self::new(file)?,
         };
-        let encoded =
-            SecretBytes::new(text.0.expose().iter().copied().filter(|byte| !b"\n=".contains(byte)).collect());
-        let decoded = STANDARD_NO_PAD
-            .decode(&encoded)
-            .ok()
-            .and_then(|bytes| Self::new(SecretBytes::new(bytes).expose()).ok());
-        let unquoted = match text.0.expose() {
-            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => Self::new(inner).ok(),
-            _ => None,
-        };
-        let forms = Vec::from_iter([text].into_iter().chain(decoded).chain(unquoted));
+        let mut forms = vec![text.clone()];
+        if let Some(inner) = text.unquoted() {
+            forms.push(Self::new(inner)?);
+            forms.extend(Self::new(unescaped(inner).expose()));
+        }
+        forms.dedup();
+        forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
         Ok(forms.iter().filter_map(Self::password).chain(forms.iter().cloned()).collect())
     }
 
-    /// The password of a URL or of a connection string with `password=`, if it is distinctive.
+    fn unquoted(&self) -> Option<&[u8]> {
+        match self.0.expose() {
+            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => Some(inner),
+            _ => None,
+        }
+    }
+
+    fn decoded(&self) -> Option<Self> {
+        let digits = self.0.expose().iter().copied().filter(|byte| !b"\n=".contains(byte));
+        let bytes = STANDARD_NO_PAD.decode(SecretBytes::new(digits.collect())).ok()?;
+        Self::new(SecretBytes::new(bytes).expose()).ok()
+    }
+
+    /// The password of a URL or of a text with `password=`, or a value without its quotes, if it is distinctive.
     fn password(&self) -> Option<Self> {
         let text = self.0.expose();
         let after = |start: usize, ends: &[u8]| text[start..].split(|byte| ends.contains(byte)).next();
@@ -78,9 +89,16 @@ impl Value {
         let assigned = || {
             let name = b"password=";
             let at = text.windows(name.len()).position(|it| it.eq_ignore_ascii_case(name))?;
-            after(at + name.len(), b";& \n").map(<[u8]>::to_vec)
+            let (before, rest) = text.split_at(at + name.len());
+            let word = || {
+                // The quote of `DSN="host=db password=WORD"` is no part of the word.
+                let is_open = |quote: &u8| memchr::memchr_iter(*quote, before).count() % 2 == 1;
+                let ends = Vec::from_iter(QUOTES.into_iter().filter(is_open).chain(*b";& \n"));
+                after(before.len(), &ends)
+            };
+            in_quotes(rest).or_else(word).map(<[u8]>::to_vec)
         };
-        Self::distinctive(&in_url().or_else(assigned)?.into())
+        Self::distinctive(&in_url().or_else(assigned).or_else(|| self.unquoted().map(<[u8]>::to_vec))?.into())
     }
 
     /// PowerShell's redirection writes this encoding.
@@ -126,6 +144,13 @@ impl Value {
             number(other.expose()) * memmem::find_iter(view, other.expose()).count() < number(view)
         })
     }
+}
+
+/// The content of the quotes with which `text` starts.
+fn in_quotes(text: &[u8]) -> Option<&[u8]> {
+    let (quote, rest) = text.split_first().filter(|(first, _)| QUOTES.contains(first))?;
+    let end = memchr::memchr_iter(*quote, rest).find(|at| !rest[..*at].ends_with(b"\\"))?;
+    Some(&rest[..end])
 }
 
 impl fmt::Debug for Value {
@@ -389,6 +414,28 @@ mod tests {
         let utf16 = Vec::from_iter("\u{feff}pässword\r\n".encode_utf16().flat_map(u16::to_le_bytes));
         for file in ["\u{feff}pässword\r\n".as_bytes(), &utf16, STANDARD.encode("pässword\n").as_bytes()] {
             assert!(Value::from_file(file).unwrap().contains(&value("pässword")));
+        }
+    }
+
+    #[test]
+    fn a_file_can_come_from_jq() {
+        for file in [format!("\"{}\"\n", STANDARD.encode("pass\"word")), r#""pass\"word""#.to_owned()] {
+            assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value("pass\"word")), "{file}");
+        }
+        assert!(Value::from_file(b"'hunter2'").is_err());
+    }
+
+    #[test]
+    fn quotes_are_no_part_of_a_password() {
+        for (text, password) in [
+            ("DB_PASSWORD=\"s3cret-001\"\nA=\"b\"", "s3cret-001"),
+            ("Password='s3cret; 001';Server=h", "s3cret; 001"),
+            ("DSN=\"host=h password=s3cret-001\"", "s3cret-001"),
+            ("\"s3cret-001\"", "s3cret-001"),
+            ("password=s3cret'001", "s3cret'001"),
+            ("password='s3cret-001", "'s3cret-001"),
+        ] {
+            assert_eq!(value(text).password(), Some(value(password)), "{text}");
         }
     }
 

@@ -32,6 +32,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         through_a_push_secret,
         inside_a_pod_spec,
         behind_a_mirror,
+        in_quotes,
     ];
     std::thread::scope(|scope| {
         for scenario in scenarios {
@@ -225,4 +226,15 @@ fn behind_a_mirror(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     synced(hub, "behind", "ahead", "k", "1");
     write(spoke, "behind", "1", json!({format!("{REFLECTOR}/reflects"): "hub/behind"}));
     spoke.expect("trace behind", 1, &["from hub/behind, where ExternalSecret/behind"]);
+}
+
+fn in_quotes(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "env-file", "DB_PASSWORD=\"quoted-001\"", json!({}));
+    write(spoke, "unquoted", "pg://app:quoted-001@db/app", json!({}));
+    write(hub, "env-file", "DB_PASSWORD=\"quoted-002\"", json!({}));
+    assert_eq!(copies(hub, "env-file"), ["spoke Secret/unquoted oldValue stale"]);
+    let secret: Value = serde_json::from_str(&spoke.kubectl("get secret unquoted -ojson")).expect("JSON");
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, secret["data"]["a"].to_string()).expect("written");
+    hub.expect(&format!("trace --value-file {}", file.path().display()), 1, &["Secret/unquoted"]);
 }

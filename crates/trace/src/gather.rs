@@ -209,8 +209,10 @@ impl Tracer<'_> {
         facts.origin = self.origin(secret).await;
         facts.matches = self.matches_of(subject);
         facts.acknowledged = Acknowledged::new(options, &key.namespace, secret);
-        let mut holders: Vec<Match> =
-            unchecked::among(&facts.referrers).chain(facts.matches.clone()).collect();
+        let mut holders: Vec<Match> = unchecked::among(&facts.referrers)
+            .chain(facts.matches.clone())
+            .chain(scan.unsearched())
+            .collect();
         holders.extend(
             copies
                 .iter()

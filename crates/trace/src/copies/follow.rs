@@ -268,9 +268,7 @@ pub(crate) fn lacking(source: &SecretMap, keys: &[String], copy: Option<&Secret>
     /// The values that are searched for under other keys. The rest have to be under the same key.
     const MAX_MOVED: usize = 100;
     let data = copy.map(|copy| &copy.data);
-    let views = LazyCell::new(|| {
-        Vec::from_iter(data.into_iter().flatten().map(|(_, value)| Views::new(value.expose())))
-    });
+    let views = LazyCell::new(|| data.map(Views::of).unwrap_or_default());
     let values = keys.iter().filter_map(|key| source.get_key_value(key));
     let differing = values.filter(|(key, value)| data.and_then(|data| data.get(*key)) != Some(value));
     let lacked =

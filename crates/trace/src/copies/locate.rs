@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::manifests::{self, LAST_APPLIED};
 use super::scan::{self, HELM_RELEASE};
-use super::values::{Value, Views};
+use super::values::{MAX_UNPACKED, Value, Views};
 use crate::cluster::{Inventory, kinds};
 use crate::secret::Secret;
 use crate::text::count;
@@ -56,10 +56,18 @@ pub fn locate<'a>(
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
         let (mut found, mut unread) = (Vec::new(), Vec::new());
-        let mut visit = |kind: &str, object: &Secret| match keys_with(values, object) {
-            Some(keys) if keys.is_empty() => {}
-            Some(keys) => found.push((kind.to_owned(), object.key(), keys)),
-            None => unread.push(format!("the Helm revision {}", object.key())),
+        let mut visit = |kind: &str, object: &Secret| {
+            let key = object.key();
+            let Some((keys, is_cut)) = keys_with(values, object) else {
+                return unread.push(format!("the Helm revision {key}"));
+            };
+            unread
+                .extend(is_cut.then(|| {
+                    format!("the gzipped values of {kind} {key} beyond {} MiB", MAX_UNPACKED >> 20)
+                }));
+            if !keys.is_empty() {
+                found.push((kind.to_owned(), key, keys));
+            }
         };
         let searched = scan::each(client, namespace, &mut visit).await;
         unread.extend(judge::unsearched(&searched));
@@ -95,24 +103,19 @@ pub fn locate<'a>(
     })
 }
 
-/// `None` for a Helm revision that cannot be unpacked.
-fn keys_with(values: &[Value], object: &Secret) -> Option<Vec<String>> {
+/// Also whether a gzipped value was cut. `None` for a Helm revision that cannot be unpacked.
+fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
     let release = match object.data.get("release").filter(|_| object.secret_type == HELM_RELEASE) {
         Some(packed) => Some(manifests::unpack_release(packed)?),
         None => None,
     };
     let mut entries = match &release {
         Some(release) => vec![("release", Views::new(release.expose()))],
-        None => scan::views(object),
+        None => Views::of(&object.data),
     };
     entries.extend(object.annotation(LAST_APPLIED).map(|text| (LAST_APPLIED, Views::new(text.as_bytes()))));
-    Some(
-        entries
-            .iter()
-            .filter(|(_, views)| values.iter().any(|it| it.is_in(views)))
-            .map(|(key, _)| (*key).to_owned())
-            .collect(),
-    )
+    let found = entries.iter().filter(|(_, views)| values.iter().any(|it| it.is_in(views)));
+    Some((found.map(|(key, _)| (*key).to_owned()).collect(), entries.iter().any(|(_, views)| views.is_cut)))
 }
 
 fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {

@@ -11,9 +11,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use serde_json::Value as Json;
 
-use super::values::{Contained, Needles, Views};
+use super::values::{Contained, MAX_UNPACKED, Needles, Views};
 use crate::cluster::object::{Object, items, string};
 use crate::cluster::{kinds, list};
+use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
 use crate::{ReferenceTable, Search, SearchResult};
 
@@ -75,10 +76,6 @@ fn literals(pod_spec: &Json) -> SecretMap {
     data
 }
 
-pub(super) fn views(object: &Secret) -> Vec<(&str, Views<'_>)> {
-    object.data.iter().map(|(key, value)| (key.as_str(), Views::new(value.expose()))).collect()
-}
-
 /// What one pass over the cluster found.
 #[derive(Default)]
 pub(crate) struct Scan {
@@ -86,6 +83,8 @@ pub(crate) struct Scan {
     pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
     /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
+    /// The objects whose gzipped values are too large to search in full.
+    cut: BTreeSet<ObjectRef>,
     pub(crate) searched: Vec<Search>,
 }
 
@@ -102,7 +101,10 @@ impl Scan {
             if object.secret_type == HELM_RELEASE {
                 return;
             }
-            let (key, entries) = (object.key(), views(object));
+            let (key, entries) = (object.key(), Views::of(&object.data));
+            if entries.iter().any(|(_, views)| views.is_cut) {
+                scan.cut.insert(ObjectRef::new(kind, &key.namespace, &key.name));
+            }
             for (needles, contained) in needles.iter().zip(&mut scan.contained) {
                 let found = needles.search(&entries);
                 if !(found.current.is_empty() && found.old.is_empty()) {
@@ -118,6 +120,16 @@ impl Scan {
         };
         let searched = each(client, namespace, &mut visit).await;
         Self { searched, ..scan }
+    }
+
+    /// The objects that may hold any value, because a part of them was not searched.
+    pub(crate) fn unsearched(&self) -> impl Iterator<Item = Match> {
+        self.cut.iter().map(|object| Match {
+            object: object.clone(),
+            usage: format!("its gzipped values exceed {} MiB", MAX_UNPACKED >> 20),
+            confidence: Confidence::Possible,
+            holds: true,
+        })
     }
 
     /// Whether the Secrets of all namespaces were read.

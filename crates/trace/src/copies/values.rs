@@ -7,6 +7,7 @@ use std::io::Read as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use coffer_model::ObjectRef;
+use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
 use flate2::read::GzDecoder;
@@ -21,8 +22,8 @@ use crate::gather::Subject;
 pub(super) const MIN_BYTES: usize = 8;
 /// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
 const MIN_WORD_BYTES: usize = 16;
-/// The bytes of a gzipped value that are searched.
-const MAX_UNPACKED: u64 = 16 << 20;
+/// The bytes that are unpacked from all gzipped values of one object.
+pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 const QUOTES: [u8; 2] = *b"\"'";
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
@@ -163,11 +164,26 @@ impl fmt::Debug for Value {
 pub(super) struct Views<'a> {
     plain: &'a [u8],
     decoded: Vec<SecretBytes>,
+    /// Whether only the start of it was unpacked.
+    pub(super) is_cut: bool,
 }
 
 impl<'a> Views<'a> {
     pub(super) fn new(plain: &'a [u8]) -> Self {
-        let unpacked = gunzipped(plain, MAX_UNPACKED);
+        Self::within(plain, &mut { MAX_UNPACKED })
+    }
+
+    /// The values of one object, by key.
+    pub(super) fn of(data: &'a SecretMap) -> Vec<(&'a str, Self)> {
+        let mut budget = MAX_UNPACKED;
+        data.iter().map(|(key, value)| (key.as_str(), Self::within(value.expose(), &mut budget))).collect()
+    }
+
+    fn within(plain: &'a [u8], budget: &mut u64) -> Self {
+        let unpacked = gunzipped(plain, *budget + 1);
+        let size = unpacked.as_ref().map_or(0, |it| it.len() as u64);
+        let is_cut = *budget < size;
+        *budget = budget.saturating_sub(size);
         let text = unpacked.as_ref().map_or(plain, SecretBytes::expose);
         let unquoted = text.contains(&b'\\').then(|| unescaped(text));
         let runs = unquoted
@@ -182,7 +198,7 @@ impl<'a> Views<'a> {
         );
         decoded.extend(without_entities(text));
         decoded.extend(unpacked.into_iter().chain(unquoted));
-        let mut views = Self { plain, decoded };
+        let mut views = Self { plain, decoded, is_cut };
         let lines = Vec::from_iter(views.all().filter(|view| view.contains(&b'\n')).map(unindented));
         views.decoded.extend(lines);
         views
@@ -251,12 +267,12 @@ fn unescaped(mut rest: &[u8]) -> SecretBytes {
 }
 
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
-pub(super) fn has(copy: &[Views<'_>], value: &SecretBytes) -> bool {
+pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     match Value::new(value.expose()) {
-        Ok(value) => copy.iter().any(|views| value.is_in(views)),
+        Ok(value) => copy.iter().any(|(_, views)| value.is_in(views)),
         Err(_) => {
             value.is_empty()
-                || copy.iter().any(|views| views.plain.trim_ascii() == value.expose().trim_ascii())
+                || copy.iter().any(|(_, views)| views.plain.trim_ascii() == value.expose().trim_ascii())
         }
     }
 }
@@ -407,6 +423,22 @@ mod tests {
         let file = "key: |\r\n    BEGIN\r\n      abc\r\n    END\r\n".as_bytes();
         flate2::read::GzEncoder::new(file, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
         assert!(key.is_in(&Views::new(file)) && key.is_in(&Views::new(&packed)));
+    }
+
+    #[test]
+    fn the_keys_of_an_object_share_the_limit_of_gzip() {
+        let packed = |size: u64| {
+            let mut packed = Vec::new();
+            let text = std::io::repeat(b'-').take(size);
+            flate2::read::GzEncoder::new(text, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
+            SecretBytes::new(packed)
+        };
+        let data = SecretMap::from_iter(
+            [("a", MAX_UNPACKED - 100), ("b", 100), ("c", 100)]
+                .map(|(key, size)| (key.to_owned(), packed(size))),
+        );
+        let views = Views::of(&data).into_iter().map(|(_, it)| (it.is_cut, value("--------").is_in(&it)));
+        assert_eq!(Vec::from_iter(views), [(false, true), (false, true), (true, false)]);
     }
 
     #[test]

@@ -40,6 +40,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
             scope.spawn(move || scenario(hub, spoke));
         }
     });
+    // Last, because it blocks every wait.
+    beyond_the_limit_of_gzip(&hub, &spoke);
 }
 
 fn write(ns: &Namespace<'_>, name: &str, value: &str, annotations: Value) {
@@ -237,4 +239,21 @@ fn in_quotes(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, secret["data"]["a"].to_string()).expect("written");
     hub.expect(&format!("trace --value-file {}", file.path().display()), 1, &["Secret/unquoted"]);
+}
+
+fn beyond_the_limit_of_gzip(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [large, value] = ["large.gz", "value"].map(|name| directory.path().join(name).display().to_string());
+    let file = std::fs::File::create(&large).expect("a file");
+    let mut packer = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+    std::io::Write::write_all(&mut packer, &vec![b'-'; 9 << 20]).expect("written");
+    packer.finish().expect("written");
+    spoke.kubectl(&format!("create configmap large --from-file=a={large} --from-file=b={large}"));
+    std::fs::write(&value, "nowhere-001").expect("written");
+    hub.expect(&format!("trace --value-file {value}"), 4, &["ConfigMap spoke/large beyond 16 MiB"]);
+    write(hub, "alone", "1", json!({}));
+    drop(hub.wait(
+        "alone",
+        "exceed 16 MiB); if it does not need the old value, add: --acknowledge spoke:ConfigMap/large",
+    ));
 }

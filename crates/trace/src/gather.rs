@@ -335,7 +335,7 @@ impl Tracer<'_> {
             let Some(Secret { data, .. }) = &subject.secret else {
                 return found(Verdict::Unknown, "which does not exist");
             };
-            let keys = follow::lacking(data, &Vec::from_iter(data.keys().cloned()), Some(mirror));
+            let keys = Vec::from_iter(follow::differing(data, data.keys(), Some(&mirror.data)).cloned());
             if !keys.is_empty() {
                 return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
             }

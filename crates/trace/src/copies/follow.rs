@@ -41,8 +41,7 @@ impl Followed {
             copy.add(Verdict::Current, &known);
         }
         let Some(subject) = &self.subject else { return };
-        let lacked =
-            links.iter().map(|link| (link.otherwise, lacking(source, &link.keys, subject.secret.as_ref())));
+        let lacked = links.iter().map(|link| (link.otherwise, link.lacking(source, subject.secret.as_ref())));
         let (verdicts, keys): (Vec<_>, Vec<_>) = lacked.filter(|(_, keys)| !keys.is_empty()).unzip();
         if let Some(verdict) = verdicts.into_iter().max() {
             copy.keys = keys.concat().into_iter().collect::<BTreeSet<_>>().into_iter().collect();
@@ -69,6 +68,24 @@ struct Link {
 impl Link {
     fn new(kind: CopyKind, target: ObjectKey, through: String) -> Self {
         Self { kind, target, through, keys: Vec::new(), otherwise: Verdict::Stale, may_be_elsewhere: false }
+    }
+
+    /// Those of its keys whose values in `source` the `copy` does not have.
+    fn lacking(&self, source: &SecretMap, copy: Option<&Secret>) -> Vec<String> {
+        /// The values that are searched for under other keys. The rest have to be under the same key.
+        const MAX_MOVED: usize = 100;
+        let data = copy.map(|copy| &copy.data);
+        let views = LazyCell::new(|| data.map(Views::of).unwrap_or_default());
+        // Only a refresh since the change shows that the copy is meant to have another key's value there.
+        let is_swapped = |key: &String| {
+            let own = data.and_then(|data| data.get(key)).filter(|_| self.otherwise == Verdict::Stale);
+            own.is_some_and(|own| source.values().any(|it| it == own))
+        };
+        let may_move = |at: usize| self.kind != CopyKind::Mirror && at < MAX_MOVED;
+        let lacked = differing(source, &self.keys, data).enumerate();
+        let lacked = lacked
+            .filter(|(at, key)| !may_move(*at) || is_swapped(key) || !values::has(&views, &source[*key]));
+        lacked.map(|(_, key)| key.clone()).collect()
     }
 }
 
@@ -263,15 +280,14 @@ fn pushed(push: &Push, changed: Option<i64>) -> (Verdict, &'static str) {
     }
 }
 
-/// Those `keys` of `source` whose values `copy` does not have.
-pub(crate) fn lacking(source: &SecretMap, keys: &[String], copy: Option<&Secret>) -> Vec<String> {
-    /// The values that are searched for under other keys. The rest have to be under the same key.
-    const MAX_MOVED: usize = 100;
-    let data = copy.map(|copy| &copy.data);
-    let views = LazyCell::new(|| data.map(Views::of).unwrap_or_default());
-    let values = keys.iter().filter_map(|key| source.get_key_value(key));
-    let differing = values.filter(|(key, value)| data.and_then(|data| data.get(*key)) != Some(value));
-    let lacked =
-        differing.enumerate().filter(|(at, (_, value))| MAX_MOVED <= *at || !values::has(&views, value));
-    lacked.map(|(_, (key, _))| key.clone()).collect()
+/// Those `keys` under which `copy` does not have the value of `source`.
+pub(crate) fn differing<'a>(
+    source: &'a SecretMap,
+    keys: impl IntoIterator<Item = &'a String>,
+    copy: Option<&'a SecretMap>,
+) -> impl Iterator<Item = &'a String> {
+    let differs = move |key: &&String| {
+        source.get(*key).is_some_and(|it| copy.and_then(|copy| copy.get(*key)) != Some(it))
+    };
+    keys.into_iter().filter(differs)
 }

@@ -270,10 +270,7 @@ fn unescaped(mut rest: &[u8]) -> SecretBytes {
 pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     match Value::new(value.expose()) {
         Ok(value) => copy.iter().any(|(_, views)| value.is_in(views)),
-        Err(_) => {
-            value.is_empty()
-                || copy.iter().any(|(_, views)| views.plain.trim_ascii() == value.expose().trim_ascii())
-        }
+        Err(_) => copy.iter().any(|(_, views)| views.plain.trim_ascii() == value.expose().trim_ascii()),
     }
 }
 
@@ -367,9 +364,12 @@ impl Needles {
         for (name, views) in entries {
             let is_old = |(key, value): &(Option<String>, Value)| {
                 let successor = key.as_ref().map(|key| self.current.get(key));
-                // A value that moved to another key, such as `previous`, belongs into an up-to-date copy.
+                // A value that moved to another key, such as `previous`, belongs into an up-to-date copy, but not
+                // under the key that it has left.
+                let has_new =
+                    |new: &Value| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
                 let has_moved = || {
-                    successor.is_some_and(|it| it.is_none_or(has))
+                    successor.is_some_and(|it| it.is_none_or(has_new))
                         && self.current.values().any(|it| it == value)
                 };
                 let extension = || self.current.values().find(|it| it.extends(value));

@@ -25,6 +25,11 @@ fn copies_are_found_and_followed_to_their_consumers() {
     }
     hub.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(hub.operator("--install-crds"));
+    store(
+        &hub,
+        "hub",
+        json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
+    );
     let scenarios = [
         by_value,
         mirrors,
@@ -32,6 +37,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
         through_a_push_secret,
         inside_a_pod_spec,
         behind_a_mirror,
+        with_swapped_keys,
+        with_an_emptied_value,
         in_quotes,
     ];
     std::thread::scope(|scope| {
@@ -168,11 +175,6 @@ fn store(ns: &Namespace<'_>, name: &str, provider: Value) {
 }
 
 fn through_the_kubernetes_provider(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
-    store(
-        hub,
-        "hub",
-        json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
-    );
     write(hub, "shared", "2", json!({}));
     synced(spoke, "pulled", "hub", "shared", "1");
     synced(spoke, "unrelated", "hub", "other", "1");
@@ -256,4 +258,31 @@ fn beyond_the_limit_of_gzip(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         "alone",
         "exceed 16 MiB); if it does not need the old value, add: --acknowledge spoke:ConfigMap/large",
     ));
+}
+
+fn with_swapped_keys(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let set = |ns: &Namespace<'_>, name: &str, [a, b]: [&str; 2]| {
+        ns.kubectl(&format!("patch secret {name} -p {}", json!({"stringData": {"a": a, "b": b}})));
+    };
+    write(hub, "swap", "", json!({}));
+    write(spoke, "swap-by-hand", "", json!({}));
+    write(spoke, "swap-mirror", "", json!({format!("{REFLECTOR}/reflects"): "hub/swap"}));
+    synced(spoke, "swap-pulled", "hub", "swap", "");
+    for (ns, name) in [(hub, "swap"), (spoke, "swap-by-hand"), (spoke, "swap-mirror"), (spoke, "swap-pulled")]
+    {
+        set(ns, name, ["swapped-2", "swapped-1"]);
+    }
+    set(hub, "swap", ["swapped-1", "swapped-2"]);
+    let expected = ["by-hand oldValue", "mirror mirror", "pulled kubernetesProvider"];
+    assert_eq!(copies(hub, "swap"), expected.map(|it| format!("spoke Secret/swap-{it} stale")));
+    hub.expect("trace swap --skip-copies", 1, &["it lacks the current value of key a"]);
+    spoke.expect("trace swap-mirror --skip-copies", 1, &["from hub/swap, which differs in keys a"]);
+}
+
+fn with_an_emptied_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "empty", "", json!({}));
+    write(spoke, "empty-mirror", "1", json!({format!("{REFLECTOR}/reflects"): "hub/empty"}));
+    synced(spoke, "empty-pulled", "hub", "empty", "1");
+    let expected = ["mirror mirror", "pulled kubernetesProvider"];
+    assert_eq!(copies(hub, "empty"), expected.map(|it| format!("spoke Secret/empty-{it} stale")));
 }

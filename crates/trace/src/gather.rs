@@ -97,11 +97,7 @@ pub fn report<'a>(
         let (needles, scan) = match &options.value_search {
             Some(search) => {
                 let needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
-                let mut scan = Scan::read(client, namespace, table, &needles).await;
-                subjects
-                    .iter()
-                    .zip(&mut scan.contained)
-                    .for_each(|(it, found)| search.recall(&it.key, found));
+                let scan = Scan::read(client, namespace, table, &needles).await;
                 (needles, scan)
             }
             None => Default::default(),

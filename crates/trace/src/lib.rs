@@ -87,6 +87,7 @@ pub struct Options {
     /// Whether to read variables and files in the containers, through exec.
     pub verify: bool,
     /// Whether the consumers of copies, and the holders and copies that cannot be evaluated, count towards the verdict.
+    /// These options and their clones then remember each copy, so use new ones for each wait.
     pub follow_copies: bool,
     /// The search of all Secrets and ConfigMaps for the values and for mirrors. With `None`, they are not read.
     pub value_search: Option<Arc<ValueSearch>>,
@@ -111,6 +112,8 @@ pub struct Options {
     pub at_rest: BTreeMap<String, Option<(i64, AtRest)>>,
     /// Flags that suggested commands need to reach the same cluster, such as `--context`.
     pub connection_flags: Vec<String>,
+    /// The copies that earlier traces with `follow_copies` have found.
+    pub(crate) copies: Arc<copies::memory::Memory>,
 }
 
 impl Options {
@@ -133,6 +136,7 @@ impl Options {
             expiry_warning: Duration::from_secs(30 * 86_400),
             at_rest: BTreeMap::new(),
             connection_flags: Vec::new(),
+            copies: Arc::default(),
         }
     }
 

@@ -32,6 +32,26 @@ pub(crate) struct Followed {
 }
 
 impl Followed {
+    fn unread(object: &ObjectRef) -> Self {
+        let copy =
+            OtherCopy { verdict: Verdict::Current, ..OtherCopy::new(CopyKind::SameValue, object.clone()) };
+        Self { copy, subject: None }
+    }
+
+    /// Explains a copy from an earlier attempt, which had the values `declared` when it last was a declared one.
+    fn recall(&mut self, source: &SecretMap, declared: Option<&SecretMap>) {
+        let secret = self.subject.as_ref().and_then(|it| it.secret.as_ref());
+        if self.copy.message.is_empty() {
+            self.copy.add(Verdict::Current, "it was a copy earlier in this wait");
+        }
+        if let Some(secret) = secret.filter(|it| !self.copy.kind.is_declared() && Some(&it.data) == declared)
+        {
+            let keys = source.keys().cloned().collect();
+            let link = Link::new(CopyKind::SameValue, secret.key(), String::new());
+            self.compare(source, &[&Link { keys, otherwise: Verdict::Unknown, ..link }]);
+        }
+    }
+
     /// Applies the `links` from a Secret with the values `source` to this copy.
     fn compare(&mut self, source: &SecretMap, links: &[&Link]) {
         let copy = &mut self.copy;
@@ -105,10 +125,13 @@ impl Follower<'_> {
             links.push(Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}")));
         }
         let contained = || self.scan.contained.get(index).into_iter().flatten();
-        let secrets = contained().filter(|(it, _)| self.options.follow_copies && it.kind == SECRETS.kind);
-        let equal = secrets.map(|(it, _)| ObjectKey::new(it.namespace.clone().unwrap_or_default(), &it.name));
+        let earlier = self.options.copies.recall(&root.key);
+        let objects = contained().map(|(it, _)| it).chain(earlier.keys());
+        let secrets = objects.filter(|it| self.options.follow_copies && it.kind == SECRETS.kind);
+        let equal = secrets.map(|it| ObjectKey::new(it.namespace.clone().unwrap_or_default(), &it.name));
         links.extend(equal.map(|target| Link::new(CopyKind::SameValue, target, String::new())));
-        let mut pending = vec![(root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default(), links)];
+        let current = root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
+        let mut pending = vec![(current.clone(), links)];
         while let Some((data, mut links)) = pending.pop() {
             links.retain(|link| link.target != root.key);
             let mut by_target = BTreeMap::<_, Vec<_>>::new();
@@ -146,23 +169,25 @@ impl Follower<'_> {
         }
         let own = OtherCopy::secret(CopyKind::SameValue, &root.key).object;
         for (object, keys) in contained().filter(|(object, keys)| **object != own || !keys.old.is_empty()) {
-            let copy = OtherCopy {
-                verdict: Verdict::Current,
-                ..OtherCopy::new(CopyKind::SameValue, object.clone())
-            };
-            let copy = &mut found.entry(object.clone()).or_insert(Followed { copy, subject: None }).copy;
+            let copy = &mut found.entry(object.clone()).or_insert_with(|| Followed::unread(object)).copy;
             if !keys.old.is_empty() {
                 copy.add(Verdict::Stale, &format!("an old value is in {}", text::keys(&keys.old)));
                 if copy.kind == CopyKind::SameValue {
                     (copy.kind, copy.keys) = (CopyKind::OldValue, keys.old.clone());
                 }
-            } else if keys.current.is_empty() {
-                copy.add(Verdict::Current, "it had an old value earlier in this wait");
             } else if copy.kind == CopyKind::SameValue {
                 copy.add(Verdict::Current, &format!("a current value is in {}", text::keys(&keys.current)));
             }
         }
-        found.into_values().collect()
+        for (object, values) in earlier.iter().filter(|(object, _)| **object != own) {
+            let followed = found.entry(object.clone()).or_insert_with(|| Followed::unread(object));
+            followed.recall(&current, values.as_ref());
+        }
+        let found = Vec::from_iter(found.into_values());
+        if self.options.follow_copies {
+            self.options.copies.remember(&root.key, &found);
+        }
+        found
     }
 
     /// Reads the targets that are new.

@@ -2,10 +2,12 @@
 //!
 //! `scan` compares the `values` with all Secrets and ConfigMaps. `remote` finds the Secrets that stores connect with
 //! this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
+//! `memory` carries the copies from one attempt of a wait to the next.
 
 pub(crate) mod follow;
 pub(crate) mod locate;
 pub(crate) mod manifests;
+pub(crate) mod memory;
 mod remote;
 pub(crate) mod scan;
 pub(crate) mod values;
@@ -41,6 +43,11 @@ pub(crate) enum CopyKind {
 }
 
 impl CopyKind {
+    /// Whether more than its values connects it with the traced Secret.
+    fn is_declared(self) -> bool {
+        !matches!(self, Self::SameValue | Self::OldValue)
+    }
+
     /// Whether it is a tool's record, from which no program takes the value.
     pub(crate) fn is_record(self) -> bool {
         matches!(self, Self::LastApplied | Self::HelmRelease)

@@ -6,7 +6,6 @@ use std::io::Read as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
@@ -282,22 +281,12 @@ pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
 pub struct ValueSearch {
     given: Vec<Value>,
     seen: Mutex<BTreeMap<ObjectKey, Vec<(String, Value)>>>,
-    /// The objects that had an old value. Their consumers keep it after it is removed from them.
-    stale: Mutex<BTreeMap<ObjectKey, BTreeSet<ObjectRef>>>,
 }
 
 impl ValueSearch {
     /// `old` are values that the traced Secrets had earlier.
     pub fn new(old: Vec<Value>) -> Self {
         Self { given: old, ..Self::default() }
-    }
-
-    /// Adds the objects that had an old value of `secret` in an earlier search.
-    pub(crate) fn recall(&self, secret: &ObjectKey, contained: &mut BTreeMap<ObjectRef, Contained>) {
-        let mut stale = self.stale.lock();
-        let stale = stale.entry(secret.clone()).or_default();
-        stale.extend(contained.iter().filter(|(_, it)| !it.old.is_empty()).map(|(object, _)| object.clone()));
-        stale.iter().for_each(|object| _ = contained.entry(object.clone()).or_default());
     }
 
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {

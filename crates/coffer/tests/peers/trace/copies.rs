@@ -37,6 +37,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
         through_a_push_secret,
         inside_a_pod_spec,
         behind_a_mirror,
+        deleted_during_a_wait,
+        detached_during_a_wait,
         with_swapped_keys,
         with_an_emptied_value,
         in_quotes,
@@ -285,4 +287,35 @@ fn with_an_emptied_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     synced(spoke, "empty-pulled", "hub", "empty", "1");
     let expected = ["mirror mirror", "pulled kubernetesProvider"];
     assert_eq!(copies(hub, "empty"), expected.map(|it| format!("spoke Secret/empty-{it} stale")));
+}
+
+/// The value is too short for the search by value.
+fn deleted_during_a_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "left", "2", json!({}));
+    write(spoke, "left-mirror", "1", json!({format!("{REFLECTOR}/reflects"): "hub/left"}));
+    write(hub, "gone", "2", json!({}));
+    synced(spoke, "gone-pulled", "hub", "gone", "1");
+    for (arguments, copy, objects) in
+        [("left", "left-mirror", "secret"), ("gone --skip-copies", "gone-pulled", "externalsecret,secret")]
+    {
+        spoke.pod(json!({"name": copy}), &variable(&[copy], "a"));
+        let waiting = hub.wait(arguments, "it lacks the current value");
+        spoke.kubectl(&format!("delete {objects} {copy}"));
+        waiting.shows(&format!("earlier in this wait; secret spoke/{copy} does not exist"));
+        spoke.kubectl(&format!("delete pod {copy} --force"));
+        waiting.passes();
+    }
+}
+
+/// The second mirror equals the first, and keeps the old value when that is deleted.
+fn detached_during_a_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let reflects = |source: &str| json!({format!("{REFLECTOR}/reflects"): source});
+    write(hub, "head", "2", json!({}));
+    write(spoke, "middle", "1", reflects("hub/head"));
+    write(spoke, "tail", "1", reflects("spoke/middle"));
+    let waiting = hub.wait("head", "Secret/middle in spoke");
+    spoke.kubectl("delete secret middle");
+    waiting.shows("Secret/tail in spoke: it was a copy earlier in this wait; it lacks the current value");
+    write(spoke, "tail", "2", json!({}));
+    waiting.passes();
 }

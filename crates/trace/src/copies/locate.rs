@@ -1,6 +1,6 @@
 //! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps and pod specs that the caller may list.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};
@@ -55,7 +55,7 @@ pub fn locate<'a>(
     options: &'a Options,
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
-        let (mut found, mut unread) = (Vec::new(), Vec::new());
+        let (mut found, mut unread) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
         let mut visit = |kind: &str, object: &Secret| {
             let key = object.key();
             let Some((keys, is_cut)) = keys_with(values, object) else {
@@ -66,13 +66,13 @@ pub fn locate<'a>(
                     format!("the gzipped values of {kind} {key} beyond {} MiB", MAX_UNPACKED >> 20)
                 }));
             if !keys.is_empty() {
-                found.push((kind.to_owned(), key, keys));
+                found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
         let searched = scan::each(client, namespace, &mut visit).await;
         unread.extend(judge::unsearched(&searched));
-        found.sort();
-        found.dedup();
+        let found =
+            Vec::from_iter(found.into_iter().map(|((kind, key), keys)| (kind, key, Vec::from_iter(keys))));
         let mut locations = Vec::new();
         let mut not_checked = BTreeSet::new();
         for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {

@@ -1,6 +1,6 @@
 //! Reads every Secret, ConfigMap and pod spec, one page at a time, and keeps the names of those that contain a value.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
@@ -14,6 +14,7 @@ use serde_json::Value as Json;
 use super::values::{Contained, MAX_UNPACKED, Needles, Views};
 use crate::cluster::object::{Object, items, string};
 use crate::cluster::{kinds, list};
+use crate::consumers::pod::Pod;
 use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
 use crate::{ReferenceTable, Search, SearchResult};
@@ -21,7 +22,7 @@ use crate::{ReferenceTable, Search, SearchResult};
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
-/// under the name of its controller, which can therefore occur more than once.
+/// under the name of its workload, which can therefore occur more than once.
 pub(super) async fn each(
     client: &Client,
     namespace: &str,
@@ -38,12 +39,21 @@ pub(super) async fn each(
     searched.extend(
         list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
     );
+    // Jobs are listed before their pods.
+    let mut cron_jobs = HashMap::new();
     for resource in kinds::PROGRAMS {
         let mut program = |object: Object| {
+            let mut workload = object.reference(resource.kind);
+            if let Some(cron_job) = object.controller().filter(|it| it.kind == kinds::CRON_JOBS.kind) {
+                cron_jobs.insert(workload.clone(), cron_job);
+            }
             if let Some(spec) = object.live_pod_spec(&resource) {
-                let owner = object.controller().filter(|_| resource == kinds::PODS);
-                let ObjectRef { kind, namespace, name, .. } =
-                    owner.unwrap_or_else(|| object.reference(resource.kind));
+                if resource == kinds::PODS {
+                    let Pod { deployment, workload: controller, .. } = Pod::new(&object);
+                    workload =
+                        deployment.or_else(|| cron_jobs.get(&controller).cloned()).unwrap_or(controller);
+                }
+                let ObjectRef { kind, namespace, name, .. } = workload;
                 visit(
                     &kind,
                     &Secret::of(

@@ -37,6 +37,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         through_a_push_secret,
         inside_a_pod_spec,
         behind_a_mirror,
+        inside_the_pods_of_a_workload,
         deleted_during_a_wait,
         detached_during_a_wait,
         with_swapped_keys,
@@ -318,4 +319,24 @@ fn detached_during_a_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     waiting.shows("Secret/tail in spoke: it was a copy earlier in this wait; it lacks the current value");
     write(spoke, "tail", "2", json!({}));
     waiting.passes();
+}
+
+fn inside_the_pods_of_a_workload(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "inline", "inline-001", json!({}));
+    let spec = json!({"containers": [{"name": "c", "image": "app", "args": ["inline-001"]}]});
+    spoke.deployment("inline", json!({}), &spec);
+    spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "Job",
+        "metadata": {"name": "nightly-1", "ownerReferences": owned_by("batch/v1", "CronJob", "nightly")},
+        "spec": {"template": {"spec": {"restartPolicy": "Never", "containers": spec["containers"]}}}}));
+    spoke.pod(json!({"name": "nightly", "ownerReferences": owned_by("batch/v1", "Job", "nightly-1")}), &spec);
+    write(hub, "inline", "inline-002", json!({}));
+    assert_eq!(
+        copies(hub, "inline"),
+        ["spoke CronJob/nightly oldValue stale", "spoke Deployment/inline oldValue stale"]
+    );
+    hub.expect(
+        "trace inline --ignore-copy spoke:Deployment/inline --ignore-copy spoke:CronJob/nightly",
+        0,
+        &[],
+    );
 }

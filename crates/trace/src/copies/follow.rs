@@ -56,9 +56,8 @@ impl Followed {
     fn compare(&mut self, source: &SecretMap, links: &[&Link]) {
         let copy = &mut self.copy;
         if copy.kind == CopyKind::SameValue && links[0].kind != CopyKind::SameValue {
-            let known = std::mem::replace(&mut copy.message, links[0].through.clone());
             copy.kind = links[0].kind;
-            copy.add(Verdict::Current, &known);
+            copy.explain(links[0].through.clone());
         }
         let Some(subject) = &self.subject else { return };
         let lacked = links.iter().map(|link| (link.otherwise, link.lacking(source, subject.secret.as_ref())));
@@ -178,6 +177,13 @@ impl Follower<'_> {
             } else if copy.kind == CopyKind::SameValue {
                 copy.add(Verdict::Current, &format!("a current value is in {}", text::keys(&keys.current)));
             }
+        }
+        if let Some((controller, source)) =
+            root.secret.as_ref().and_then(|it| self.options.reference_table.mirrored_from(it))
+            && let Some(Followed { copy, .. }) =
+                found.get_mut(&OtherCopy::secret(CopyKind::Mirror, &source).object)
+        {
+            copy.explain(format!("it is the source that {controller} copies"));
         }
         for (object, values) in earlier.iter().filter(|(object, _)| **object != own) {
             let followed = found.entry(object.clone()).or_insert_with(|| Followed::unread(object));

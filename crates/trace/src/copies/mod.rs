@@ -68,6 +68,12 @@ impl OtherCopy {
         self.object.namespace.as_deref().unwrap_or_default()
     }
 
+    /// Puts its connection with the traced Secret before the evidence.
+    fn explain(&mut self, connection: String) {
+        let known = std::mem::replace(&mut self.message, connection);
+        self.add(Verdict::Current, &known);
+    }
+
     /// Adds a piece of evidence, which cannot improve the verdict.
     pub(crate) fn add(&mut self, verdict: Verdict, evidence: &str) {
         self.verdict = self.verdict.max(verdict);

@@ -37,6 +37,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         through_a_push_secret,
         inside_a_pod_spec,
         behind_a_mirror,
+        behind_a_pinned_version,
         inside_the_pods_of_a_workload,
         deleted_during_a_wait,
         detached_during_a_wait,
@@ -146,7 +147,10 @@ fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     spoke.expect(
         "trace reflected",
         1,
-        &["reflector copies spoke/reflected from hub/origin, which differs in key a"],
+        &[
+            "reflector copies spoke/reflected from hub/origin, which differs in key a",
+            "it is the source that reflector copies; a current value is in key b",
+        ],
     );
     drop(hub.wait("origin --skip-copies", "--acknowledge Controller/kubernetes-replicator"));
     let waiting = hub.wait(
@@ -339,4 +343,16 @@ fn inside_the_pods_of_a_workload(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         0,
         &[],
     );
+}
+
+fn behind_a_pinned_version(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let version = |it: &str| json!({"key": "pinned", "version": it, "value": json!({"a": it}).to_string()});
+    store(hub, "versions", json!({"fake": {"data": [version("1"), version("2")]}}));
+    synced(hub, "pinned", "versions", "pinned", "1");
+    let patch = json!([{"op": "add", "path": "/spec/data/0/remoteRef/version", "value": "1"}]);
+    hub.kubectl(&format!("patch externalsecret pinned --type=json -p {patch}"));
+    let report = hub.json("trace pinned", 0);
+    let warning = "warning ExternalSecret/pinned pins version 1 of pinned#a, so a newer one does not arrive";
+    assert_eq!(rows(&report["findings"], &["severity", "message"]), [warning]);
+    assert!(report["summary"].to_string().contains("newer versions of pinned values"), "{report}");
 }

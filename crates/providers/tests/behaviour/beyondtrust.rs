@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push_ref, read, remote_ref};
+use crate::world::{Entry, World, push_ref, read, remote_ref};
 
 struct Api {
     world: World,
@@ -142,6 +142,21 @@ async fn version_3_0_names_owners_by_their_own_ids() {
     create(&api.open().await, &metadata).await.unwrap();
     let owners = json!([{"OwnerId": 3, "Owner": "ada", "Email": "ada@example.com"}, {"OwnerId": 9}]);
     assert_eq!(api.server.mock().created[0]["Owners"], owners);
+}
+
+/// The search returns no values, so the operator could not tell a stored empty value from another.
+#[tokio::test]
+async fn an_empty_value_is_never_stored() {
+    let api = api("SECRET", "3.1");
+    let mut entry = Entry::new(&api.open().await, "ignored", "");
+    for kind in ["credential", "text", "file"] {
+        entry.destination.metadata = Some(
+            json!({"secret_type": kind, "title": "t", "folder_name": "apps", "username": "u", "file_name": "f"}),
+        );
+        let error = entry.deliver(b"").await.unwrap_err().to_string();
+        assert!(error.contains("a push requires a value"), "{error}");
+    }
+    assert!(api.server.mock().created.is_empty());
 }
 
 #[tokio::test]

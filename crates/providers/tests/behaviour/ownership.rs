@@ -19,6 +19,7 @@ impl Suite<'_> {
         let clients = self.open().await;
         self.a_foreign_secret_is_recognized(&clients).await;
         self.a_receipt_removes_its_own_value(&clients).await;
+        self.an_empty_value_is_not_taken_for_another(&clients).await;
         if self.can_retract() {
             self.a_version_shows_a_later_write(&clients).await;
             self.a_property_is_retracted_alone(&clients).await;
@@ -74,6 +75,18 @@ impl Suite<'_> {
             let result = entry.writer.retract(&receipt).await;
             assert!(result == Ok(None) || !self.can_retract(), "{result:?}");
             assert_eq!(self.subject.stored(name).as_deref(), (!self.can_retract()).then_some(OURS));
+        }
+    }
+
+    /// The operator would block every later push of it, unless the store is write-only.
+    async fn an_empty_value_is_not_taken_for_another(&self, clients: &Clients) {
+        let entry = self.entry(clients, &self.new_name());
+        let is_stored = entry.deliver(b"").await.is_ok();
+        match entry.inspect(b"").await.unwrap() {
+            Found::Absent => {}
+            Found::Equal | Found::Marked { equal: true } if is_stored => {}
+            Found::Foreign if self.subject.key() == "github" => {}
+            found => panic!("{}: an empty value is {found:?}", self.subject.key()),
         }
     }
 

@@ -54,7 +54,8 @@ use std::process::Command;
 
 /// The binary under test.
 fn quiet() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_coffer"));
+    let mut command =
+        Command::new(std::env::var_os("COFFER_BINARY").unwrap_or(env!("CARGO_BIN_EXE_coffer").into()));
     command.env_remove("KUBECONFIG");
     command
 }

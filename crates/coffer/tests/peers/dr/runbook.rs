@@ -79,8 +79,7 @@ impl Runbook {
     }
 
     pub(super) fn use_current_version(&mut self) {
-        let coffer = std::env::var_os("COFFER_BINARY").unwrap_or(crate::quiet().get_program().to_owned());
-        self.use_version(Path::new(&coffer));
+        self.use_version(Path::new(crate::quiet().get_program()));
     }
 
     /// Selects the binary of later commands. Services keep theirs.

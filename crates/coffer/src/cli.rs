@@ -15,6 +15,7 @@ pub(crate) mod kube_flags;
 pub(crate) mod monitor;
 pub(crate) mod node;
 pub(crate) mod operator;
+mod restart;
 pub(crate) mod rotation;
 pub(crate) mod run;
 pub(crate) mod serving;
@@ -40,6 +41,7 @@ pub(crate) use self::demo::*;
 pub(crate) use self::keys::*;
 pub(crate) use self::kms_plugin::*;
 pub(crate) use self::node::*;
+pub(crate) use self::restart::*;
 pub(crate) use self::rotation::RotationFlags;
 pub(crate) use self::storage::*;
 pub(crate) use self::trace::*;
@@ -122,7 +124,7 @@ pub(crate) enum Command {
     /// Run the API server, with kube-apiserver's flags
     Apiserver(Box<Apiserver>),
     /// Run the operator on any Kubernetes cluster; accepts the External Secrets Operator's flags
-    Operator(operator::Operator),
+    Operator(Box<operator::Operator>),
     /// Run the admission webhook that validates ExternalSecrets and stores
     Webhook(operator::Webhook),
     /// Issue and renew the webhook's certificate
@@ -138,7 +140,7 @@ pub(crate) enum Command {
     Run(run::Run),
     /// Trace a Secret from its source to its consumers and report problems
     Trace(Box<Trace>),
-    /// Restart the workloads that hold an old value of a Secret
+    /// Restart the workloads that hold an old value, one at a time
     Restart(Restart),
     /// Watch Secrets and their consumers, and export the verdicts as Prometheus metrics
     Monitor(Box<monitor::Monitor>),

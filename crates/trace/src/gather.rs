@@ -24,7 +24,8 @@ use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
 use crate::{
-    AtRest, Evidence, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health, judge, source, text,
+    AtRest, Evidence, InputKind, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health, judge,
+    source, text,
 };
 
 /// The longest chain of mirrors that is followed to its source.
@@ -145,7 +146,16 @@ impl Subject {
         key: ObjectKey,
         recent: Option<&RecentReads>,
     ) -> Result<Self, Error> {
-        let (secret, unreadable) = match Secret::get(client, &key).await {
+        Self::read_as(client, InputKind::Secret, key, recent).await
+    }
+
+    pub(crate) async fn read_as(
+        client: &Client,
+        kind: InputKind,
+        key: ObjectKey,
+        recent: Option<&RecentReads>,
+    ) -> Result<Self, Error> {
+        let (secret, unreadable) = match Secret::get(client, kind, &key).await {
             Err(error) if is_unreadable(&error) => (None, true),
             other => (other?, false),
         };

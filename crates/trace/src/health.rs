@@ -1,6 +1,6 @@
 //! Whether pods work, which is independent of the values that they hold. Pure. Times are Unix seconds.
 //!
-//! Health lowers the verdicts of a trace. It never reaches `restart`, which replaces only stale values. Status
+//! Health lowers the verdicts of a trace. It causes no restart, but decides whether one has succeeded. Status
 //! messages are not read, because they can quote a program's output.
 
 use std::collections::BTreeMap;
@@ -82,6 +82,12 @@ impl Health {
         }
         symptoms.shrink_to_fit();
         Self(symptoms)
+    }
+
+    /// The verdict and description of the worst symptom, unless the pod works.
+    pub(crate) fn trouble(&self, now: i64, probation: Duration) -> Option<(Verdict, String)> {
+        let (verdict, symptom) = self.worst(UseKind::Environment, now, probation)?;
+        (verdict != Verdict::Current).then(|| (verdict, symptom.to_string()))
     }
 
     /// The first of the worst symptoms that a use of this kind can cause.

@@ -307,9 +307,10 @@ impl Judge<'_> {
                     let holds = if first.certain { "holds" } else { "may hold" };
                     let stale = format!("{who} {holds} an older value");
                     let decision = decisions.get(workload).filter(|_| first.needs_restart);
-                    match decision.map(|it| (it.action, &it.fix)) {
-                        Some((_, Some(fix))) => found.with_fix(Problem, stale, "restart it", fix),
-                        Some((Action::InProgress, _)) => {
+                    match decision.map(|it| (it.action, it.obstacle, &it.fix)) {
+                        Some((_, _, Some(fix))) => found.with_fix(Problem, stale, "restart it", fix),
+                        Some((_, Some(why), _)) => found.add(Problem, format!("{stale}: {message}; {why}")),
+                        Some((Action::InProgress, ..)) => {
                             found.add(Problem, format!("{stale}: {message}; a rollout is replacing it"));
                         }
                         None if !first.needs_restart && first.evidence == Evidence::Exec => {

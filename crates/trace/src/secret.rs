@@ -6,7 +6,7 @@ use coffer_model::ObjectRef;
 use coffer_model::annotations::key_changes;
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::compare;
-use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
+use coffer_runtime::api::{ApiError, ObjectKey, percent_encode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Client, Error};
 use serde::de::IgnoredAny;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::cluster::list;
 use crate::cluster::object::members;
-use crate::{Evidence, RecentReads, SecretFacts, text};
+use crate::{Evidence, InputKind, RecentReads, SecretFacts, text};
 
 /// The number of earlier versions that are read. Each takes one request.
 const MAX_HISTORY: usize = 10;
@@ -24,15 +24,39 @@ const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
     ("meta.helm.sh/release-name", "", "Helm release"),
 ];
 
-/// One version of a Secret, with its values.
+/// One version of a Secret or ConfigMap, with its values.
 #[derive(Default, Deserialize)]
 pub(crate) struct Secret {
+    #[serde(skip)]
+    pub(crate) kind: InputKind,
     pub(crate) metadata: ObjectMeta,
     #[serde(default, deserialize_with = "values")]
     pub(crate) data: SecretMap,
     #[serde(default, rename = "type")]
     pub(crate) secret_type: String,
     immutable: Option<bool>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ConfigMap {
+    metadata: ObjectMeta,
+    data: Option<BTreeMap<String, Option<String>>>,
+    #[serde(default, deserialize_with = "values")]
+    binary_data: SecretMap,
+    immutable: Option<bool>,
+}
+
+impl From<ConfigMap> for Secret {
+    fn from(ConfigMap { metadata, data: texts, binary_data: mut data, immutable }: ConfigMap) -> Self {
+        data.extend(
+            texts
+                .into_iter()
+                .flatten()
+                .map(|(key, text)| (key, text.unwrap_or_default().into_bytes().into())),
+        );
+        Self { kind: InputKind::ConfigMap, metadata, data, secret_type: String::new(), immutable }
+    }
 }
 
 /// What a row needs to know about a Secret. It has no value and no digest.
@@ -86,8 +110,17 @@ impl Secret {
         Self { metadata, data, ..Self::default() }
     }
 
-    pub(crate) async fn get(client: &Client, key: &ObjectKey) -> Result<Option<Self>, Error> {
-        match list::get(client, &SECRETS.path(&key.namespace, &key.name, "")).await {
+    pub(crate) async fn get(
+        client: &Client,
+        kind: InputKind,
+        key: &ObjectKey,
+    ) -> Result<Option<Self>, Error> {
+        let path = kind.resource().path(&key.namespace, &key.name, "");
+        let found = match kind {
+            InputKind::Secret => list::get(client, &path).await,
+            InputKind::ConfigMap => list::get::<ConfigMap>(client, &path).await.map(Self::from),
+        };
+        match found {
             Err(Error::Api(status)) if ApiError::from(Error::Api(status.clone())).is_not_found() => Ok(None),
             other => other.map(Some),
         }
@@ -99,12 +132,17 @@ impl Secret {
         let mut earlier: Vec<Self> = Vec::new();
         while earlier.len() < MAX_HISTORY {
             let Ok(version @ 2..) = earlier.last().unwrap_or(self).version().parse::<u64>() else { break };
-            let path = path_at(&key, version - 1);
+            let path = path_at(self.kind, &key, version - 1);
             if recent.is_some_and(|recent| recent.is_unreadable(&path)) {
                 break;
             }
             let mut found = None;
-            let listed = list::each(client, &path, &mut |secret: Self| found = Some(secret)).await;
+            let listed = match self.kind {
+                InputKind::Secret => list::each(client, &path, &mut |it: Self| found = Some(it)).await,
+                InputKind::ConfigMap => {
+                    list::each(client, &path, &mut |it: ConfigMap| found = Some(it.into())).await
+                }
+            };
             if let Some(recent) = recent
                 && listed.as_ref().is_err_and(is_unreadable)
             {
@@ -122,11 +160,16 @@ impl Secret {
 
     /// Whether the history has the Secret at one of `revisions`, or cannot be read for another reason than a
     /// compaction. An evenly spaced sample is read.
-    pub(crate) async fn existed(client: &Client, key: &ObjectKey, revisions: &BTreeSet<u64>) -> bool {
+    pub(crate) async fn existed(
+        client: &Client,
+        kind: InputKind,
+        key: &ObjectKey,
+        revisions: &BTreeSet<u64>,
+    ) -> bool {
         for revision in revisions.iter().step_by(revisions.len().div_ceil(MAX_HISTORY).max(1)) {
             let mut found = false;
             let listed =
-                list::each(client, &path_at(key, *revision), &mut |_: IgnoredAny| found = true).await;
+                list::each(client, &path_at(kind, key, *revision), &mut |_: IgnoredAny| found = true).await;
             if found || listed.is_err_and(|error| !matches!(error, Error::Api(status) if status.code == 410))
             {
                 return true;
@@ -218,8 +261,8 @@ impl Secret {
 }
 
 /// The list that has the Secret as it was at `revision`.
-fn path_at(key: &ObjectKey, revision: u64) -> String {
-    let mut path = SECRETS.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
+fn path_at(kind: InputKind, key: &ObjectKey, revision: u64) -> String {
+    let mut path = kind.resource().path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
     percent_encode(&key.name, &mut path);
     format!("{path}&resourceVersionMatch=Exact&resourceVersion={revision}")
 }
@@ -275,17 +318,29 @@ impl Timeline {
 
     /// The latest time at which any key can have changed.
     pub(crate) fn last_change(&self) -> Option<i64> {
-        self.periods.values().filter_map(|periods| periods.first()?.since).max()
+        self.changes().map(|(_, time)| time).max()
     }
 
-    /// Forgets the writes that are known only from `managedFields`, and so may have changed just a label. Without
-    /// a history, those at or after `watched` stay: they are the only sign of a change that happened since.
-    pub(crate) fn forget_unproven_changes(&mut self, watched: i64) {
-        let has_history = !self.changed_since.is_empty();
-        for oldest in self.periods.values_mut().filter_map(|periods| periods.last_mut()) {
-            if oldest.evidence != Evidence::OperatorRecord && (has_history || oldest.since < Some(watched)) {
-                oldest.since = oldest.since.and(Some(self.created));
-            }
+    /// The latest time at which each key can have changed.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (&String, i64)> {
+        self.periods.iter().filter_map(|(key, periods)| Some((key, periods.first()?.since?)))
+    }
+
+    /// The changes that the history or the operator's record shows. Any other time may be that of a label, or of a
+    /// re-creation with the same value.
+    pub(crate) fn proven_changes(&self) -> impl Iterator<Item = (&String, i64)> {
+        self.changes().filter(|(key, time)| match self.periods[*key].as_slice() {
+            [only] => only.evidence == Evidence::OperatorRecord && self.created < *time,
+            _ => true,
+        })
+    }
+
+    /// Adds a change that a watch has seen.
+    pub(crate) fn note_change(&mut self, key: &str, time: i64) {
+        let periods = self.periods.entry(key.to_owned()).or_default();
+        match periods.first_mut() {
+            Some(last) => last.since = last.since.max(Some(time)),
+            None => periods.push(Period { since: Some(time), current: true, evidence: Evidence::History }),
         }
     }
 }

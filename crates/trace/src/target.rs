@@ -1,19 +1,23 @@
 //! Resolves arguments in kubectl's spellings to the names of Secrets.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
-use coffer_runtime::api::{Resource, SECRETS};
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use kube::{Client, Error};
 use serde_json::Value as Json;
 
 use crate::cluster::object::Object;
 use crate::cluster::{kinds, list};
 use crate::consumers::uses;
-use crate::source;
+use crate::{Input, InputKind, source};
 
 /// The accepted resources, with their short names.
-const RESOURCES: [(Resource, &str); 9] = [
+const RESOURCES: [(Resource, &str); 11] = [
     (SECRETS, "secret"),
+    (CONFIG_MAPS, "cm"),
+    (kinds::ROLLOUTS, "ro"),
     (kinds::EXTERNAL_SECRETS, "es"),
     (kinds::PODS, "po"),
     (kinds::DEPLOYMENTS, "deploy"),
@@ -24,14 +28,31 @@ const RESOURCES: [(Resource, &str); 9] = [
     (kinds::CRON_JOBS, "cj"),
 ];
 
-/// A Secret, or an object that writes or uses Secrets.
+/// A Secret, a ConfigMap, or an object that writes or uses Secrets.
 #[derive(Debug, Clone)]
 pub struct Target {
     resource: Resource,
     name: String,
 }
 
+impl fmt::Display for Target {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.resource.kind.to_lowercase(), self.name)
+    }
+}
+
 impl Target {
+    /// The Secret or ConfigMap that it names directly.
+    pub fn input(&self) -> Option<Input> {
+        let kind = InputKind::ALL.into_iter().find(|kind| *kind.resource() == self.resource)?;
+        Some(Input::new(kind, &self.name))
+    }
+
+    /// Whether it names this workload, in whichever namespace.
+    pub(crate) fn is(&self, workload: &ObjectRef) -> bool {
+        workload.kind == kinds::owner_kind(&self.resource) && workload.name == self.name
+    }
+
     /// Whether it always stands for exactly one Secret.
     pub fn is_one_secret(&self) -> bool {
         [SECRETS, kinds::EXTERNAL_SECRETS].contains(&self.resource)
@@ -59,12 +80,16 @@ pub fn parse(arguments: &[String]) -> Result<Vec<Target>, String> {
             (None, Some((kind, name))) => (resource(kind)?, name),
             _ => (shared.unwrap_or(SECRETS), argument),
         };
-        let valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-        valid.then(|| Target { resource, name: name.to_owned() })
+        is_name(name).then(|| Target { resource, name: name.to_owned() })
     };
     let names = arguments.iter().skip(usize::from(shared.is_some()));
     names.map(|name| target(name).ok_or_else(|| format!("{name:?} does not name a Secret"))).collect()
+}
+
+/// Whether it can be the name of an object, and so a segment of a path.
+pub(crate) fn is_name(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
 /// `TYPE`, `TYPE.GROUP` or `TYPE.VERSION.GROUP`, in any case.
@@ -89,12 +114,24 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
             names.insert(target.name.clone());
         } else if target.resource == kinds::EXTERNAL_SECRETS {
             names.insert(source::target_name(&target.read(client, namespace).await?));
-        } else {
+        } else if target.resource != CONFIG_MAPS {
             let spec = target.pod_spec(client, namespace).await?;
             names.extend(uses::of(&spec).into_iter().map(|usage| usage.secret));
         }
     }
     Ok(names.into_iter().collect())
+}
+
+/// The ConfigMaps among `targets`, and the Secrets that they are, write or use.
+///
+/// # Errors
+/// If an object other than a Secret or ConfigMap cannot be read.
+pub async fn inputs(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<Input>, Error> {
+    let secrets = secrets(client, namespace, targets)
+        .await?
+        .into_iter()
+        .map(|name| Input::new(InputKind::Secret, name));
+    Ok(Vec::from_iter(secrets.chain(targets.iter().filter_map(Target::input)).collect::<BTreeSet<_>>()))
 }
 
 #[cfg(test)]
@@ -112,7 +149,7 @@ mod tests {
             ("es/a externalsecret.external-secrets.io/b", "ExternalSecret/a ExternalSecret/b"),
             ("po a", "Pod/a"),
             ("deployments.v1.apps/a cj/b", "Deployment/a CronJob/b"),
-            ("configmap/a", ""),
+            ("cm/a rollout.argoproj.io/b", "ConfigMap/a Rollout/b"),
             ("secrets.example.com/a", ""),
             ("secret secret/a", ""),
             ("secret/", ""),

@@ -1,4 +1,4 @@
-//! The flags of `coffer trace` and `coffer restart`, and those of the operator's restarts.
+//! The flags of `coffer trace`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::Args;
 use coffer_trace::Acknowledgement;
 
-use super::go_flags::GoBool;
 use super::{StoreFlags, go_duration};
 
 /// `coffer trace`.
@@ -116,45 +115,4 @@ pub(crate) struct InferenceFlags {
     /// The kubelets' syncFrequency; mounted files are presumed current after twice this time
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
     pub(crate) kubelet_sync_period: Duration,
-}
-
-/// `coffer restart`.
-#[derive(Debug, Clone, Args)]
-#[command(after_help = "Exit codes: 0 every stale workload is restarting, 1 one could not be restarted,\n\
-    4 a workload's state is undetermined.")]
-pub(crate) struct Restart {
-    /// Secrets, or the ExternalSecrets that write them
-    #[arg(value_name = "secret/NAME", required = true)]
-    pub(crate) targets: Vec<String>,
-
-    /// Print the decisions without restarting anything
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-
-    #[command(flatten)]
-    pub(crate) consumers: ConsumerFlags,
-}
-
-/// The operator's automatic restarts.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct RestartFlags {
-    /// Restart workloads that have Reloader's annotations and hold a stale key
-    #[arg(long, go_bool = false)]
-    pub(crate) enable_restarts: bool,
-
-    /// Also restart stale workloads without those annotations
-    #[arg(long, go_bool = false, requires = "enable_restarts")]
-    pub(crate) restart_unannotated: bool,
-
-    /// Time for which changes in a namespace are collected before a restart
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = go_duration)]
-    pub(crate) restart_delay: Duration,
-
-    /// Minimum time between any two restarts
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = go_duration)]
-    pub(crate) restart_interval: Duration,
-
-    /// Minimum time between two restarts of one workload
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
-    pub(crate) restart_cooldown: Duration,
 }

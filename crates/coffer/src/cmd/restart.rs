@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coffer_operator::{LeaderTask, OperatorConfig};
 use coffer_runtime::api::Api;
 use coffer_runtime::site::Site;
-use coffer_trace::restart::{self, Action, automatic};
+use coffer_trace::restart::{self, Request, automatic};
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
 
@@ -13,35 +13,51 @@ use super::trace;
 use crate::cli::{Global, Output, Restart, RestartFlags};
 use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint};
-use crate::{client, put};
+use crate::{client, put, say};
 
 pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failure> {
     let usage =
         |why: &str| Failure::usage(why).next("write it as: coffer restart secret/NAME [-n NAMESPACE]");
     let targets = target::parse(&flags.targets).map_err(|why| usage(&why))?;
-    if !targets.iter().all(Target::is_one_secret) {
-        return Err(usage("restart takes Secrets or ExternalSecrets, not workloads"));
+    if !targets.iter().all(|it| it.is_one_secret() || it.input().is_some()) {
+        return Err(usage("restart takes Secrets, ConfigMaps or ExternalSecrets, not workloads"));
     }
+    if flags.all_namespaces && targets.iter().any(|it| it.input().is_none()) {
+        return Err(usage("with --all-namespaces, name the Secret instead of its ExternalSecret"));
+    }
+    let mut request = Request::default();
+    request.excluded = flags.exclude.iter().map(workload).collect::<Result<_, _>>()?;
     let server = client::connect(global).await?;
-    let names = trace::secret_names(&server, &targets).await?;
     let (client, options) = (&server.client, trace::options(global, &flags.consumers));
+    let inputs = target::inputs(client, client.default_namespace(), &targets).await;
+    request.inputs =
+        Some(inputs.map_err(|error| trace::failed(&server, &error))?).filter(|_| !targets.is_empty());
+    request.namespace = if flags.all_namespaces { "" } else { client.default_namespace() }.to_owned();
+    request.selector.clone_from(&flags.selector);
+    request.timeout = flags.timeout.filter(|limit| !limit.is_zero());
+    (request.evict, request.max_parallel) = (flags.evict, flags.max_parallel);
+    (request.wait, request.dry_run) = (flags.wait, flags.dry_run);
     if !flags.dry_run {
         require_active(Site::read(&Api::new(client.clone()), &*options.clock).await)?;
     }
-    let report = restart::run(client, client.default_namespace(), &names, &options, flags.dry_run).await;
-    let report = report.map_err(|error| trace::failed(&server, &error))?;
-    put(&match global.output {
-        Output::Table => print::trace::restart(&report, Paint::new(global.color)),
-        Output::Name => {
-            let rolled = report
-                .workloads
-                .iter()
-                .filter(|it| matches!(it.action, Action::Restarted | Action::WouldRestart));
-            rolled.map(|step| printable(&step.name.to_lowercase()) + "\n").collect()
-        }
-        format => print::document(&report, format)?,
+    let mut progress = |line: &str| say(&format!("coffer: {}", printable(line)));
+    let reports = restart::roll(client, &request, &options, &mut progress).await;
+    let reports = reports.map_err(|error| trace::failed(&server, &error))?;
+    put(&match (global.output, reports.items.as_slice()) {
+        (Output::Table, all) => print::restart::table(all, flags.all_namespaces, Paint::new(global.color)),
+        (Output::Name, all) => print::restart::names(all, flags.all_namespaces),
+        (format, [report]) if !flags.all_namespaces => print::document(report, format)?,
+        (format, _) => print::document(&reports, format)?,
     })?;
-    Ok(report.verdict.into())
+    Ok(reports.verdict.into())
+}
+
+fn workload(argument: &String) -> Result<Target, Failure> {
+    let parsed = target::parse(std::slice::from_ref(argument)).ok().and_then(|mut all| all.pop());
+    parsed.filter(|it| !it.is_one_secret() && it.input().is_none()).ok_or_else(|| {
+        Failure::usage(format!("--exclude: {argument:?} does not name a workload"))
+            .next("write it as: --exclude deployment/NAME")
+    })
 }
 
 fn require_active(site: Site) -> Result<(), Failure> {
@@ -68,5 +84,13 @@ pub(super) fn controller(flags: &RestartFlags, config: &OperatorConfig) -> Optio
         cooldown: flags.restart_cooldown,
     })?;
     let (client, options) = (config.client.clone(), coffer_trace::Options::new(config.clock.clone()));
-    Some(Arc::new(move |stop| automatic::run(client.clone(), options.clone(), settings.clone(), stop)))
+    let mut controls = automatic::Controls::default();
+    (controls.config_maps, controls.evict) = (flags.restart_config_maps, flags.restart_evict);
+    (controls.max_parallel, controls.metrics) = (flags.restart_max_parallel, config.metrics.clone());
+    controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
+    controls.input_selector.clone_from(&flags.restart_resource_selector);
+    controls.ignored_namespaces.extend(flags.restart_ignore_namespaces.iter().cloned());
+    Some(Arc::new(move |stop| {
+        automatic::run_with(client.clone(), options.clone(), settings.clone(), controls.clone(), stop)
+    }))
 }

@@ -6,6 +6,7 @@ pub(crate) mod export;
 pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod progress;
+pub(crate) mod restart;
 pub(crate) mod trace;
 
 use std::io::IsTerminal;

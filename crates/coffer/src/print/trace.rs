@@ -1,8 +1,7 @@
-//! The reports of `trace` and `restart` as text.
+//! The reports of `trace` as text.
 
 use std::cmp::Reverse;
 
-use coffer_trace::restart::{Action, Report};
 use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
     AtRest, Entry, Life, Listing, Locations, Part, SearchResult, Severity, Source, Trace, Traces, UseKind,
@@ -106,33 +105,6 @@ pub(crate) fn locations(found: &Locations, paint: Paint) -> String {
         page.line("");
     }
     page.painted(found.verdict, &found.summary);
-    page.text
-}
-
-/// One row for each workload, and the commands for those that were left stale.
-pub(crate) fn restart(report: &Report, paint: Paint) -> String {
-    let mut page = Page::new(paint);
-    let rows = report.workloads.iter().map(|step| {
-        let action = match step.action {
-            Action::Restarted => "restarted",
-            Action::WouldRestart => "would restart",
-            Action::InProgress => "in progress",
-            Action::NotNeeded => "not needed",
-            Action::Unknown => "unknown",
-            Action::Manual => "manual",
-            Action::Blocked => "blocked",
-            Action::Failed => "failed",
-        };
-        cells(&[&step.name, action, &step.message])
-    });
-    page.table("", &["WORKLOAD", "ACTION", "REASON"], rows.collect());
-    for step in report.workloads.iter().filter(|step| step.action == Action::Manual) {
-        page.marked(&paint.red("✗"), &format!("restart {} yourself: {}", step.name, step.fix));
-    }
-    report.problems.iter().for_each(|line| page.marked(&paint.red("✗"), line));
-    if page.text.is_empty() {
-        page.line("No pod uses the Secret.");
-    }
     page.text
 }
 

@@ -48,7 +48,8 @@ pub fn read(metadata: &ObjectMeta, keys: &[&str]) -> BTreeMap<String, Change> {
         let (field, from_record) = (format!("f:{key}"), changes.remove(*key));
         // Server-side apply of stringData changes data without taking it from its previous owner.
         let writers = entries.iter().enumerate().filter(|(_, entry)| {
-            fields(entry)["f:data"].get(&field).is_some() || fields(entry).get("f:stringData").is_some()
+            ["f:data", "f:binaryData"].iter().any(|data| fields(entry)[data].get(&field).is_some())
+                || fields(entry).get("f:stringData").is_some()
         });
         let times: Option<Vec<Change>> = writers
             .map(|(index, entry)| {

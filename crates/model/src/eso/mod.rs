@@ -18,7 +18,7 @@ pub mod push_secret;
 pub mod store;
 pub mod template;
 mod validate;
-mod windows;
+pub mod windows;
 
 pub use common::{Condition, Name, NamespaceName, RegexpRewrite, StoreKind, TransformRewrite};
 pub use decode::{DecodeError, decode, decode_partly};

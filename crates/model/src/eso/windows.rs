@@ -79,7 +79,8 @@ impl Window {
     }
 }
 
-fn next_start(schedule: &str, after: i64) -> Option<i64> {
+/// The first occurrence of a cron schedule in UTC after the Unix second `after`, unless it is invalid or has none.
+pub fn next_start(schedule: &str, after: i64) -> Option<i64> {
     if let Some(period) = schedule.strip_prefix("@every ") {
         return Some(after + seconds(period)?.max(1));
     }

@@ -10,6 +10,7 @@ pub(crate) const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "dep
 pub(crate) const STATEFUL_SETS: Resource = Resource::namespaced("apps", "v1", "statefulsets", "StatefulSet");
 pub(crate) const DAEMON_SETS: Resource = Resource::namespaced("apps", "v1", "daemonsets", "DaemonSet");
 pub(crate) const REPLICA_SETS: Resource = Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet");
+pub(crate) const ROLLOUTS: Resource = Resource::namespaced("argoproj.io", "v1alpha1", "rollouts", "Rollout");
 pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "Job");
 pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cronjobs", "CronJob");
 pub(crate) const EXTERNAL_SECRETS: Resource =
@@ -19,6 +20,13 @@ pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
 pub(crate) const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS];
+
+/// The kinds that can be restarted.
+pub(crate) const CONTROLLERS: [Resource; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS];
+
+/// What a restart reads.
+pub(crate) const RESTARTABLE: &[Resource] =
+    &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS, REPLICA_SETS];
 
 /// Pods and the objects whose templates start them.
 pub(crate) const PROGRAMS: [Resource; 6] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, CRON_JOBS, JOBS, PODS];
@@ -58,6 +66,11 @@ const REFERRERS: &[Resource] = &[
 
 const fn generator(plural: &'static str, kind: &'static str) -> Resource {
     Resource::namespaced(GENERATORS, "v1alpha1", plural, kind)
+}
+
+/// The kind of a workload, as [`Object::controller`](super::object::Object::controller) spells it.
+pub(crate) fn owner_kind(resource: &Resource) -> &'static str {
+    if *resource == ROLLOUTS { "Rollout.argoproj.io" } else { resource.kind }
 }
 
 pub(crate) fn all() -> Vec<Resource> {

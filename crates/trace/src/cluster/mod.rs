@@ -7,10 +7,10 @@ pub(crate) mod reduced;
 pub(crate) mod references;
 pub(crate) mod watch;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{EVENTS, ObjectKey, Resource};
+use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, percent_encode};
 use coffer_types::time::{Clock, Timestamp};
 use futures::StreamExt as _;
 use kube::Client;
@@ -24,7 +24,7 @@ use crate::consumers::pod::Pod;
 use crate::restart::Controller;
 use crate::secret::Timeline;
 use crate::source::{External, Store};
-use crate::{Reference, Search, SearchResult};
+use crate::{InputKind, Reference, Search, SearchResult};
 
 /// Lists that run at once.
 const CONCURRENT: usize = 6;
@@ -35,8 +35,10 @@ pub(crate) struct Inventory {
     /// The API server's time before the lists.
     pub(crate) now: Timestamp,
     pub(crate) pods: Vec<Pod>,
-    /// Indexes into `pods`, by Secret.
-    users: HashMap<ObjectKey, BTreeSet<usize>>,
+    /// Whether pods also have their uses of ConfigMaps, and controllers those of their templates.
+    all_uses: bool,
+    /// Indexes into `pods`.
+    users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
     mentions: HashMap<ObjectKey, Vec<Mention>>,
     /// By target Secret.
     pub(crate) externals: BTreeMap<ObjectKey, Vec<External>>,
@@ -60,9 +62,51 @@ impl Inventory {
         namespace: &str,
         resources: &[Resource],
     ) -> Self {
+        Self::default().fill(client, clock, namespace, resources).await
+    }
+
+    /// An empty inventory that will keep the uses of ConfigMaps and of templates too.
+    pub(crate) fn with_all_uses() -> Self {
+        Self { all_uses: true, ..Self::default() }
+    }
+
+    /// Reads each list with its query parameter, if it has one, and keeps all uses.
+    pub(crate) async fn read_lists(
+        client: &Client,
+        clock: &dyn Clock,
+        namespace: &str,
+        lists: &[(Resource, Option<(&str, String)>)],
+    ) -> Result<Self, ApiError> {
+        let (mut inventory, mut seen) = (Self::with_all_uses(), HashSet::new());
+        inventory.now = Discovery::read(client).await.and_then(|it| it.now).unwrap_or_else(|| clock.now());
+        for (resource, parameter) in lists {
+            let mut path = format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
+            if let Some((name, value)) = parameter {
+                path += &format!("&{name}=");
+                percent_encode(value, &mut path);
+            }
+            // Selectors can overlap.
+            let mut add = |object: Object| {
+                if seen.insert(object.metadata.uid.clone()) {
+                    inventory.add(resource, &object);
+                }
+            };
+            list::each(client, &path, &mut add).await?;
+        }
+        inventory.link_pods(false);
+        Ok(inventory)
+    }
+
+    /// Does the work of [`Self::read`] for an empty inventory.
+    pub(crate) async fn fill(
+        self,
+        client: &Client,
+        clock: &dyn Clock,
+        namespace: &str,
+        resources: &[Resource],
+    ) -> Self {
         let discovery = Discovery::read(client).await.unwrap_or_default();
-        let inventory =
-            Mutex::new(Self { now: discovery.now.unwrap_or_else(|| clock.now()), ..Self::default() });
+        let inventory = Mutex::new(Self { now: discovery.now.unwrap_or_else(|| clock.now()), ..self });
         let lister = Lister { client, discovery, inventory };
         let searches =
             futures::stream::iter(0..resources.len()).map(|at| lister.search(resources[at], namespace));
@@ -96,9 +140,12 @@ impl Inventory {
     pub(crate) fn add(&mut self, resource: &Resource, object: &Object) {
         let key = || object.reference(resource.kind);
         match resource.kind {
-            "Deployment" | "StatefulSet" | "DaemonSet" => {
-                self.controllers.insert(key(), Controller::new(*resource, object));
+            _ if kinds::CONTROLLERS.contains(resource) => {
+                let controller =
+                    Controller::new(*resource, object, if self.all_uses { &InputKind::ALL } else { &[] });
+                self.controllers.insert(controller.object.clone(), controller);
             }
+            "Pod" if self.all_uses => return self.add_pod(Pod::new(object, &InputKind::ALL)),
             "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
             _ => {}
         }
@@ -125,7 +172,7 @@ impl Inventory {
     fn add_pod(&mut self, pod: Pod) {
         for usage in &pod.uses {
             self.users
-                .entry(ObjectKey::new(&pod.namespace, &usage.secret))
+                .entry((usage.from, ObjectKey::new(&pod.namespace, &usage.secret)))
                 .or_default()
                 .insert(self.pods.len());
         }
@@ -153,7 +200,11 @@ impl Inventory {
 
     /// The pods that use a Secret.
     pub(crate) fn users(&self, secret: &ObjectKey) -> Vec<&Pod> {
-        self.users.get(secret).into_iter().flatten().map(|index| &self.pods[*index]).collect()
+        self.users_of(InputKind::Secret, secret)
+    }
+
+    pub(crate) fn users_of(&self, kind: InputKind, key: &ObjectKey) -> Vec<&Pod> {
+        self.users.get(&(kind, key.clone())).into_iter().flatten().map(|index| &self.pods[*index]).collect()
     }
 
     /// The ExternalSecrets that write a Secret.

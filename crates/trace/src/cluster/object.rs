@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::Resource;
 use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::DynamicObject;
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use super::kinds::{CRON_JOBS, PODS};
 
@@ -41,6 +43,14 @@ pub(crate) struct Metadata {
     pub(crate) labels: Json,
     pub(crate) annotations: Json,
     owner_references: Json,
+}
+
+impl From<DynamicObject> for Object {
+    fn from(DynamicObject { metadata, mut data, .. }: DynamicObject) -> Self {
+        data["metadata"] = json!(ObjectMeta { managed_fields: None, ..metadata });
+        // Only the metadata is typed, and that has been decoded already.
+        serde_json::from_value(data).unwrap_or_default()
+    }
 }
 
 impl Object {

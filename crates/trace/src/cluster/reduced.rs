@@ -6,6 +6,7 @@ use coffer_types::time::Timestamp;
 
 use super::object::{Object, filled, second, string};
 use super::references::{self, Mention};
+use crate::InputKind;
 use crate::consumers::pod::Pod;
 use crate::source::External;
 
@@ -48,7 +49,7 @@ pub(crate) enum Context<'a> {
 impl Reduced {
     pub(crate) fn new(resource: &Resource, object: &Object, now: Timestamp) -> Self {
         let role = match resource.kind {
-            "Pod" => Role::Pod(Box::new(Pod::new(object))),
+            "Pod" => Role::Pod(Box::new(Pod::new(object, &[InputKind::Secret]))),
             "Node" => Role::Node { name: object.metadata.name.clone(), silence: silence(object) },
             "Event" => failed_mount(object).unwrap_or(Role::None),
             "ReplicaSet" => {

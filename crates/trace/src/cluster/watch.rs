@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coffer_runtime::api::{ApiError, EVENTS, Resource, SECRETS};
+use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::{self, Change, Informer, Kept};
 use coffer_runtime::queue::core::backoff;
 use coffer_types::time::{Clock, Timestamp};
@@ -58,6 +58,13 @@ impl Phase {
 /// The API server's time, if it responds and reports one.
 pub(crate) async fn server_time(client: &Client) -> Option<Option<Timestamp>> {
     Discovery::read(client).await.map(|discovery| discovery.now)
+}
+
+/// What a watch keeps of an object.
+pub(crate) fn kept<K: kube::Resource, T>(object: K, reduce: impl FnOnce(K) -> T) -> Option<Kept<T>> {
+    let metadata = object.meta();
+    let key = ObjectKey::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone()?);
+    Some(Kept { key, resource_version: metadata.resource_version.clone()?, object: reduce(object) })
 }
 
 pub(crate) struct Watch<'a> {

@@ -21,7 +21,7 @@ use self::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::Inventory;
 use crate::cluster::references::{Referrer, Usage};
 use crate::secret::{self, Secret, Timeline};
-use crate::{Consumer, Evidence, Options, State, Verdict};
+use crate::{Consumer, Evidence, Input, InputKind, Options, State, Verdict};
 
 /// Uses that are verified at once.
 const CONCURRENT: usize = 8;
@@ -32,6 +32,7 @@ const MOUNT_FAILURE_AGE: i64 = 600;
 pub(crate) struct Holder<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) kind: UseKind,
+    pub(crate) input: Input,
     pub(crate) consumer: Consumer,
 }
 
@@ -70,10 +71,11 @@ impl Finding {
     }
 }
 
-/// Evaluates the consumers of one Secret. Its results borrow only from the inventory.
+/// Evaluates the consumers of one Secret or ConfigMap. Its results borrow only from the inventory.
 pub(crate) struct Evaluator<'a, 's> {
     inventory: &'a Inventory,
     options: &'s Options,
+    kind: InputKind,
     key: ObjectKey,
     secret: Option<&'s Timeline>,
     /// Whether `secret` is `None` although the Secret exists.
@@ -94,12 +96,23 @@ impl<'a, 's> Evaluator<'a, 's> {
         key: &ObjectKey,
         secret: Option<&'s Timeline>,
     ) -> Self {
-        let pods = inventory.users(key);
+        Self::of(InputKind::Secret, inventory, options, key, secret)
+    }
+
+    pub(crate) fn of(
+        kind: InputKind,
+        inventory: &'a Inventory,
+        options: &'s Options,
+        key: &ObjectKey,
+        secret: Option<&'s Timeline>,
+    ) -> Self {
+        let pods = inventory.users_of(kind, key);
         let predates =
             |pod: &Pod| secret.is_some_and(|secret| secret.immutable && pod.created < secret.created);
         Self {
             inventory,
             options,
+            kind,
             key: key.clone(),
             secret,
             unreadable: false,
@@ -113,7 +126,7 @@ impl<'a, 's> Evaluator<'a, 's> {
                 .collect(),
             uses: pods
                 .into_iter()
-                .flat_map(|pod| pod.uses_of(&key.name).into_iter().map(move |it| (pod, it)))
+                .flat_map(|pod| pod.uses_of(kind, &key.name).into_iter().map(move |it| (pod, it)))
                 .collect(),
         }
     }
@@ -126,7 +139,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             let revisions = optional.filter_map(|(pod, _)| pod.revision).collect();
             // A compaction during a wait would otherwise end it.
             self.deleted = self.options.awaited.contains(&self.key.name)
-                || Secret::existed(client, &self.key, &revisions).await;
+                || Secret::existed(client, self.kind, &self.key, &revisions).await;
         }
         let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
@@ -218,7 +231,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             evidence: finding.evidence,
             message: finding.message,
         };
-        Holder { pod, kind: usage.kind, consumer }
+        Holder { pod, kind: usage.kind, input: usage.input(), consumer }
     }
 
     fn used_keys(&self, usage: &Use) -> BTreeSet<String> {

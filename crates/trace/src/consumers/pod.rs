@@ -5,6 +5,7 @@ use coffer_model::annotations::report::{self, ConsumerKind, Report};
 use serde_json::Value as Json;
 
 use super::uses::{self, Use, UseKind};
+use crate::InputKind;
 use crate::cluster::kinds::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::cluster::object::{Object, filled, items, members, second, string};
 use crate::health::Health;
@@ -49,7 +50,8 @@ pub(crate) enum Run {
 }
 
 impl Pod {
-    pub(crate) fn new(object: &Object) -> Self {
+    /// Only the uses of `inputs` are kept.
+    pub(crate) fn new(object: &Object, inputs: &[InputKind]) -> Self {
         let (metadata, status) = (&object.metadata, &object.status);
         let workload = object.controller().unwrap_or_else(|| object.reference(PODS.kind));
         let deployment = filled(&metadata.labels["pod-template-hash"])
@@ -77,7 +79,7 @@ impl Pod {
             Some((_, Run::Running(at))) => Some(*at),
             _ => None,
         };
-        let uses = uses::of_running(&object.spec, started);
+        let uses = uses::of_kinds(&object.spec, inputs, started);
         let finished = matches!(string(&status["phase"]), "Succeeded" | "Failed");
         let terminating = !metadata.deletion_timestamp.is_null();
         Self {
@@ -107,15 +109,16 @@ impl Pod {
         self.containers.iter().find(|(name, _)| name == container).map(|(_, run)| *run)
     }
 
-    /// Its uses of one Secret. A volume that is mounted only through subPaths is represented by those.
-    pub(crate) fn uses_of(&self, secret: &str) -> Vec<&Use> {
+    /// Its uses of one input. A volume that is mounted only through subPaths is represented by those.
+    pub(crate) fn uses_of(&self, kind: InputKind, name: &str) -> Vec<&Use> {
         let represented = |it: &Use| it.is_only_in_sub_paths(&self.uses) && self.reported(it).is_none();
-        self.uses.iter().filter(|usage| usage.secret == secret && !represented(usage)).collect()
+        self.uses.iter().filter(|usage| usage.is_of(kind, name) && !represented(usage)).collect()
     }
 
     /// What Coffer's node reports about a use.
     pub(crate) fn reported(&self, usage: &Use) -> Option<&report::Consumer> {
-        let mut reported = self.report.as_ref()?.consumers.iter().filter(|it| it.secret == usage.secret);
+        let mut reported =
+            self.report.as_ref()?.consumers.iter().filter(|it| usage.is_of(InputKind::Secret, &it.secret));
         reported.find(|it| match (it.kind, usage.kind) {
             (ConsumerKind::Volume, UseKind::File) => it.place == usage.volume,
             (ConsumerKind::Environment, UseKind::Environment) => it.place == usage.container,

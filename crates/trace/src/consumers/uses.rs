@@ -1,4 +1,4 @@
-//! The uses of Secrets in a pod spec, key by key. Pure.
+//! The uses of Secrets and ConfigMaps in a pod spec, key by key. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde_json::Value as Json;
 
 use crate::cluster::object::{filled, items, members, string};
+use crate::{Input, InputKind};
 
 /// How a pod uses a Secret.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,10 +42,12 @@ impl UseKind {
     }
 }
 
-/// What one environment, volume or subPath mount takes from one Secret.
+/// What one environment, volume or subPath mount takes from one Secret or ConfigMap.
 #[derive(Clone, Default)]
 pub(crate) struct Use {
+    /// The name of the Secret or ConfigMap.
     pub(crate) secret: String,
+    pub(crate) from: InputKind,
     pub(crate) kind: UseKind,
     /// For a volume, the longest-running container that mounts all of it.
     pub(crate) container: String,
@@ -83,26 +86,35 @@ impl Part {
         }
     }
 
-    fn secret(&self) -> Option<&str> {
-        self.from.as_ref().filter(|(resource, _)| **resource == SECRETS).map(|(_, name)| name.as_str())
+    fn name_of(&self, kind: InputKind) -> Option<&str> {
+        self.from.as_ref().filter(|(resource, _)| *resource == kind.resource()).map(|(_, name)| name.as_str())
     }
 }
 
 impl Use {
-    /// A container that reads all of a Secret when it starts, by means that the pod spec does not show.
-    pub(crate) fn implicit(secret: &str, container: &str) -> Self {
+    /// A container that reads all of an input when it starts, by means that the pod spec does not show.
+    pub(crate) fn implicit(Input { kind, name }: &Input, container: &str) -> Self {
         let part = Part {
-            from: Some((&SECRETS, secret.to_owned())),
+            from: Some((kind.resource(), name.clone())),
             key: None,
             target: String::new(),
             optional: false,
         };
         Self {
-            secret: secret.to_owned(),
+            secret: name.clone(),
+            from: *kind,
             container: container.to_owned(),
             parts: vec![part],
             ..Self::default()
         }
+    }
+
+    pub(crate) fn input(&self) -> Input {
+        Input::new(self.from, &self.secret)
+    }
+
+    pub(crate) fn is_of(&self, kind: InputKind, name: &str) -> bool {
+        self.from == kind && self.secret == name
     }
 
     pub(crate) fn place(&self) -> String {
@@ -121,7 +133,7 @@ impl Use {
     }
 
     fn owns(&self, part: &Part) -> bool {
-        part.secret() == Some(&self.secret)
+        part.name_of(self.from) == Some(&self.secret)
     }
 
     /// The keys without which the pod cannot start. `None` if the Secret itself is optional.
@@ -193,41 +205,45 @@ fn clean(path: &str) -> String {
     path.split('/').filter(|part| !matches!(*part, "" | "." | "..data")).collect::<Vec<_>>().join("/")
 }
 
-/// Every use in a pod spec.
+/// Every use of a Secret in a pod spec.
 pub(crate) fn of(spec: &Json) -> Vec<Use> {
-    of_running(spec, |_| None)
+    of_kinds(spec, &[InputKind::Secret], |_| None)
 }
 
-/// Every use in a pod. `started` returns the start time of a container that is running.
-pub(crate) fn of_running(spec: &Json, started: impl Fn(&str) -> Option<i64>) -> Vec<Use> {
-    let lists = ["containers", "initContainers", "ephemeralContainers"];
-    let mut containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
+/// Every use of these kinds in a pod. `started` returns the start time of a container that is running.
+pub(crate) fn of_kinds(spec: &Json, kinds: &[InputKind], started: impl Fn(&str) -> Option<i64>) -> Vec<Use> {
     let mut uses = Vec::new();
-    for container in &containers {
-        let base = Use { container: string(&container["name"]).to_owned(), ..Use::default() };
-        split(&base, &variables(container), &mut uses);
-    }
-    // Of the programs that read a file only once, the oldest has the oldest value.
-    containers.sort_by_key(|container| started(string(&container["name"])).unwrap_or(i64::MAX));
-    for volume in items(&spec["volumes"]) {
-        volume_uses(volume, &containers, &mut uses);
-    }
-    for reference in items(&spec["imagePullSecrets"]) {
-        let base = Use { kind: UseKind::PullCredential, ..Use::default() };
-        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], &mut uses);
-    }
+    kinds.iter().for_each(|from| add(spec, &Use { from: *from, ..Use::default() }, &started, &mut uses));
     uses.shrink_to_fit();
     uses
 }
 
-/// Adds one use for each Secret in `parts`, without the variables that cannot override its own.
+fn add(spec: &Json, base: &Use, started: impl Fn(&str) -> Option<i64>, uses: &mut Vec<Use>) {
+    let lists = ["containers", "initContainers", "ephemeralContainers"];
+    let mut containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
+    for container in &containers {
+        let base = Use { container: string(&container["name"]).to_owned(), ..base.clone() };
+        split(&base, &variables(container), uses);
+    }
+    // Of the programs that read a file only once, the oldest has the oldest value.
+    containers.sort_by_key(|container| started(string(&container["name"])).unwrap_or(i64::MAX));
+    for volume in items(&spec["volumes"]) {
+        volume_uses(base, volume, &containers, uses);
+    }
+    for reference in items(&spec["imagePullSecrets"]) {
+        let base = Use { kind: UseKind::PullCredential, ..base.clone() };
+        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
+    }
+}
+
+/// Adds one use for each object of `base.from` in `parts`, without the variables that cannot override its own.
 fn split(base: &Use, parts: &[Part], uses: &mut Vec<Use>) {
-    for secret in parts.iter().filter_map(Part::secret).collect::<BTreeSet<_>>() {
+    for secret in parts.iter().filter_map(|part| part.name_of(base.from)).collect::<BTreeSet<_>>() {
         let mut kept: Vec<Part> = Vec::new();
         for part in parts {
             let overrides = |earlier: &Part| earlier.key.is_none() || earlier.target == part.target;
             if base.kind != UseKind::Environment
-                || part.secret() == Some(secret)
+                || part.name_of(base.from) == Some(secret)
                 || kept.iter().any(overrides)
             {
                 kept.push(part.clone());
@@ -247,7 +263,9 @@ fn variables(container: &Json) -> Vec<Part> {
         let (from, name) = (&variable["valueFrom"], &variable["name"]);
         let mut part = match from.get("secretKeyRef") {
             Some(secret) => Part::new(&SECRETS, secret, Some(&secret["key"]), name),
-            None => Part::new(&CONFIG_MAPS, &from["configMapKeyRef"], Some(&Json::Null), name),
+            None => {
+                Part::new(&CONFIG_MAPS, &from["configMapKeyRef"], Some(&from["configMapKeyRef"]["key"]), name)
+            }
         };
         // A variable that expands its earlier definition still has that value.
         part.optional |= string(&variable["value"]).contains(&format!("$({})", part.target));
@@ -272,8 +290,8 @@ fn files(volume: &Json) -> Vec<Part> {
     parts
 }
 
-fn volume_uses(volume: &Json, containers: &[&Json], uses: &mut Vec<Use>) {
-    let base = Use { kind: UseKind::File, volume: string(&volume["name"]).to_owned(), ..Use::default() };
+fn volume_uses(base: &Use, volume: &Json, containers: &[&Json], uses: &mut Vec<Use>) {
+    let base = Use { kind: UseKind::File, volume: string(&volume["name"]).to_owned(), ..base.clone() };
     let drivers =
         members(volume).flat_map(|(_, source)| [&source["secretRef"], &source["nodePublishSecretRef"]]);
     for reference in drivers.chain([&volume["azureFile"]]).filter(|reference| reference.is_object()) {

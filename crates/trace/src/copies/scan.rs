@@ -49,7 +49,7 @@ pub(super) async fn each(
             }
             if let Some(spec) = object.live_pod_spec(&resource) {
                 if resource == kinds::PODS {
-                    let Pod { deployment, workload: controller, .. } = Pod::new(&object);
+                    let Pod { deployment, workload: controller, .. } = Pod::new(&object, &[]);
                     workload =
                         deployment.or_else(|| cron_jobs.get(&controller).cloned()).unwrap_or(controller);
                 }

@@ -15,13 +15,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{NAMESPACES, Resource, SECRETS};
 use coffer_runtime::health::Health;
 use coffer_runtime::informer::{Change, Kept};
 use coffer_runtime::metrics::Registry;
 use coffer_types::time::Timestamp;
 use futures::future::{BoxFuture, join_all};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{DynamicObject, PartialObjectMeta};
 use kube::{Client, Error};
 use parking_lot::Mutex;
@@ -31,7 +30,7 @@ use serde_json::json;
 use self::state::State;
 use crate::Options;
 use crate::cluster::reduced::Reduced;
-use crate::cluster::watch::{self, Phase, Watch};
+use crate::cluster::watch::{self, Phase, Watch, kept};
 use crate::cluster::{kinds, list};
 use crate::secret::{Outline, Secret};
 
@@ -179,22 +178,12 @@ impl Monitor {
     }
 }
 
-fn kept<T>(metadata: ObjectMeta, reduce: impl FnOnce(ObjectMeta) -> T) -> Option<Kept<T>> {
-    let key = ObjectKey::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone()?);
-    Some(Kept { key, resource_version: metadata.resource_version.clone()?, object: reduce(metadata) })
-}
-
 fn reduce(resource: &Resource, object: DynamicObject, now: Timestamp) -> Option<Kept<Reduced>> {
-    let DynamicObject { metadata, mut data, .. } = object;
-    kept(metadata, |metadata| {
-        data["metadata"] = json!(ObjectMeta { managed_fields: None, ..metadata });
-        // Only the metadata of an `Object` is typed, and that has been decoded already.
-        Reduced::new(resource, &serde_json::from_value(data).unwrap_or_default(), now)
-    })
+    kept(object, |object| Reduced::new(resource, &object.into(), now))
 }
 
-fn outline(DynamicObject { metadata, mut data, .. }: DynamicObject) -> Option<Kept<Outline>> {
-    kept(metadata, |metadata| {
+fn outline(object: DynamicObject) -> Option<Kept<Outline>> {
+    kept(object, |DynamicObject { metadata, mut data, .. }| {
         data["metadata"] = json!({});
         let Ok(mut secret) = serde_json::from_value::<Secret>(data) else {
             return Outline::from_metadata(metadata);
@@ -205,7 +194,7 @@ fn outline(DynamicObject { metadata, mut data, .. }: DynamicObject) -> Option<Ke
 }
 
 fn outline_metadata(secret: PartialObjectMeta<DynamicObject>) -> Option<Kept<Outline>> {
-    kept(secret.metadata, |metadata| without_labels(Outline::from_metadata(metadata)))
+    kept(secret, |secret| without_labels(Outline::from_metadata(secret.metadata)))
 }
 
 /// Labels take memory and change no verdict.

@@ -1,32 +1,33 @@
-//! Rolls the workloads that hold a stale key, as `kubectl rollout restart` does. No pod is ever deleted.
+//! Restarts the workloads that hold a stale key, one at a time, and stops at the first failure.
+//!
+//! `command` and [`automatic`] gather the evidence and repeat rounds of `engine`, which does all the writes. Its
+//! decisions are pure: `progress` and `stage` assess one workload, and `machine` orders them. A rollout's only state
+//! is the annotation of `record`. `plan` is the advice of a trace.
 
 pub mod automatic;
+mod command;
+mod controller;
+mod engine;
+mod machine;
+mod member;
 mod plan;
+mod progress;
+mod record;
 mod reloader;
+mod requirements;
+mod schedule;
+mod stage;
 
-use std::time::Duration;
-
-use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
-use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::Serialize;
-use serde::de::IgnoredAny;
-use serde_json::json;
 
+pub use self::command::{Reports, Request, roll};
+pub(crate) use self::controller::{Controller, RESTARTED_AT};
 pub(crate) use self::plan::{Decision, Planner};
-use crate::cluster::object::{Object, second};
-use crate::cluster::{Inventory, kinds};
-use crate::consumers::Evaluator;
-use crate::gather::Subject;
-use crate::{Options, Verdict, text};
+use crate::{Input, InputKind, Options, Verdict};
 
-/// The pod template annotation that `kubectl rollout restart` sets.
-pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
-/// Times have whole seconds. After this wait, a new pod is provably younger than the change.
-const SETTLE: Duration = Duration::from_secs(1);
-
-/// The result of [`run`].
+/// The result of [`roll`] in one namespace.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
     /// The namespace of the Secrets and workloads.
@@ -56,11 +57,11 @@ pub struct Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// Its pod template was annotated.
+    /// Its restart has begun or, after a wait, succeeded.
     Restarted,
     /// It would have been, but this is a dry run.
     WouldRestart,
-    /// Its stale pods are being replaced already.
+    /// Its stale pods are being replaced already, or belong to a Job that is left to finish.
     InProgress,
     /// It holds no stale key that a restart would replace.
     NotNeeded,
@@ -68,59 +69,17 @@ pub enum Action {
     Unknown,
     /// It is stale, but cannot be rolled.
     Manual,
-    /// New pods would not start, because a Secret or key is missing.
+    /// New pods would not start, or the rollout ended before its turn.
     Blocked,
-    /// The API server rejected the restart.
+    /// The API server rejected the restart, or the new pods did not become available.
     Failed,
 }
 
-/// A Deployment, StatefulSet or DaemonSet.
-pub(crate) struct Controller {
-    resource: Resource,
-    key: ObjectKey,
-    uid: String,
-    restarted_at: Option<i64>,
-    /// Why a change of the template would not replace all pods.
-    obstacle: Option<&'static str>,
-    policy: reloader::Policy,
-}
-
-impl Controller {
-    pub(crate) fn new(resource: Resource, object: &Object) -> Self {
-        let (strategy, template) =
-            (&object.spec["updateStrategy"], &object.template()["metadata"]["annotations"]);
-        let obstacles = [
-            (object.spec["paused"] == true, "it is paused"),
-            (strategy["type"] == "OnDelete", "its update strategy is OnDelete"),
-            (Some(0) < strategy["rollingUpdate"]["partition"].as_i64(), "its rolling update is partitioned"),
-        ];
-        Self {
-            resource,
-            key: ObjectKey::new(&object.metadata.namespace, &object.metadata.name),
-            uid: object.metadata.uid.clone(),
-            restarted_at: second(&template[RESTARTED_AT]),
-            obstacle: obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why)),
-            policy: reloader::Policy::new(&object.metadata.annotations, template),
-        }
-    }
-
-    async fn roll(&self, client: &Client, clock: &dyn Clock) -> Result<(), ApiError> {
-        // The value has to change, even within one second.
-        let now = clock.now().as_second();
-        let time = text::time(now + i64::from(self.restarted_at == Some(now)));
-        let patch = json!({"metadata": {"uid": self.uid},
-            "spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: time}}}}});
-        let api = Api::new(client.clone());
-        api.merge_patch::<IgnoredAny>(&self.resource, &self.key, "", &patch, "coffer-restart")
-            .await
-            .map(|_| ())
-    }
-}
-
-/// Restarts, once each, the workloads that hold a stale key of the named Secrets.
+/// Restarts, once each and all at once, the workloads that hold a stale key of the named Secrets.
 ///
 /// # Errors
 /// If the request for a Secret fails. Nothing has been restarted then.
+#[deprecated(note = "use `roll`, which restarts one workload at a time")]
 pub fn run<'a>(
     client: &'a Client,
     namespace: &'a str,
@@ -129,38 +88,21 @@ pub fn run<'a>(
     dry_run: bool,
 ) -> BoxFuture<'a, Result<Report, Error>> {
     Box::pin(async move {
-        let inventory = Inventory::read(client, &*options.clock, namespace, kinds::WORKLOADS).await;
-        let mut problems = Vec::from_iter(inventory.failure(&kinds::PODS).map(str::to_owned));
-        let (mut holders, mut referrers) = (Vec::new(), Vec::new());
-        for name in names {
-            let Subject { key, secret, timeline, unreadable, .. } =
-                Subject::read(client, ObjectKey::new(namespace, name)).await?;
-            let mut evaluator = Evaluator::new(&inventory, options, &key, timeline.as_ref());
-            evaluator.unreadable = unreadable;
-            let references = inventory.references(&key, timeline.as_ref());
-            if secret.is_none() && !evaluator.is_dispensable(&references) {
-                problems.push(format!(
-                    "secret {key} {}",
-                    if unreadable { "cannot be read" } else { "does not exist" }
-                ));
-            }
-            holders.extend(evaluator.all(client, secret.as_ref()).await);
-            referrers.extend(references);
-        }
-        let mut decisions =
-            Planner { inventory: &inventory, options, referrers: &referrers }.decide(&holders);
-        if !dry_run && decisions.iter().any(|it| it.action == Action::WouldRestart) {
-            options.clock.sleep(SETTLE).await;
-            for it in &mut decisions {
-                let controller = inventory.controllers.get(it.workload);
-                let (Some(controller), Action::WouldRestart) = (controller, it.action) else { continue };
-                match controller.roll(client, &*options.clock).await {
-                    Ok(()) => it.action = Action::Restarted,
-                    Err(error) => (it.action, it.message) = (Action::Failed, error.message),
-                }
-            }
-        }
-        let workloads: Vec<Step> = decisions.into_iter().map(Step::from).collect();
+        let inputs = names.iter().map(|name| Input::new(InputKind::Secret, name)).collect();
+        let request = Request {
+            namespace: namespace.to_owned(),
+            inputs: Some(inputs),
+            max_parallel: 0,
+            dry_run,
+            ..Request::default()
+        };
+        let report = roll(client, &request, options, &mut |_| {}).await?.items.pop();
+        Ok(report.unwrap_or_else(|| Report::new(namespace, Vec::new(), Vec::new())))
+    })
+}
+
+impl Report {
+    fn new(namespace: &str, workloads: Vec<Step>, problems: Vec<String>) -> Self {
         let verdicts = workloads.iter().map(|step| match step.action {
             Action::Restarted | Action::WouldRestart | Action::InProgress | Action::NotNeeded => {
                 Verdict::Current
@@ -170,6 +112,6 @@ pub fn run<'a>(
         });
         let verdict =
             verdicts.chain(problems.first().map(|_| Verdict::Stale)).max().unwrap_or(Verdict::Current);
-        Ok(Report { namespace: namespace.to_owned(), verdict, workloads, problems })
-    })
+        Self { namespace: namespace.to_owned(), verdict, workloads, problems }
+    }
 }

@@ -1,16 +1,16 @@
 //! Decides for each workload whether a restart helps, and which command does it. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 
 use super::{Action, Step};
 use crate::cluster::Inventory;
-use crate::cluster::kinds::{DAEMON_SETS, DEPLOYMENTS, PODS, STATEFUL_SETS};
+use crate::cluster::kinds::{self, JOBS, PODS};
 use crate::cluster::references::Referrer;
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
-use crate::{Options, State, UseKind, Verdict, Workload};
+use crate::{Input, Options, State, UseKind, Verdict, Workload};
 
 /// The decision on one workload.
 pub(crate) struct Decision<'a> {
@@ -21,7 +21,9 @@ pub(crate) struct Decision<'a> {
     verdict: Verdict,
     pub(crate) action: Action,
     pub(crate) message: String,
-    /// The command that replaces its stale pods.
+    /// Why no rolling restart replaces its stale pods.
+    pub(crate) obstacle: Option<&'static str>,
+    /// The command that replaces them.
     pub(crate) fix: Option<String>,
 }
 
@@ -32,7 +34,7 @@ impl From<Decision<'_>> for Workload {
             pods: decision.pods.into_keys().map(str::to_owned).collect(),
             verdict: decision.verdict,
             fix: decision.fix.unwrap_or_default(),
-            restarting: decision.action == Action::InProgress,
+            restarting: decision.action == Action::InProgress && decision.obstacle.is_none(),
         }
     }
 }
@@ -66,6 +68,7 @@ impl Planner<'_> {
             verdict: holders.iter().map(|it| it.consumer.verdict).max().unwrap_or_default(),
             action,
             message: message.to_owned(),
+            obstacle: None,
             fix: None,
         };
         if let Some(holder) = holders.iter().find(|it| it.consumer.state == State::Missing) {
@@ -78,9 +81,9 @@ impl Planner<'_> {
         let stale: Vec<_> = holders.iter().copied().filter(|it| it.consumer.needs_restart).collect();
         if let Some(worst) = stale.iter().map(|it| &it.consumer).max_by_key(|consumer| consumer.certain) {
             let reason = format!("{}: {}", worst.verdict.label(worst.certain), worst.message);
-            let (action, obstacle, fix) = self.remedy(workload, &pods(&stale));
+            let (action, obstacle, fix) = self.remedy(workload, &stale);
             let message = obstacle.map_or(reason.clone(), |obstacle| format!("{reason}; {obstacle}"));
-            return Decision { fix, ..decision(action, &message) };
+            return Decision { obstacle, fix, ..decision(action, &message) };
         }
         let updates_itself = |it: &Holder<'_>| it.kind == UseKind::File && !self.options.files_read_once;
         let open = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
@@ -93,39 +96,57 @@ impl Planner<'_> {
         }
     }
 
-    /// The action for a workload with these stale pods, what prevents a rollout, and the command.
+    /// The action for a workload with these stale uses, what prevents a rollout, and the command.
     fn remedy(
         &self,
         workload: &ObjectRef,
-        pods: &BTreeMap<&str, &Pod>,
+        stale: &[&Holder<'_>],
     ) -> (Action, Option<&'static str>, Option<String>) {
-        let ObjectRef { kind, namespace, name, .. } = workload;
-        let namespace = namespace.as_deref().unwrap_or_default();
-        let command = |program, arguments: &[&str]| self.options.command(program, namespace, arguments);
-        let names = Vec::from_iter(pods.keys().copied());
-        let rollout = command("kubectl rollout restart", &[&format!("{}/{name}", kind.to_lowercase())]);
-        let delete = command("kubectl delete pod", &names);
-        let mut remaining = pods.values().filter(|pod| !pod.terminating).peekable();
-        match self.inventory.controllers.get(workload) {
-            _ if remaining.peek().is_none() => (Action::InProgress, None, None),
-            Some(controller) if controller.obstacle.is_some() => {
-                (Action::Manual, controller.obstacle, Some(delete))
+        let inputs = stale.iter().map(|it| it.input.clone()).collect();
+        let namespace = workload.namespace.as_deref().unwrap_or_default();
+        let fix = |flags: &[String]| Some(command(self.options, namespace, &inputs, flags));
+        let mut remaining = stale.iter().map(|it| it.pod).filter(|pod| !pod.terminating).peekable();
+        let Some(controller) =
+            self.inventory.controllers.get(workload).filter(|_| remaining.peek().is_some())
+        else {
+            return match workload.kind.as_str() {
+                _ if remaining.peek().is_none() => (Action::InProgress, None, None),
+                kind if kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == kind) => {
+                    (Action::Manual, Some("it cannot be read"), fix(&[]))
+                }
+                kind if kind == JOBS.kind => (Action::InProgress, Some("a Job is left to finish"), None),
+                kind if kind == PODS.kind => {
+                    (Action::Manual, Some("no controller would replace this pod"), None)
+                }
+                _ => (Action::Manual, Some("only its own controller can restart this kind safely"), None),
+            };
+        };
+        let is_rolling = controller.restarted_at.is_some()
+            && remaining.all(|pod| pod.restarted_at != controller.restarted_at);
+        match controller.obstacle {
+            Some(obstacle) => (Action::Manual, Some(obstacle.text()), fix(&["--evict".to_owned()])),
+            None if is_rolling && controller.stalled_at.is_some() => {
+                (Action::Failed, Some("its rollout is past its progress deadline"), None)
             }
-            Some(controller) if remaining.all(|pod| pod.restarted_at != controller.restarted_at) => {
-                (Action::InProgress, None, None)
-            }
-            Some(_) => (Action::WouldRestart, None, Some(rollout)),
-            None if [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS].iter().any(|it| it.kind == kind) => {
-                (Action::Manual, Some("it cannot be read"), Some(rollout))
-            }
-            None if kind == PODS.kind => {
-                let get = command("kubectl get pod", &[names[0], "-o", "yaml"]);
-                let replace = command("kubectl replace", &["--force", "-f", "-"]);
-                (Action::Manual, Some("it has no controller"), Some(format!("{get} | {replace}")))
-            }
-            None => (Action::Manual, Some("this kind has no rolling restart"), Some(delete)),
+            None if is_rolling => (Action::InProgress, None, None),
+            None => (Action::WouldRestart, None, fix(&[])),
         }
     }
+}
+
+/// The command for a whole change. It names no workload, so that running it again cannot pass a failure.
+pub(super) fn command(
+    options: &Options,
+    namespace: &str,
+    inputs: &BTreeSet<Input>,
+    flags: &[String],
+) -> String {
+    let inputs = Vec::from_iter(inputs.iter().map(Input::to_string));
+    let evidence =
+        [(options.verify, "--verify"), (options.files_read_once, "--files-read-once"), (true, "--wait")];
+    let evidence = evidence.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
+    let words = inputs.iter().chain(flags).map(String::as_str).chain(evidence);
+    options.command("coffer restart", namespace, &Vec::from_iter(words))
 }
 
 fn pods<'a>(holders: &[&Holder<'a>]) -> BTreeMap<&'a str, &'a Pod> {

@@ -1,4 +1,4 @@
-//! The annotations of Stakater's Reloader that concern Secrets. Pure.
+//! The annotations of Stakater's Reloader. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -9,13 +9,12 @@ use serde_json::Value as Json;
 
 use crate::cluster::object::strings_with;
 use crate::secret::Secret;
+use crate::{Input, InputKind};
 
 const DOMAIN: &str = "reloader.stakater.com/";
 const AUTO: &str = "reloader.stakater.com/auto";
-const SECRET_AUTO: &str = "secret.reloader.stakater.com/auto";
-const RELOAD: &str = "secret.reloader.stakater.com/reload";
 const SEARCH: &str = "reloader.stakater.com/search";
-const EXCLUDE: &str = "secrets.exclude.reloader.stakater.com/reload";
+const STRATEGY: &str = "reloader.stakater.com/rollout-strategy";
 const PAUSE: &str = "deployment.reloader.stakater.com/pause-period";
 const MATCH: &str = "reloader.stakater.com/match";
 const IGNORE: &str = "reloader.stakater.com/ignore";
@@ -23,7 +22,25 @@ const IGNORE: &str = "reloader.stakater.com/ignore";
 const MAX_PATTERNS: usize = 256;
 const MAX_PATTERN_BYTES: usize = 256 * 1024;
 
-/// What a workload's annotations say about one Secret.
+/// The annotations that concern one kind of input.
+struct Names {
+    auto: &'static str,
+    reload: &'static str,
+    exclude: &'static str,
+}
+
+const SECRETS: Names = Names {
+    auto: "secret.reloader.stakater.com/auto",
+    reload: "secret.reloader.stakater.com/reload",
+    exclude: "secrets.exclude.reloader.stakater.com/reload",
+};
+const CONFIG_MAPS: Names = Names {
+    auto: "configmap.reloader.stakater.com/auto",
+    reload: "configmap.reloader.stakater.com/reload",
+    exclude: "configmaps.exclude.reloader.stakater.com/reload",
+};
+
+/// What a workload's annotations say about one input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
     /// Never restart for it.
@@ -38,35 +55,50 @@ pub(super) enum Choice {
 
 /// A workload's annotations.
 pub(super) struct Policy {
-    annotations: BTreeMap<String, String>,
-    patterns: OnceLock<Vec<Pattern>>,
+    own: BTreeMap<String, String>,
+    template: BTreeMap<String, String>,
+    /// For Secrets and for ConfigMaps.
+    patterns: [OnceLock<Vec<Pattern>>; 2],
 }
 
 impl Policy {
-    /// The pod template's annotations count only if the workload itself selects nothing.
     pub(super) fn new(workload: &Json, template: &Json) -> Self {
-        let selects = [AUTO, SECRET_AUTO, RELOAD, SEARCH].iter().any(|name| workload.get(name).is_some());
-        let mut annotations = if selects { BTreeMap::new() } else { strings_with(template, DOMAIN) };
-        annotations.extend(strings_with(workload, DOMAIN));
-        Self { annotations, patterns: OnceLock::new() }
+        Self {
+            own: strings_with(workload, DOMAIN),
+            template: strings_with(template, DOMAIN),
+            patterns: Default::default(),
+        }
     }
 
-    fn get(&self, name: &str) -> &str {
-        self.annotations.get(name).map_or("", String::as_str)
+    pub(super) fn is_stated(&self) -> bool {
+        !(self.own.is_empty() && self.template.is_empty())
     }
 
-    /// Without `secret`, its annotations are assumed to allow a restart.
-    pub(super) fn choice(&self, name: &str, secret: Option<&Secret>) -> Choice {
-        let marked = |annotation| secret.map(|secret| secret.annotation(annotation) == Some("true"));
-        let auto = [self.get(AUTO), self.get(SECRET_AUTO)];
+    /// Without `object`, its annotations are assumed to allow a restart.
+    pub(super) fn choice(&self, Input { kind, name }: &Input, object: Option<&Secret>) -> Choice {
+        let (names, patterns) = match kind {
+            InputKind::Secret => (SECRETS, &self.patterns[0]),
+            InputKind::ConfigMap => (CONFIG_MAPS, &self.patterns[1]),
+        };
+        // The pod template's annotations count only if the workload itself selects nothing of this kind.
+        let selects = [AUTO, names.auto, names.reload, SEARCH].iter().any(|it| self.own.contains_key(*it));
+        let get = |name: &str| {
+            self.own.get(name).or(self.template.get(name).filter(|_| !selects)).map_or("", String::as_str)
+        };
+        let marked = |annotation| object.map(|it| it.annotation(annotation) == Some("true"));
+        let auto = [get(AUTO), get(names.auto)];
         if marked(IGNORE) == Some(true)
-            || self.get(EXCLUDE).split(',').any(|excluded| excluded.trim() == name)
+            || get(names.exclude).split(',').any(|excluded| excluded.trim() == name)
         {
             Choice::Excluded
-        } else if self.patterns().iter().any(|pattern| pattern.is_match(name)) {
+        } else if patterns
+            .get_or_init(|| compile(get(names.reload)))
+            .iter()
+            .any(|pattern| pattern.is_match(name))
+        {
             Choice::Named
         } else if auto.iter().any(|value| matches!(*value, "1" | "t" | "T" | "true" | "True" | "TRUE"))
-            || (self.get(SEARCH) == "true" && marked(MATCH) != Some(false))
+            || (get(SEARCH) == "true" && marked(MATCH) != Some(false))
         {
             Choice::IfUsed
         } else if auto == ["", ""] {
@@ -76,20 +108,22 @@ impl Policy {
         }
     }
 
-    /// An invalid pattern matches nothing.
-    fn patterns(&self) -> &[Pattern] {
-        self.patterns.get_or_init(|| {
-            let listed = self.get(RELOAD).split(',').map(str::trim).filter(|pattern| !pattern.is_empty());
-            let compile =
-                |it| Pattern::new(&format!("^(?:{it})$")).ok().filter(|it| it.size() <= MAX_PATTERN_BYTES);
-            listed.take(MAX_PATTERNS).filter_map(compile).collect()
-        })
+    /// Whether an Argo Rollout asks for a new revision instead of a restart.
+    pub(super) fn rolls_template(&self) -> bool {
+        self.own.get(STRATEGY).is_some_and(|it| it == "rollout")
     }
 
     /// The workload's own minimum time between restarts.
     pub(super) fn pause(&self) -> Option<Duration> {
-        coffer_providers::duration::parse(self.annotations.get(PAUSE)?).ok()
+        coffer_providers::duration::parse(self.own.get(PAUSE).or(self.template.get(PAUSE))?).ok()
     }
+}
+
+/// An invalid pattern matches nothing.
+fn compile(patterns: &str) -> Vec<Pattern> {
+    let listed = patterns.split(',').map(str::trim).filter(|pattern| !pattern.is_empty());
+    let compile = |it| Pattern::new(&format!("^(?:{it})$")).ok().filter(|it| it.size() <= MAX_PATTERN_BYTES);
+    listed.take(MAX_PATTERNS).filter_map(compile).collect()
 }
 
 #[cfg(test)]
@@ -99,27 +133,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn annotations_select_secrets_as_in_reloader() {
+    fn annotations_select_inputs_as_in_reloader() {
+        select(InputKind::Secret, &SECRETS, &CONFIG_MAPS);
+        select(InputKind::ConfigMap, &CONFIG_MAPS, &SECRETS);
+    }
+
+    fn select(kind: InputKind, Names { auto, reload, exclude }: &Names, other: &Names) {
         // The annotations of the workload, its pod template and the Secret.
         for (annotations, expected) in [
             (json!([]), Choice::Unstated),
             (json!([{AUTO: "true"}]), Choice::IfUsed),
             (json!([{AUTO: "false"}]), Choice::Excluded),
-            (json!([{AUTO: "false", SECRET_AUTO: "True"}]), Choice::IfUsed),
-            (json!([{"configmap.reloader.stakater.com/auto": "true"}]), Choice::Unstated),
+            (json!([{AUTO: "false", *auto: "True"}]), Choice::IfUsed),
+            (json!([{other.auto: "true"}]), Choice::Unstated),
             (json!([{}, {AUTO: "true"}]), Choice::IfUsed),
-            (json!([{RELOAD: "other"}, {AUTO: "true"}]), Choice::Unstated),
-            (json!([{RELOAD: "(, other, d.*"}]), Choice::Named),
-            (json!([{RELOAD: "d"}]), Choice::Unstated),
-            (json!([{RELOAD: r"[\w-.]+"}]), Choice::Named),
+            (json!([{*reload: "other"}, {AUTO: "true"}]), Choice::Unstated),
+            (json!([{*reload: "(, other, d.*"}]), Choice::Named),
+            (json!([{*reload: "d"}]), Choice::Unstated),
+            (json!([{*reload: r"[\w-.]+"}]), Choice::Named),
+            (json!([{other.reload: "x"}, {AUTO: "true"}]), Choice::IfUsed),
             (json!([{SEARCH: "true"}]), Choice::Unstated),
             (json!([{SEARCH: "true"}, {}, {MATCH: "true"}]), Choice::IfUsed),
-            (json!([{EXCLUDE: "a, db"}, {AUTO: "true"}]), Choice::Excluded),
-            (json!([{RELOAD: "db"}, {}, {IGNORE: "true"}]), Choice::Excluded),
+            (json!([{*exclude: "a, db"}, {AUTO: "true"}]), Choice::Excluded),
+            (json!([{*reload: "db"}, {}, {IGNORE: "true"}]), Choice::Excluded),
         ] {
             let secret =
                 serde_json::from_value(json!({"metadata": {"annotations": annotations[2]}})).unwrap();
-            let choice = Policy::new(&annotations[0], &annotations[1]).choice("db", Some(&secret));
+            let choice =
+                Policy::new(&annotations[0], &annotations[1]).choice(&Input::new(kind, "db"), Some(&secret));
             assert_eq!(choice, expected, "{annotations}");
         }
     }

@@ -25,7 +25,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     let expected =
         ["done current pod", "files unknown syncPeriod", "other current history", "web stale history"];
     assert_eq!(rows(&life["consumers"], &["pod", "verdict", "evidence"]), expected);
-    assert_eq!(life["workloads"][0]["fix"], "kubectl rollout restart -n rotation deployment/web");
+    assert_eq!(life["workloads"][0]["fix"], "coffer restart -n rotation secret/db --wait");
     assert_eq!(rows(&ns.json("trace pod/web secret/absent", 1)["items"], &["name"]), ["absent", "db"]);
     ns.expect("trace db --wait --timeout 2s", 124, &[]);
     ns.expect("trace --all", 1, &["db     possibly stale"]);

@@ -1,0 +1,56 @@
+//! The report of `restart` as text.
+
+use std::collections::BTreeSet;
+
+use coffer_trace::restart::{Action, Report, Step};
+use coffer_trace::text::printable;
+
+use crate::print::{Paint, columns};
+
+fn steps(reports: &[Report]) -> impl Iterator<Item = (&str, &Step)> {
+    reports.iter().flat_map(|report| report.workloads.iter().map(|step| (report.namespace.as_str(), step)))
+}
+
+/// One row for each workload, and the commands for those that were left stale.
+pub(crate) fn table(reports: &[Report], with_namespace: bool, paint: Paint) -> String {
+    let row =
+        |cells: [&str; 4]| cells[usize::from(!with_namespace)..].iter().map(|it| printable(it)).collect();
+    let mut rows: Vec<Vec<String>> = steps(reports)
+        .map(|(namespace, it)| row([namespace, &it.name, label(it.action), &it.message]))
+        .collect();
+    if !rows.is_empty() {
+        rows.insert(0, row(["NAMESPACE", "WORKLOAD", "ACTION", "REASON"]));
+    }
+    let manual =
+        steps(reports).map(|(_, step)| step).filter(|it| it.action == Action::Manual && !it.fix.is_empty());
+    let fixes: BTreeSet<_> = manual.map(|step| format!("to restart the rest, run: {}", step.fix)).collect();
+    let mut text = columns(&rows, "");
+    for line in fixes.iter().chain(reports.iter().flat_map(|it| &it.problems)) {
+        text += &format!("{} {}\n", paint.red("✗"), printable(line));
+    }
+    if text.is_empty() { "No pod uses the Secret.\n".to_owned() } else { text }
+}
+
+/// The workloads that were restarted, or would be.
+pub(crate) fn names(reports: &[Report], with_namespace: bool) -> String {
+    let rolled =
+        steps(reports).filter(|(_, it)| matches!(it.action, Action::Restarted | Action::WouldRestart));
+    let name = |(namespace, step): (&str, &Step)| {
+        let prefix = if with_namespace { format!("{namespace}:") } else { String::new() };
+        printable(&(prefix + &step.name.to_lowercase())) + "\n"
+    };
+    rolled.map(name).collect()
+}
+
+fn label(action: Action) -> &'static str {
+    match action {
+        Action::Restarted => "restarted",
+        Action::WouldRestart => "would restart",
+        Action::InProgress => "in progress",
+        Action::NotNeeded => "not needed",
+        Action::Unknown => "unknown",
+        Action::Manual => "manual",
+        Action::Blocked => "blocked",
+        Action::Failed => "failed",
+    }
+}

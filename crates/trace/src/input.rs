@@ -1,0 +1,77 @@
+//! The two kinds of object whose keys a pod can hold.
+
+use std::fmt;
+
+use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use serde::{Deserialize, Serialize};
+
+/// Whether an [`Input`] is a Secret or a ConfigMap.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum InputKind {
+    /// A Secret.
+    #[default]
+    Secret,
+    /// A ConfigMap.
+    ConfigMap,
+}
+
+impl InputKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Secret, Self::ConfigMap];
+
+    pub(crate) fn resource(self) -> &'static Resource {
+        match self {
+            Self::Secret => &SECRETS,
+            Self::ConfigMap => &CONFIG_MAPS,
+        }
+    }
+
+    /// As kubectl prints it.
+    pub(crate) fn lowercase(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::ConfigMap => "configmap",
+        }
+    }
+}
+
+/// A Secret or ConfigMap in a known namespace. It is displayed as `secret/NAME` or `configmap/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+#[non_exhaustive]
+pub struct Input {
+    /// Its kind.
+    pub kind: InputKind,
+    /// Its name.
+    pub name: String,
+}
+
+impl Input {
+    pub(crate) fn new(kind: InputKind, name: impl Into<String>) -> Self {
+        Self { kind, name: name.into() }
+    }
+}
+
+impl fmt::Display for Input {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.kind.lowercase(), self.name)
+    }
+}
+
+impl From<Input> for String {
+    fn from(input: Input) -> Self {
+        input.to_string()
+    }
+}
+
+impl TryFrom<String> for Input {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let parse = |kind: InputKind| {
+            let name = text.strip_prefix(kind.lowercase())?.strip_prefix('/')?;
+            crate::target::is_name(name).then(|| Self::new(kind, name))
+        };
+        InputKind::ALL.into_iter().find_map(parse).ok_or("expected secret/NAME or configmap/NAME")
+    }
+}

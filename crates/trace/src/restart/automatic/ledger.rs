@@ -1,0 +1,139 @@
+//! The changes of keys that the watches have seen. Pure.
+//!
+//! A value is reduced to a hash under a key that exists only in this process, and no hash leaves its memory.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use kube::api::DynamicObject;
+
+use crate::Input;
+use crate::cluster::object::{members, string};
+
+/// Seconds for which a deleted object is compared with its successor.
+const MEMORY: i64 = 86_400;
+
+/// One version of a Secret or ConfigMap.
+pub(super) struct Fingerprint {
+    /// The latest time in its metadata.
+    written: Option<i64>,
+    keys: Box<[(Box<str>, u64)]>,
+}
+
+impl Fingerprint {
+    pub(super) fn new(
+        DynamicObject { metadata, data, .. }: &DynamicObject,
+        hasher: &impl BuildHasher,
+    ) -> Self {
+        let times = metadata.managed_fields.iter().flatten().filter_map(|it| it.time.as_ref());
+        let values = members(&data["data"]).chain(members(&data["binaryData"]));
+        Self {
+            written: times.chain(&metadata.creation_timestamp).map(|time| time.0.as_second()).max(),
+            keys: values.map(|(key, value)| (key.as_str().into(), hasher.hash_one(string(value)))).collect(),
+        }
+    }
+
+    fn by_key(&self) -> BTreeMap<&str, u64> {
+        self.keys.iter().map(|(key, hash)| (&**key, *hash)).collect()
+    }
+}
+
+/// The time of the last change of each key, in Unix seconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Seen {
+    pub(super) changed: BTreeMap<String, i64>,
+    /// The keys of an object without a known predecessor. They are news only to an optional use.
+    pub(super) created: BTreeMap<String, i64>,
+}
+
+/// With its namespace.
+type Key = (String, Input);
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    seen: HashMap<Key, Seen>,
+    /// With the time of the deletion.
+    deleted: HashMap<Key, (i64, Arc<Fingerprint>)>,
+}
+
+impl Ledger {
+    pub(super) fn seen(&self, key: &Key) -> Seen {
+        self.seen.get(key).cloned().unwrap_or_default()
+    }
+
+    /// Returns whether a key has changed.
+    pub(super) fn write(
+        &mut self,
+        key: Key,
+        old: Option<Arc<Fingerprint>>,
+        new: &Fingerprint,
+        now: i64,
+    ) -> bool {
+        let old = old.or_else(|| Some(self.deleted.remove(&key)?.1));
+        // A write that only removes a key moves no time.
+        let time = new
+            .written
+            .filter(|time| old.as_ref().is_none_or(|old| old.written < Some(*time)))
+            .unwrap_or(now);
+        let (before, after) = (old.as_deref().map(Fingerprint::by_key).unwrap_or_default(), new.by_key());
+        let differing =
+            before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name));
+        let times: BTreeMap<String, i64> = differing.map(|name| ((*name).to_owned(), time)).collect();
+        if times.is_empty() {
+            return false;
+        }
+        let seen = self.seen.entry(key).or_default();
+        // Some objects keep getting keys with new names.
+        seen.changed.retain(|name, time| after.contains_key(name.as_str()) || now < *time + MEMORY);
+        if old.is_some() { &mut seen.changed } else { &mut seen.created }.extend(times);
+        true
+    }
+
+    /// Without `last`, the object is forgotten at once.
+    pub(super) fn delete(&mut self, key: Key, last: Option<Arc<Fingerprint>>, now: i64) {
+        let Some(last) = last else { return drop(self.seen.remove(&key)) };
+        for (expired, _) in self.deleted.extract_if(|_, (time, _)| *time + MEMORY <= now) {
+            self.seen.remove(&expired);
+        }
+        self.deleted.insert(key, (now, last));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{BuildHasherDefault, DefaultHasher};
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::{InputKind, text};
+
+    fn version(written: i64, data: &Value) -> Arc<Fingerprint> {
+        let object = json!({"metadata": {"managedFields": [{"time": text::time(written)}]}, "data": data});
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        Arc::new(Fingerprint::new(&serde_json::from_value(object).unwrap(), &hasher))
+    }
+
+    #[test]
+    fn only_a_different_value_is_a_change() {
+        let (mut ledger, key) = (Ledger::default(), (String::new(), Input::new(InputKind::Secret, "db")));
+        let (first, rotated) = (json!({"a": "1", "b": "1"}), json!({"a": "2", "b": "1"}));
+        assert!(!ledger.write(key.clone(), Some(version(1, &first)), &version(2, &first), 50), "a label");
+        ledger.delete(key.clone(), Some(version(2, &first)), 50);
+        assert!(!ledger.write(key.clone(), None, &version(3, &first), 50), "the same value again");
+        ledger.delete(key.clone(), Some(version(3, &first)), 50);
+        assert!(ledger.write(key.clone(), None, &version(4, &rotated), 50));
+        assert!(ledger.write(key.clone(), Some(version(4, &rotated)), &version(4, &json!({"a": "2"})), 50));
+        let changed = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 50)]);
+        assert_eq!(ledger.seen(&key), Seen { changed, created: BTreeMap::new() });
+
+        ledger.delete(key.clone(), Some(version(4, &rotated)), 50);
+        ledger.delete(("other".to_owned(), key.1.clone()), Some(version(4, &rotated)), 50 + MEMORY);
+        assert!(ledger.write(key.clone(), None, &version(9, &json!({"a": "2"})), 50 + MEMORY));
+        assert_eq!(
+            ledger.seen(&key),
+            Seen { changed: BTreeMap::new(), created: [("a".to_owned(), 9)].into() }
+        );
+    }
+}

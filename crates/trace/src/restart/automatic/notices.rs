@@ -1,0 +1,171 @@
+//! Tells about automatic restarts, through events, the log, metrics and a listener.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use coffer_runtime::events::{Recorder, Severity};
+use coffer_runtime::metrics::{Family, Registry};
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use crate::cluster::watch::Phase;
+use crate::restart::engine::{Round, Status};
+use crate::restart::member::Member;
+use crate::restart::stage::{Deferral, Hindrance};
+
+/// What has happened to a workload. Each name is also the reason of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum Reason {
+    /// Its restart has begun.
+    Restarted,
+    /// It waits for its window, for a lower wave that cannot move, or for a disruption budget.
+    RestartPostponed,
+    /// It is stale, but a restart would not work or would do harm.
+    RestartSkipped,
+    /// The API server rejected its restart.
+    RestartFailed,
+    /// Somebody undid its restart.
+    RestartReverted,
+    /// Its new pods did not become available, so the change goes no further.
+    RestartHalted,
+}
+
+impl Reason {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Restarted => "Restarted",
+            Self::RestartPostponed => "RestartPostponed",
+            Self::RestartSkipped => "RestartSkipped",
+            Self::RestartFailed => "RestartFailed",
+            Self::RestartReverted => "RestartReverted",
+            Self::RestartHalted => "RestartHalted",
+        }
+    }
+}
+
+/// One step of an automatic restart. It has no value.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Notice {
+    /// What has happened.
+    pub reason: Reason,
+    /// The workload's namespace.
+    pub namespace: String,
+    /// `KIND/NAME`.
+    pub workload: String,
+    /// The details. They can quote text from the cluster.
+    pub message: String,
+}
+
+/// Receives each notice once. It must not block.
+pub type Listener = Arc<dyn Fn(&Notice) + Send + Sync>;
+
+pub(super) struct Notices {
+    recorder: Recorder,
+    listener: Option<Listener>,
+    /// The last reason, by namespace and by the workload's UID.
+    told: Mutex<HashMap<String, BTreeMap<String, Reason>>>,
+    total: Arc<Family>,
+    halted: Arc<Family>,
+    pending: Arc<Family>,
+    watches: Arc<Family>,
+}
+
+impl Notices {
+    pub(super) fn new(recorder: Recorder, listener: Option<Listener>, registry: &Registry) -> Self {
+        Self {
+            recorder,
+            listener,
+            told: Mutex::default(),
+            total: registry.counter(
+                "coffer_restart_notices_total",
+                "Steps of automatic restarts, by the reason of their event.",
+                &["reason"],
+            ),
+            halted: registry.gauge(
+                "coffer_restart_halted",
+                "1 for each change that a failed restart has halted.",
+                &["namespace", "input"],
+            ),
+            pending: registry.gauge(
+                "coffer_restart_pending_workloads",
+                "Workloads whose automatic restart is not finished.",
+                &["namespace"],
+            ),
+            watches: registry.gauge(
+                "coffer_restart_watch_current",
+                "1 while the restart controller's watch of a resource is current.",
+                &["resource"],
+            ),
+        }
+    }
+
+    pub(super) fn watch(&self, resource: &str, phase: Phase) {
+        self.watches.set(&[resource], f64::from(u8::from(phase.is_complete())));
+    }
+
+    /// `round` is that of `members`, which are all those of `namespace` that are not idle.
+    pub(super) fn tell(&self, namespace: &str, members: &[Member<'_>], round: &Round) {
+        self.halted.remove_starting_with(&[namespace]);
+        round.halted.iter().for_each(|input| self.halted.set(&[namespace, &input.to_string()], 1.0));
+        self.pending.remove_starting_with(&[namespace]);
+        let open = Vec::from_iter(members.iter().zip(&round.statuses).filter(|(_, it)| **it != Status::Idle));
+        let (earlier, mut told) = (self.told.lock().remove(namespace).unwrap_or_default(), BTreeMap::new());
+        let is_moving = open.iter().any(|(_, it)| !matches!(it, Status::Waiting(_) | Status::Stuck(..)));
+        for (member, status) in &open {
+            self.pending.add(&[namespace], 1.0);
+            let (uid, news) = (&member.controller.uid, news(member, status, is_moving));
+            let last = earlier.get(uid).copied();
+            told.extend(news.as_ref().map(|it| it.0).or(last).map(|reason| (uid.clone(), reason)));
+            let Some((reason, message)) = news.filter(|it| it.0 == Reason::Restarted || Some(it.0) != last)
+            else {
+                continue;
+            };
+            let (workload, is_normal) = (
+                member.controller.object.to_string(),
+                matches!(reason, Reason::Restarted | Reason::RestartPostponed),
+            );
+            let severity = if is_normal { Severity::Normal } else { Severity::Warning };
+            self.recorder.record(&member.controller.reference(), severity, reason.name(), &message);
+            // The workload that failed speaks for those that it holds back.
+            if matches!(status, Status::Halted(_)) {
+                continue;
+            }
+            match is_normal {
+                true => tracing::info!(namespace, workload, detail = message, "{}", reason.name()),
+                false => tracing::warn!(namespace, workload, detail = message, "{}", reason.name()),
+            }
+            self.total.increment(&[reason.name()]);
+            if let Some(listener) = &self.listener {
+                listener(&Notice { reason, namespace: namespace.to_owned(), workload, message });
+            }
+        }
+        if !told.is_empty() {
+            self.told.lock().insert(namespace.to_owned(), told);
+        }
+    }
+}
+
+fn news(member: &Member<'_>, status: &Status, is_moving: bool) -> Option<(Reason, String)> {
+    const RESUME: &str = "a newer value or coffer restart resumes it";
+    Some(match status {
+        Status::Started if member.stale.is_empty() => {
+            (Reason::Restarted, "a newer value replaces its last restart".to_owned())
+        }
+        Status::Started => (Reason::Restarted, member.reason.clone()),
+        Status::Deferred(window @ Deferral::Window(_)) => (Reason::RestartPostponed, window.to_string()),
+        Status::Waiting(first) if !is_moving => {
+            (Reason::RestartPostponed, format!("it waits for {first}, which is in a lower wave"))
+        }
+        Status::Retrying(why) => (Reason::RestartPostponed, why.clone()),
+        Status::Halted(halt) => {
+            (Reason::RestartHalted, format!("it was left alone, because {} failed; {RESUME}", halt.by))
+        }
+        Status::Failed(why) => (Reason::RestartHalted, format!("{why}; the change is halted, and {RESUME}")),
+        Status::Stuck(Hindrance::Reverted, why) => (Reason::RestartReverted, why.clone()),
+        Status::Stuck(Hindrance::Rejected, why) => (Reason::RestartFailed, why.clone()),
+        Status::Stuck(_, why) => (Reason::RestartSkipped, why.clone()),
+        Status::Idle | Status::Rolling(..) | Status::Deferred(_) | Status::Waiting(_) => return None,
+    })
+}

@@ -1,0 +1,138 @@
+//! Finds the pods that provably hold an older value, among the workloads that ask for restarts. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ledger::Seen;
+use crate::cluster::Inventory;
+use crate::consumers::Evaluator;
+use crate::consumers::pod::Run;
+use crate::consumers::uses::Use;
+use crate::gather::Subject;
+use crate::restart::Controller;
+use crate::restart::member::{self, Member};
+use crate::restart::record::Record;
+use crate::restart::reloader::Choice;
+use crate::secret::Secret;
+use crate::{Evidence, Input, Options, Verdict};
+
+/// An input with the changes that a watch, its history or the operator's record proves.
+pub(super) struct Proven {
+    pub(super) input: Input,
+    subject: Subject,
+    seen: Seen,
+    /// Whether further changes are still being collected.
+    is_early: bool,
+}
+
+impl Proven {
+    pub(super) fn new(input: Input, mut subject: Subject, mut seen: Seen, is_early: bool) -> Self {
+        if let Some(timeline) = &mut subject.timeline {
+            let from_history =
+                Vec::from_iter(timeline.proven_changes().map(|(key, time)| (key.clone(), time)));
+            seen.changed.iter().for_each(|(key, time)| timeline.note_change(key, *time));
+            for (key, time) in from_history {
+                seen.changed.entry(key).and_modify(|known| *known = time.max(*known)).or_insert(time);
+            }
+        }
+        Self { input, subject, seen, is_early }
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        !(self.seen.changed.is_empty() && self.seen.created.is_empty())
+    }
+
+    /// A record may be the only sign that a key was removed.
+    pub(super) fn note(&mut self, record: &Record) {
+        if let (Some(timeline), Some(pending)) = (&mut self.subject.timeline, record.pending.get(&self.input))
+            && !timeline.periods.contains_key(&pending.change.key)
+        {
+            timeline.note_change(&pending.change.key, pending.change.changed);
+        }
+    }
+
+    pub(super) fn object(&self) -> Option<&Secret> {
+        self.subject.secret.as_ref()
+    }
+}
+
+/// Whether the workload may be restarted for `input`, as far as its template shows. Without `object`, the input's
+/// own annotations are assumed to allow it.
+pub(super) fn choice(
+    controller: &Controller,
+    input: &Input,
+    object: Option<&Secret>,
+    unannotated: bool,
+) -> Choice {
+    let is_used =
+        || controller.uses.as_ref().is_none_or(|all| all.iter().any(|it| it.is_of(input.kind, &input.name)));
+    match controller.policy.choice(input, object) {
+        Choice::Named => Choice::Named,
+        Choice::IfUsed if is_used() => Choice::IfUsed,
+        Choice::Unstated if unannotated && is_used() => Choice::Unstated,
+        _ => Choice::Excluded,
+    }
+}
+
+pub(super) struct Survey<'a> {
+    pub(super) members: Vec<Member<'a>>,
+    /// The inputs for which a pod is stale, or may turn out to be.
+    pub(super) open: BTreeSet<Input>,
+}
+
+pub(super) fn of<'a>(
+    inventory: &'a Inventory,
+    changes: &[Proven],
+    options: &Options,
+    unannotated: bool,
+    record: impl Fn(&Controller) -> Record,
+) -> Survey<'a> {
+    let (mut members, mut open) = (Vec::from_iter(Member::all(inventory).into_values()), BTreeSet::new());
+    let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
+    // Workloads are annotated for Reloader because they do not read their files again.
+    let read_once = Options { files_read_once: true, ..options.clone() };
+    for Proven { input, subject, seen, is_early } in changes {
+        let [plain, annotated] = [options, &read_once].map(|options| {
+            Evaluator::of(input.kind, inventory, options, &subject.key, subject.timeline.as_ref())
+        });
+        for (member, record) in members.iter_mut().zip(&records) {
+            let choice = choice(member.controller, input, subject.secret.as_ref(), unannotated);
+            if choice == Choice::Excluded {
+                continue;
+            }
+            let implicit =
+                |container: &str| (choice == Choice::Named).then(|| Use::implicit(input, container));
+            let whole = implicit("");
+            let uses = member.uses().filter(|it| it.is_of(input.kind, &input.name)).chain(&whole);
+            let none = BTreeMap::new();
+            let last = uses.flat_map(|usage| {
+                let created = if usage.required().is_none() { &seen.created } else { &none };
+                [&seen.changed, created].into_iter().filter_map(|times| member::last_change(usage, times))
+            });
+            let recorded = record.pending.get(input).map(|it| it.change.clone());
+            // On a tie the record's key stays, so that its halt does too.
+            let Some(last) = last.chain(recorded).max_by_key(|it| it.changed) else { continue };
+            let evaluator = if choice == Choice::Unstated { &plain } else { &annotated };
+            for pod in Vec::from_iter(member.live().filter(|pod| pod.created <= last.changed)) {
+                let running = pod.containers.iter().filter(|(_, run)| matches!(run, Run::Running(_)));
+                let unstated = Vec::from_iter(running.filter_map(|(container, _)| implicit(container)));
+                for usage in pod.uses_of(input.kind, &input.name).into_iter().chain(&unstated) {
+                    let mut holder = evaluator.infer(pod, usage);
+                    holder.consumer.message += &format!(" ({} {})", input.kind.resource().kind, input.name);
+                    member.add(&holder);
+                    // A container that was starting during the change may turn out to be stale.
+                    if holder.consumer.verdict == Verdict::Unknown
+                        && holder.consumer.evidence == Evidence::SyncPeriod
+                    {
+                        open.insert(input.clone());
+                    }
+                }
+            }
+            if member.stale.contains(input) || record.inputs().any(|it| it == input) {
+                member.is_early |= is_early;
+                open.insert(input.clone());
+            }
+            member.changes.insert(input.clone(), last);
+        }
+    }
+    Survey { members, open }
+}

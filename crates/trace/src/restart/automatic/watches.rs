@@ -1,0 +1,165 @@
+//! The restart controller's watches, and the work that their events cause.
+
+use std::hash::RandomState;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use coffer_runtime::api::Resource;
+use coffer_runtime::informer::{Change, Kept};
+use futures::future::{BoxFuture, join_all};
+use kube::api::DynamicObject;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::ledger::Fingerprint;
+use super::{Restarter, State};
+use crate::cluster::kinds;
+use crate::cluster::object::Object;
+use crate::cluster::watch::{self, Phase, Watch};
+use crate::restart::Controller;
+use crate::restart::reloader::Choice;
+use crate::{Input, InputKind};
+
+/// The events of a workload are collected for this time.
+const WAKE: Duration = Duration::from_secs(1);
+
+/// Never ends. Inputs are listed after the workloads, so that it is known whom each one concerns.
+pub(super) async fn run(restarter: &Restarter) {
+    let listed = kinds::CONTROLLERS.map(|_| CancellationToken::new());
+    let workloads =
+        kinds::CONTROLLERS.into_iter().zip(&listed).map(|(it, listed)| restarter.watch_workloads(it, listed));
+    let inputs = async {
+        join_all(listed.iter().map(CancellationToken::cancelled)).await;
+        join_all(restarter.kinds().iter().map(|kind| restarter.watch_inputs(*kind))).await;
+    };
+    tokio::join!(join_all(workloads), inputs);
+}
+
+impl Restarter {
+    fn watch(&self, resource: Resource) -> Watch<'_> {
+        Watch {
+            client: self.api.client(),
+            clock: &*self.options.clock,
+            namespace: &self.settings.namespace,
+            resource,
+        }
+    }
+
+    /// Logs each new phase of a watch.
+    fn reporter(&self, resource: Resource) -> impl Fn(Phase, &str) {
+        let last = Mutex::new(Phase::Listing);
+        self.notices.watch(resource.plural, Phase::Listing);
+        move |phase, error| {
+            if std::mem::replace(&mut *last.lock(), phase) == phase {
+                return;
+            }
+            let name = resource.plural;
+            // Argo CD alone serves the group, and then a role without Rollouts looks the same.
+            let is_expected = resource == kinds::ROLLOUTS && phase == Phase::Forbidden;
+            self.notices.watch(name, if is_expected { Phase::NotInstalled } else { phase });
+            match phase {
+                Phase::Forbidden | Phase::Failed => {
+                    tracing::warn!(resource = name, error, "restarts cannot watch; retrying")
+                }
+                _ => tracing::info!(resource = name, state = phase.name(), "restarts are watching"),
+            }
+        }
+    }
+
+    fn watch_workloads<'a>(&'a self, resource: Resource, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        let keep = move |object: DynamicObject| {
+            let Kept { key, resource_version, object } = watch::kept(object, Object::from)?;
+            let controller = Controller::new(resource, &object, self.kinds());
+            Some(Kept { key, resource_version, object: controller })
+        };
+        let changed = |Change { key, old, new }: Change<'_, Controller>| {
+            if self.controls.ignored_namespaces.contains(&key.namespace) {
+                return;
+            }
+            let has_record = old.iter().chain(&new).any(|it| !self.engine.record(it).is_empty());
+            let mut state = self.state.lock();
+            let workloads = state.workloads.entry(key.namespace.clone()).or_default();
+            if let Some(old) = old {
+                workloads.remove(&old.uid);
+                if new.as_ref().is_none_or(|new| new.uid != old.uid) {
+                    self.engine.forget(&old.uid);
+                }
+            }
+            let matters = |it: &Controller| self.settings.unannotated || has_record || it.policy.is_stated();
+            workloads.extend(new.filter(|it| matters(it)).map(|it| (it.uid.clone(), it)));
+            if workloads.is_empty() {
+                state.workloads.remove(&key.namespace);
+            }
+            if has_record && listed.is_cancelled() {
+                self.queue.add_after(key.namespace.clone(), (), WAKE);
+            }
+        };
+        let report = self.reporter(resource);
+        let report = move |phase: Phase, error: &str| {
+            report(phase, error);
+            if (phase.is_complete() || (resource == kinds::ROLLOUTS && phase != Phase::Listing))
+                && !listed.is_cancelled()
+            {
+                listed.cancel();
+            }
+        };
+        Box::pin(self.watch(resource).run(keep, changed, report))
+    }
+
+    fn watch_inputs(&self, kind: InputKind) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (hasher, has_listed) = (RandomState::new(), AtomicBool::new(false));
+            let keep = |object: DynamicObject| watch::kept(object, |it| Fingerprint::new(&it, &hasher));
+            let changed = |change: Change<'_, Fingerprint>| {
+                self.input_changed(kind, change, has_listed.load(Ordering::Relaxed))
+            };
+            let report = self.reporter(*kind.resource());
+            let report = |phase: Phase, error: &str| {
+                report(phase, error);
+                if phase.is_complete() && !has_listed.swap(true, Ordering::Relaxed) {
+                    self.resume();
+                }
+            };
+            self.watch(*kind.resource()).run(keep, changed, report).await;
+        })
+    }
+
+    /// Queues the namespaces in which an earlier leader has left a rollout.
+    fn resume(&self) {
+        for (namespace, workloads) in &self.state.lock().workloads {
+            if workloads.values().any(|it| !it.record.is_empty()) {
+                self.queue.add_after(namespace.clone(), (), WAKE);
+            }
+        }
+    }
+
+    fn input_changed(
+        &self,
+        kind: InputKind,
+        Change { key, old, new }: Change<'_, Fingerprint>,
+        has_listed: bool,
+    ) {
+        let (clock, input) = (&self.options.clock, Input::new(kind, &key.name));
+        let State { workloads, ledger, open } = &mut *self.state.lock();
+        let is_wanted = || {
+            let mut all = workloads.get(&key.namespace).into_iter().flatten();
+            all.any(|(_, it)| self.choice(it, &input) != Choice::Excluded)
+        };
+        let (entry, now) = ((key.namespace.clone(), input.clone()), clock.now().as_second());
+        let is_news = match new {
+            // Its history may prove a change that happened while no controller ran.
+            Some(_) if old.is_none() && !has_listed => true,
+            Some(new) => ledger.write(entry, old, &new, now),
+            None => return ledger.delete(entry, old.filter(|_| is_wanted()), now),
+        };
+        if is_news && is_wanted() {
+            // A later change does not postpone one that is waiting.
+            let (now, delay) = (clock.monotonic(), self.settings.delay);
+            let due = open.entry(key.namespace.clone()).or_default().entry(input).or_default();
+            if *due <= now {
+                *due = now + delay;
+            }
+            self.queue.add_after(key.namespace.clone(), (), due.saturating_sub(now));
+        }
+    }
+}

@@ -1,0 +1,439 @@
+//! A rollout that somebody asks for. It repeats rounds until nothing is left for it to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coffer_lang::label_selector::LabelSelector;
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use futures::future::BoxFuture;
+use kube::{Client, Error};
+use serde::Serialize;
+
+use super::engine::{Engine, Status};
+use super::member::{self, Member};
+use super::plan::{self, Planner};
+use super::stage::{Hindrance, Rules};
+use super::{Action, Report, Step};
+use crate::cluster::{Inventory, kinds};
+use crate::consumers::Evaluator;
+use crate::gather::Subject;
+use crate::target::Target;
+use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
+
+/// The shortest pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time for which requests may fail, or a disruption budget may refuse, before the rollout ends.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+/// What [`roll`] restarts, and how.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Request {
+    /// The namespace, or "" for all.
+    pub namespace: String,
+    /// The Secrets and ConfigMaps. With `None`, every Secret that a selected workload uses.
+    pub inputs: Option<Vec<Input>>,
+    /// Selects workloads by their labels.
+    pub selector: Option<LabelSelector>,
+    /// The workloads to leave alone. Each has to exist.
+    pub excluded: Vec<Target>,
+    /// Whether pods are evicted where their controller does not replace them.
+    pub evict: bool,
+    /// The workloads that may roll at once, or 0 for all.
+    pub max_parallel: usize,
+    /// Whether the last restarts are awaited too.
+    pub wait: bool,
+    /// The limit of the whole rollout. Each workload has its own deadline in any case.
+    pub timeout: Option<Duration>,
+    /// Whether nothing is written.
+    pub dry_run: bool,
+}
+
+impl Default for Request {
+    fn default() -> Self {
+        Self {
+            namespace: String::new(),
+            inputs: Some(Vec::new()),
+            selector: None,
+            excluded: Vec::new(),
+            evict: false,
+            max_parallel: 1,
+            wait: false,
+            timeout: None,
+            dry_run: false,
+        }
+    }
+}
+
+/// The result of [`roll`].
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Reports {
+    /// The worst verdict of `items`.
+    pub verdict: Verdict,
+    /// One for each namespace, by name. A problem that prevented the rollout has the request's namespace.
+    pub items: Vec<Report>,
+}
+
+/// Restarts the workloads that hold a stale key. While it waits, `progress` receives a line for each step.
+///
+/// # Errors
+/// If the first request for a Secret or ConfigMap fails. Nothing has been restarted then.
+pub fn roll<'a>(
+    client: &'a Client,
+    request: &'a Request,
+    options: &'a Options,
+    progress: &'a mut (dyn FnMut(&str) + Send),
+) -> BoxFuture<'a, Result<Reports, Error>> {
+    Box::pin(async move {
+        let command = Command { client, request, options };
+        let items = match command.scope().await {
+            Ok(scope) => command.run(scope, progress).await?,
+            Err(problem) => vec![Report::new(&request.namespace, Vec::new(), vec![problem])],
+        };
+        Ok(Reports { verdict: items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current), items })
+    })
+}
+
+struct Command<'a> {
+    client: &'a Client,
+    request: &'a Request,
+    options: &'a Options,
+}
+
+/// The inputs of each namespace.
+type Scope = BTreeMap<String, BTreeSet<Input>>;
+
+/// One namespace in one round.
+struct Evidence {
+    namespace: String,
+    subjects: Vec<(Input, Subject)>,
+    inventory: Inventory,
+}
+
+/// What is known so far.
+#[derive(Default)]
+struct Tally {
+    /// The steps as they stand if the rollout ends now, by namespace.
+    steps: BTreeMap<String, BTreeMap<ObjectRef, Step>>,
+    problems: BTreeMap<String, Vec<String>>,
+    /// The reason for each restart of this rollout.
+    started: BTreeMap<ObjectRef, String>,
+    /// Those of the latest round.
+    statuses: BTreeMap<ObjectRef, Status>,
+}
+
+impl Command<'_> {
+    async fn inventory(&self, namespace: &str) -> Inventory {
+        Inventory::with_all_uses()
+            .fill(self.client, &*self.options.clock, namespace, kinds::RESTARTABLE)
+            .await
+    }
+
+    fn selects(&self, inventory: &Inventory, workload: &ObjectRef) -> bool {
+        let labels = inventory.controllers.get(workload).map(|it| &it.labels);
+        let matches = |it: &LabelSelector| {
+            labels.is_some_and(|labels| it.matches_with(|key| labels.get(key).map(String::as_str)))
+        };
+        self.request.selector.as_ref().is_none_or(matches)
+            && !self.request.excluded.iter().any(|it| it.is(workload))
+    }
+
+    async fn scope(&self) -> Result<Scope, String> {
+        let Request { namespace, inputs, excluded, selector, .. } = self.request;
+        let named = inputs.as_ref().filter(|_| !namespace.is_empty());
+        let named = named.map(|inputs| Scope::from([(namespace.clone(), inputs.iter().cloned().collect())]));
+        if let Some(scope) = named.as_ref().filter(|_| excluded.is_empty() && selector.is_none()) {
+            return Ok(scope.clone());
+        }
+        let inventory = self.inventory(namespace).await;
+        complete(&inventory)?;
+        let workloads = || inventory.controllers.keys().chain(inventory.pods.iter().map(|pod| &pod.workload));
+        if let Some(absent) = excluded.iter().find(|it| !workloads().any(|workload| it.is(workload))) {
+            return Err(format!("the excluded workload {absent} does not exist, so nothing was restarted"));
+        }
+        if selector.is_some() && !workloads().any(|it| self.selects(&inventory, it)) {
+            return Err("the selector matches no workload".to_owned());
+        }
+        let mut scope = Scope::new();
+        for pod in
+            inventory.pods.iter().filter(|pod| !pod.finished && self.selects(&inventory, &pod.workload))
+        {
+            let wanted =
+                |it: &Input| inputs.as_ref().map_or(it.kind == InputKind::Secret, |all| all.contains(it));
+            for input in pod.uses.iter().map(|usage| usage.input()).filter(wanted) {
+                scope.entry(pod.namespace.clone()).or_default().insert(input);
+            }
+        }
+        match inputs.iter().flatten().find(|it| !scope.values().any(|used| used.contains(it))) {
+            Some(unused) if named.is_none() => Err(format!("no pod uses {unused}, so nothing was restarted")),
+            _ => Ok(named.unwrap_or(scope)),
+        }
+    }
+
+    async fn run(
+        &self,
+        mut scope: Scope,
+        progress: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<Vec<Report>, Error> {
+        let (request, clock) = (self.request, &self.options.clock);
+        let (begun, mut evidence) = (clock.monotonic(), self.gather(&scope).await?);
+        if let Some((it, problem)) = evidence.iter().find_map(|it| Some((it, complete(&it.inventory).err()?)))
+        {
+            return Ok(vec![Report::new(&it.namespace, Vec::new(), vec![problem])]);
+        }
+        let asked_at = evidence.iter().map(|it| it.inventory.now.as_second()).min().or(Some(0));
+        let rules =
+            Rules { asked_at, evict: request.evict, max_parallel: request.max_parallel, ..Rules::default() };
+        let engine = Engine::new(Api::new(self.client.clone()), clock.clone(), rules);
+        let (mut tally, mut shown, mut unhindered) = (Tally::default(), BTreeMap::new(), begun);
+        let (mut error, mut round_began) = (None, begun);
+        let end = loop {
+            if error.is_none() {
+                self.round(&engine, &evidence, &mut tally).await;
+                if request.dry_run || !tally.continues(request.wait) {
+                    break None;
+                }
+                let open = tally.statuses.iter().filter(|(_, it)| **it != Status::Idle);
+                let open: BTreeSet<_> = open.filter_map(|(it, _)| it.namespace.as_ref()).collect();
+                scope.retain(|namespace, _| open.contains(namespace));
+                self.show(&tally, &mut shown, progress);
+            }
+            let now = clock.monotonic();
+            if error.is_none() && !tally.statuses.values().any(|it| matches!(it, Status::Retrying(_))) {
+                unhindered = now;
+            } else if PATIENCE <= now.saturating_sub(unhindered) {
+                break Some(format!(
+                    "gave up after {} without progress",
+                    text::span(PATIENCE.as_secs().cast_signed())
+                ));
+            }
+            let left = request
+                .timeout
+                .map_or(Duration::MAX, |limit| limit.saturating_sub(now.saturating_sub(begun)));
+            let next = async {
+                // A round lists pods, so a slow one is followed by a longer pause.
+                clock.sleep(PAUSE.max(now.saturating_sub(round_began))).await;
+                round_began = clock.monotonic();
+                let evidence = self.gather(&scope).await.map_err(|error| ApiError::from(error).message)?;
+                evidence.iter().try_for_each(|it| complete(&it.inventory)).map(|()| evidence)
+            };
+            let result: Result<_, String> = tokio::select! {
+                result = next => result,
+                () = clock.sleep(left), if request.timeout.is_some() => break Some("the time ran out".to_owned()),
+            };
+            let previous = std::mem::replace(&mut error, result.map(|new| evidence = new).err());
+            error
+                .iter()
+                .filter(|it| previous.as_ref() != Some(it))
+                .for_each(|it| progress(&format!("retrying: {it}")));
+        };
+        if !shown.is_empty() {
+            self.show(&tally, &mut shown, progress);
+        }
+        if let (Some(why), Some(namespace)) = (end, scope.into_keys().next()) {
+            let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
+            tally
+                .problems
+                .entry(namespace)
+                .or_default()
+                .push(format!("the rollout is unfinished, because {why}{cause}"));
+        }
+        let report = |(namespace, steps): (String, BTreeMap<_, Step>)| {
+            Report::new(
+                &namespace,
+                steps.into_values().collect(),
+                tally.problems.remove(&namespace).unwrap_or_default(),
+            )
+        };
+        Ok(tally.steps.into_iter().map(report).collect())
+    }
+
+    /// The inputs are read first, so that the inventory's time is later than their changes.
+    async fn gather(&self, scope: &Scope) -> Result<Vec<Evidence>, Error> {
+        let mut all = Vec::new();
+        for (namespace, inputs) in scope {
+            let mut subjects = Vec::new();
+            for input in inputs {
+                let key = ObjectKey::new(namespace, &input.name);
+                subjects.push((input.clone(), Subject::read_as(self.client, input.kind, key, None).await?));
+            }
+            all.push(Evidence {
+                namespace: namespace.clone(),
+                subjects,
+                inventory: self.inventory(namespace).await,
+            });
+        }
+        Ok(all)
+    }
+
+    async fn round(&self, engine: &Engine, evidence: &[Evidence], tally: &mut Tally) {
+        let mut members = Vec::new();
+        for evidence in evidence {
+            members.extend(self.survey(evidence, tally).await);
+        }
+        let round = if self.request.dry_run {
+            engine.preview(&members).await
+        } else {
+            engine.advance(&members).await
+        };
+        tally.statuses.clear();
+        for (member, status) in members.iter().zip(round.statuses) {
+            let object = &member.controller.object;
+            if status == Status::Started {
+                let reason = if member.stale.is_empty() {
+                    "its last restart has not succeeded"
+                } else {
+                    &member.reason
+                };
+                tally.started.insert(object.clone(), reason.to_owned());
+            }
+            if let Some(step) = self.step(member, &status, tally.started.get(object)) {
+                tally
+                    .steps
+                    .entry(member.controller.key().namespace)
+                    .or_default()
+                    .insert(object.clone(), step);
+            }
+            tally.statuses.insert(object.clone(), status);
+        }
+    }
+
+    /// Returns the selected workloads that can be rolled, and notes the advice of a trace for all that are selected.
+    async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
+        let Evidence { namespace, subjects, inventory } = evidence;
+        let mut members = Member::all(inventory);
+        members.retain(|workload, _| self.selects(inventory, workload));
+        let (mut holders, mut problems, mut concerned) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
+            let mut evaluator = Evaluator::of(input.kind, inventory, self.options, key, timeline.as_ref());
+            evaluator.unreadable = *unreadable;
+            let referrers =
+                if input.kind == InputKind::Secret { inventory.references(key, None) } else { Vec::new() };
+            if secret.is_none() && !evaluator.is_dispensable(&referrers) {
+                let why = if *unreadable { "cannot be read" } else { "does not exist" };
+                problems.push(format!("{} {key} {why}", input.kind.lowercase()));
+            }
+            evaluator.uses.retain(|(pod, _)| self.selects(inventory, &pod.workload));
+            holders.extend(evaluator.all(self.client, secret.as_ref()).await);
+            let times = timeline
+                .iter()
+                .flat_map(|it| it.changes())
+                .map(|(key, since)| (key.clone(), since))
+                .collect();
+            for (workload, member) in &mut members {
+                let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
+                concerned.extend((!uses.is_empty()).then_some(*workload));
+                let last = uses.into_iter().filter_map(|usage| member::last_change(usage, &times)).max();
+                member.changes.extend(last.map(|change| (input.clone(), change)));
+            }
+        }
+        for holder in &holders {
+            members.entry(&holder.pod.workload).and_modify(|member| member.add(holder));
+        }
+        let decisions = Planner { inventory, options: self.options, referrers: &[] }.decide(&holders);
+        tally.steps.insert(
+            namespace.clone(),
+            decisions.into_iter().map(|it| (it.workload.clone(), it.into())).collect(),
+        );
+        tally.problems.insert(namespace.clone(), problems);
+        members
+            .into_iter()
+            .filter(|(workload, _)| concerned.contains(workload))
+            .map(|(_, member)| member)
+            .collect()
+    }
+
+    /// `None` leaves the advice of a trace. `started` is the reason if this rollout has restarted it.
+    fn step(&self, member: &Member<'_>, status: &Status, started: Option<&String>) -> Option<Step> {
+        let (action, message) = match (status, started) {
+            (Status::Idle, None) => return None,
+            (Status::Started, Some(reason)) if self.request.dry_run => (Action::WouldRestart, reason.clone()),
+            (Status::Rolling(_, true), _) => (Action::InProgress, describe(status)),
+            (Status::Started | Status::Rolling(..), _) if self.request.wait => {
+                (Action::InProgress, describe(status))
+            }
+            (Status::Idle | Status::Started | Status::Rolling(..), Some(reason)) => {
+                (Action::Restarted, reason.clone())
+            }
+            (Status::Started | Status::Rolling(..), None) => (Action::InProgress, describe(status)),
+            (Status::Deferred(_) | Status::Waiting(_) | Status::Halted(_), _) => {
+                (Action::Blocked, describe(status))
+            }
+            (Status::Retrying(_) | Status::Failed(_), _) => (Action::Failed, describe(status)),
+            (Status::Stuck(hindrance, why), _) => match hindrance {
+                Hindrance::NeedsEviction | Hindrance::Reverted => (Action::Manual, why.clone()),
+                Hindrance::Blocked => (Action::Blocked, why.clone()),
+                Hindrance::Unknown => (Action::Unknown, why.clone()),
+                Hindrance::Rejected => (Action::Failed, why.clone()),
+            },
+        };
+        let has_fix = matches!(action, Action::Manual | Action::WouldRestart | Action::Restarted);
+        let fix = Some(&member.stale).filter(|stale| has_fix && !stale.is_empty()).map(|stale| {
+            let mut flags = Vec::from_iter(
+                (action == Action::Manual || self.request.evict).then(|| "--evict".to_owned()),
+            );
+            flags.extend(self.request.selector.iter().map(|it| format!("--selector={it}")));
+            flags.extend(self.request.excluded.iter().map(|it| format!("--exclude={it}")));
+            plan::command(self.options, &member.controller.key().namespace, stale, &flags)
+        });
+        Some(Step {
+            name: member.controller.object.to_string(),
+            action,
+            message,
+            fix: fix.unwrap_or_default(),
+        })
+    }
+
+    /// Reports the workloads that have moved since the last call.
+    fn show(&self, tally: &Tally, shown: &mut BTreeMap<ObjectRef, String>, progress: &mut dyn FnMut(&str)) {
+        for (object, status) in &tally.statuses {
+            let is_quiet = matches!(status, Status::Idle | Status::Waiting(_) | Status::Deferred(_));
+            if is_quiet && !(*status == Status::Idle && shown.contains_key(object)) {
+                continue;
+            }
+            let line = describe(status);
+            if shown.get(object) != Some(&line) {
+                let namespace = object.namespace.as_ref().filter(|_| self.request.namespace.is_empty());
+                progress(&format!(
+                    "{}{object}: {line}",
+                    namespace.map(|it| format!("{it}:")).unwrap_or_default()
+                ));
+                shown.insert(object.clone(), line);
+            }
+        }
+    }
+}
+
+impl Tally {
+    /// Whether another round can move anything. A failure ends the rollout at once.
+    fn continues(&self, wait: bool) -> bool {
+        let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
+        let is_rolling = any(|it| matches!(it, Status::Started | Status::Rolling(..)));
+        let has_work =
+            any(|it| matches!(it, Status::Rolling(_, true) | Status::Retrying(_) | Status::Deferred(_)));
+        !any(|it| matches!(it, Status::Failed(_)))
+            && (has_work || (is_rolling && (wait || any(|it| matches!(it, Status::Waiting(_))))))
+    }
+}
+
+fn describe(status: &Status) -> String {
+    match status {
+        Status::Idle => "done".to_owned(),
+        Status::Started => "restarting".to_owned(),
+        Status::Rolling(text, _) | Status::Retrying(text) | Status::Failed(text) | Status::Stuck(_, text) => {
+            text.clone()
+        }
+        Status::Deferred(deferral) => deferral.to_string(),
+        Status::Waiting(first) => format!("it waits for {first}"),
+        Status::Halted(halt) => format!("it was left alone, because {} failed", halt.by),
+    }
+}
+
+/// A workload whose kind may not be listed is reported as such. Any other gap could hide a restart under way.
+fn complete(inventory: &Inventory) -> Result<(), String> {
+    let failed =
+        inventory.searched.iter().find(|it| it.result == SearchResult::Failed).map(|it| it.message.as_str());
+    inventory.failure(&kinds::PODS).or(failed).map_or(Ok(()), |why| Err(why.to_owned()))
+}

@@ -1,0 +1,143 @@
+//! What a rollout needs to know about a Deployment, StatefulSet, DaemonSet or Argo Rollout. Pure.
+
+use std::collections::BTreeMap;
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_runtime::events;
+
+use super::record::{self, Method, Record};
+use super::reloader::Policy;
+use super::schedule::Schedule;
+use crate::cluster::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
+use crate::cluster::object::{Object, members, second, string, strings_with};
+use crate::consumers::uses::{self, Use};
+use crate::{InputKind, health};
+
+/// The pod template annotation that `kubectl rollout restart` sets.
+pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+/// Seconds without a new pod after which a restart has failed, unless the workload sets its own.
+const DEADLINE: i64 = 600;
+
+/// Why a change of the template would not replace all pods safely.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Paused,
+    OnDelete,
+    Partitioned,
+    /// A parallel StatefulSet stops its last pod without regard to the others.
+    Degraded,
+}
+
+impl Obstacle {
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Self::Paused => "it is paused",
+            Self::OnDelete => "its update strategy is OnDelete",
+            Self::Partitioned => "its rolling update is partitioned",
+            Self::Degraded => "a pod is unavailable, and its rolling update would stop another",
+        }
+    }
+}
+
+pub(crate) struct Controller {
+    pub(super) resource: Resource,
+    /// As its pods name it.
+    pub(crate) object: ObjectRef,
+    pub(super) uid: String,
+    pub(super) version: String,
+    pub(super) labels: BTreeMap<String, String>,
+    /// A label selector that matches all of its pods.
+    pub(super) selector: String,
+    /// Those of its template. An Argo Rollout that refers to a Deployment has no template.
+    pub(super) uses: Option<Vec<Use>>,
+    /// The method that its own controller offers.
+    pub(super) method: Method,
+    /// The time in the field that `method` sets.
+    pub(super) restarted_at: Option<i64>,
+    pub(super) obstacle: Option<Obstacle>,
+    pub(super) wanted: usize,
+    pub(super) available: usize,
+    /// Whether its controller reports that every pod has the present template.
+    pub(super) is_updated: bool,
+    pub(super) deadline: i64,
+    /// When its controller gave up waiting for progress.
+    pub(super) stalled_at: Option<i64>,
+    pub(super) policy: Policy,
+    pub(super) schedule: Schedule,
+    pub(super) record: Record,
+}
+
+impl Controller {
+    /// Only the uses of `inputs` are kept.
+    pub(crate) fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
+        let (metadata, spec, status) = (&object.metadata, &object.spec, &object.status);
+        let template = object.template();
+        let policy = Policy::new(&metadata.annotations, &template["metadata"]["annotations"]);
+        let (method, restarted_at) =
+            match resource == ROLLOUTS && !(policy.rolls_template() && template.is_object()) {
+                true => (Method::RestartAt, &spec["restartAt"]),
+                false => (Method::Template, &template["metadata"]["annotations"][RESTARTED_AT]),
+            };
+        let number = |field: &str| status[field].as_u64().and_then(|it| it.try_into().ok()).unwrap_or(0);
+        let [present, updated, available] = match resource == DAEMON_SETS {
+            true => ["currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"],
+            false => ["replicas", "updatedReplicas", "availableReplicas"],
+        }
+        .map(number);
+        let wanted = health::wanted_pods(resource.kind, object);
+        // Argo Rollouts has a string here.
+        let observed = &status["observedGeneration"];
+        let is_observed = Some(metadata.generation) <= observed.as_i64().or(string(observed).parse().ok());
+        let progress = object.condition("Progressing");
+        let (record, strategy) =
+            (Record::parse(string(&metadata.annotations[record::ANNOTATION])), &spec["updateStrategy"]);
+        let is_parallel = resource == STATEFUL_SETS && spec["podManagementPolicy"] == "Parallel";
+        let obstacles = [
+            (spec["paused"] == true, Obstacle::Paused),
+            (strategy["type"] == "OnDelete", Obstacle::OnDelete),
+            (Some(0) < strategy["rollingUpdate"]["partition"].as_i64(), Obstacle::Partitioned),
+            (is_parallel && (1..wanted).contains(&available) && wanted <= updated, Obstacle::Degraded),
+        ];
+        let labels =
+            members(&spec["selector"]["matchLabels"]).map(|(key, value)| format!("{key}={}", string(value)));
+        Self {
+            resource,
+            object: object.reference(kinds::owner_kind(&resource)),
+            uid: metadata.uid.clone(),
+            version: metadata.resource_version.clone(),
+            labels: strings_with(&metadata.labels, ""),
+            selector: Vec::from_iter(labels).join(","),
+            uses: template.is_object().then(|| uses::of_kinds(&template["spec"], inputs, |_| None)),
+            method,
+            restarted_at: second(restarted_at),
+            obstacle: obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why)),
+            wanted,
+            available,
+            is_updated: is_observed && wanted.max(present) <= updated,
+            deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
+            stalled_at: second(&progress["lastUpdateTime"])
+                .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),
+            policy,
+            schedule: Schedule::new(&metadata.annotations),
+            record,
+        }
+    }
+
+    pub(super) fn key(&self) -> ObjectKey {
+        ObjectKey::new(self.object.namespace.clone().unwrap_or_default(), &self.object.name)
+    }
+
+    /// The subject of its events.
+    pub(super) fn reference(&self) -> events::Reference {
+        let ObjectKey { namespace, name } = self.key();
+        events::Reference {
+            api_version: self.resource.api_version(),
+            kind: self.resource.kind.to_owned(),
+            namespace,
+            name,
+            uid: self.uid.clone(),
+            resource_version: String::new(),
+        }
+    }
+}

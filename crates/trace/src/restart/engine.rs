@@ -1,0 +1,329 @@
+//! Carries out one round of a rollout: it asks `stage` and `machine`, and does all the writes.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
+
+use super::machine::{self, Lane, Order, Seat};
+use super::member::Member;
+use super::record::{self, Attempt, Halt, Method, Pending, Record};
+use super::requirements::{self, Startable};
+use super::stage::{self, Deferral, Hindrance, Rules, Stage};
+use super::{Controller, RESTARTED_AT};
+use crate::cluster::kinds::PODS;
+use crate::consumers::pod::Pod;
+use crate::{Input, text};
+
+const FIELD_MANAGER: &str = "coffer-restart";
+
+/// A workload after a round.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Status {
+    Idle,
+    /// In a dry run, it would have been.
+    Started,
+    /// With a description, and whether Coffer has pods left to evict.
+    Rolling(String, bool),
+    /// A write was refused for now, or its result is unknown.
+    Retrying(String),
+    Deferred(Deferral),
+    /// With the workload that goes first.
+    Waiting(String),
+    Halted(Halt),
+    Failed(String),
+    Stuck(Hindrance, String),
+}
+
+pub(super) struct Round {
+    /// One for each member.
+    pub(super) statuses: Vec<Status>,
+    pub(super) halted: BTreeSet<Input>,
+}
+
+pub(super) struct Engine {
+    api: Api,
+    clock: Arc<dyn Clock>,
+    rules: Rules,
+    /// The last record that was written, by the workload's UID. An owner can remove the annotation.
+    written: Mutex<HashMap<String, Record>>,
+    /// By the monotonic clock.
+    last_start: Mutex<Option<Duration>>,
+}
+
+impl Engine {
+    pub(super) fn new(api: Api, clock: Arc<dyn Clock>, rules: Rules) -> Self {
+        Self { api, clock, rules, written: Mutex::default(), last_start: Mutex::default() }
+    }
+
+    /// Call this when a workload has been deleted.
+    pub(super) fn forget(&self, uid: &str) {
+        self.written.lock().remove(uid);
+    }
+
+    /// The workload's record, or the one that was removed from it.
+    pub(super) fn record(&self, controller: &Controller) -> Record {
+        let remembered =
+            self.written.lock().get(&controller.uid).filter(|_| controller.record.is_empty()).cloned();
+        remembered.unwrap_or_else(|| controller.record.clone())
+    }
+
+    /// What [`Self::advance`] would do if every restart succeeded.
+    pub(super) async fn preview(&self, members: &[Member<'_>]) -> Round {
+        let assessed = self.assess(members);
+        let seats = self.seats(members, &assessed);
+        let mut statuses = Vec::new();
+        for ((member, seat), order) in members.iter().zip(&seats).zip(machine::decide(&seats, 0).orders) {
+            statuses.push(match seat.stage {
+                Stage::Due { method, .. } if !matches!(order, Order::Halt(_)) => {
+                    let checked = requirements::check(self.api.client(), member, method).await;
+                    checked.map_or_else(|(hindrance, why)| Status::Stuck(hindrance, why), |_| Status::Started)
+                }
+                _ => status(member, &seat.stage, order, None),
+            });
+        }
+        Round { statuses, halted: BTreeSet::new() }
+    }
+
+    pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
+        let assessed = self.assess(members);
+        let mut seats = self.seats(members, &assessed);
+        let mut acted = BTreeMap::new();
+        // A workload that turns out to be stuck gives its place to the next.
+        let plan = loop {
+            let plan = machine::decide(&seats, self.rules.max_parallel);
+            let Some(index) = plan.orders.iter().position(|it| matches!(it, Order::Start | Order::Evict))
+            else {
+                break plan;
+            };
+            let (member, seat) = (&members[index], &mut seats[index]);
+            match self.act(member, &seat.stage, assessed[index].1.as_ref()).await {
+                Ok(status) => {
+                    if matches!(seat.stage, Stage::Due { .. }) {
+                        seat.restarted = Some(member.now);
+                    }
+                    seat.stage = Stage::Rolling(String::new(), None);
+                    acted.insert(index, status);
+                }
+                Err(stage) => seat.stage = stage,
+            }
+        };
+        let mut statuses = Vec::new();
+        for (index, (member, order)) in members.iter().zip(plan.orders).enumerate() {
+            let attempt = assessed[index].1.as_ref();
+            if !acted.contains_key(&index) {
+                self.keep_record(member, attempt, &plan.halts).await;
+            }
+            statuses.push(
+                acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
+            );
+        }
+        let input = |lane: Lane<'_>| if let Lane::Input(input) = lane { Some(input.clone()) } else { None };
+        Round { statuses, halted: plan.halts.into_keys().filter_map(input).collect() }
+    }
+
+    fn assess<'a>(&self, members: &[Member<'a>]) -> Vec<(Stage<'a>, Option<Attempt>)> {
+        members
+            .iter()
+            .map(|it| stage::of(it, self.record(it.controller).attempt.as_ref(), &self.rules))
+            .collect()
+    }
+
+    fn seats<'s>(
+        &self,
+        members: &'s [Member<'_>],
+        assessed: &'s [(Stage<'_>, Option<Attempt>)],
+    ) -> Vec<Seat<'s>> {
+        let attempts = assessed.iter().filter_map(|(_, attempt)| attempt.as_ref());
+        let open: BTreeSet<&Input> =
+            members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
+        let seat = |(member, (stage, attempt)): (&'s Member<'_>, &'s (Stage<'_>, Option<Attempt>))| {
+            let controller = member.controller;
+            let mut seat = Seat {
+                name: controller.object.to_string(),
+                stage: stage.clone(),
+                wave: controller.schedule.wave.unwrap_or_default(),
+                restarted: attempt.as_ref().map(|it| it.started).or(controller.restarted_at),
+                wants: BTreeSet::from([Lane::Command]),
+                carries: BTreeSet::from([Lane::Command]),
+                halts: BTreeMap::new(),
+            };
+            let pending = controller.record.pending.iter();
+            let mut halts = pending.filter_map(|(input, it)| Some((input, &it.change, it.halt.as_ref()?)));
+            if self.rules.asked_at.is_some() {
+                // A command resumes only the changes that it names.
+                if let Some((input, _, halt)) = halts.find(|(input, ..)| !member.changes.contains_key(input))
+                    && matches!(stage, Stage::Due { is_repair: false, .. })
+                {
+                    let why = format!(
+                        "a restart would also deliver {input}, which is halted since {} failed",
+                        halt.by
+                    );
+                    seat.stage = Stage::Stuck(Hindrance::Blocked, why);
+                }
+                return seat;
+            }
+            let used =
+                member.uses().filter(|_| attempt.is_none()).filter_map(|it| open.get(&it.input()).copied());
+            seat.wants = member.stale.iter().chain(used).map(Lane::Input).collect();
+            seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(Lane::Input).collect();
+            let valid =
+                halts.filter(|(input, change, _)| member.changes.get(input).is_none_or(|it| it == *change));
+            seat.halts = valid.map(|(input, _, halt)| (Lane::Input(input), halt)).collect();
+            seat
+        };
+        members.iter().zip(assessed).map(seat).collect()
+    }
+
+    /// Starts a restart or evicts a pod. An error is the stage of a workload that was not touched.
+    async fn act<'a>(
+        &self,
+        member: &Member<'_>,
+        stage: &Stage<'a>,
+        attempt: Option<&Attempt>,
+    ) -> Result<Status, Stage<'a>> {
+        let check = async |method| {
+            let checked = requirements::check(self.api.client(), member, method).await;
+            checked.map_err(|(hindrance, why)| Stage::Stuck(hindrance, why))
+        };
+        let result = match *stage {
+            Stage::Due { method, is_repair, .. } => {
+                let later = || Stage::Due { method, is_repair, deferral: Some(Deferral::Moment) };
+                if !self.has_turn(false) {
+                    return Err(later());
+                }
+                let proof = check(method).await?;
+                if !self.has_turn(true) {
+                    return Err(later());
+                }
+                let earlier = attempt.iter().flat_map(|it| &it.inputs);
+                let inputs = member.stale.iter().chain(earlier).cloned().collect();
+                let attempt = Attempt { started: member.now, method, inputs };
+                self.start(&proof, self.wanted_record(member, Some(&attempt), None))
+                    .await
+                    .map(|()| Status::Started)
+            }
+            Stage::Rolling(ref state, Some(pod)) => {
+                let evicted = self.evict(&check(Method::Eviction).await?, pod).await;
+                evicted.map(|()| Status::Rolling(format!("{state}; pod {} was evicted", pod.name), true))
+            }
+            _ => return Err(stage.clone()),
+        };
+        match result {
+            Ok(status) => Ok(status),
+            Err(error) if matches!(error.code, 400 | 401 | 403 | 405 | 422) => {
+                Err(Stage::Stuck(Hindrance::Rejected, error.message))
+            }
+            // The write may have happened, or somebody else's, so the workload keeps its place.
+            Err(error) => Ok(Status::Retrying(error.message)),
+        }
+    }
+
+    fn has_turn(&self, take: bool) -> bool {
+        let (mut last, now) = (self.last_start.lock(), self.clock.monotonic());
+        let is_free = last.is_none_or(|last| self.rules.interval <= now.saturating_sub(last));
+        if is_free && take {
+            *last = Some(now);
+        }
+        is_free
+    }
+
+    /// Without `halts`, the record is that of a new attempt.
+    fn wanted_record(
+        &self,
+        member: &Member<'_>,
+        attempt: Option<&Attempt>,
+        halts: Option<&BTreeMap<Lane<'_>, Halt>>,
+    ) -> Record {
+        let is_open = |input: &Input| {
+            member.stale.contains(input) || attempt.is_some_and(|it| it.inputs.contains(input))
+        };
+        let mut pending = member.controller.record.pending.clone();
+        if self.rules.asked_at.is_some() {
+            // A command's changes need no proof, so it records none.
+            pending.retain(|input, _| {
+                !member.changes.contains_key(input) || (is_open(input) && halts.is_some())
+            });
+        } else {
+            let entry = |(input, change): (&Input, &record::KeyChange)| {
+                let halt = halts.and_then(|halts| halts.get(&Lane::Input(input))).cloned();
+                (input.clone(), Pending { change: change.clone(), halt })
+            };
+            pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
+        }
+        Record { attempt: attempt.cloned(), pending }
+    }
+
+    /// A failure is left to the next round, which the conflicting write or the open rollout causes.
+    async fn keep_record(
+        &self,
+        member: &Member<'_>,
+        attempt: Option<&Attempt>,
+        halts: &BTreeMap<Lane<'_>, Halt>,
+    ) {
+        let (controller, record) = (member.controller, self.wanted_record(member, attempt, Some(halts)));
+        if record.is_empty() && controller.record.is_empty() {
+            self.forget(&controller.uid);
+        } else if record != self.record(controller)
+            && let Err(error) = self.write(controller, record, json!({})).await
+            && !error.is_conflict()
+        {
+            tracing::warn!(workload = %controller.object, %error, "cannot record the progress of a restart");
+        }
+    }
+
+    /// The restart and its record are one write.
+    async fn start(&self, proof: &Startable<'_>, record: Record) -> Result<(), ApiError> {
+        let attempt = record.attempt.as_ref().map(|it| (it.method, text::time(it.started)));
+        let patch = match attempt {
+            Some((Method::Template, time)) => {
+                json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: time}}}}})
+            }
+            Some((Method::RestartAt, time)) => json!({"spec": {"restartAt": time}}),
+            Some((Method::Eviction, _)) | None => json!({}),
+        };
+        self.write(proof.controller(), record, patch).await
+    }
+
+    async fn write(&self, controller: &Controller, record: Record, mut patch: Json) -> Result<(), ApiError> {
+        patch["metadata"] = json!({"uid": controller.uid, "resourceVersion": controller.version,
+            "annotations": {record::ANNOTATION: record.text()}});
+        self.api
+            .merge_patch::<IgnoredAny>(&controller.resource, &controller.key(), "", &patch, FIELD_MANAGER)
+            .await?;
+        match record.is_empty() {
+            true => self.forget(&controller.uid),
+            false => drop(self.written.lock().insert(controller.uid.clone(), record)),
+        }
+        Ok(())
+    }
+
+    async fn evict(&self, _: &Startable<'_>, pod: &Pod) -> Result<(), ApiError> {
+        let key = ObjectKey::new(&pod.namespace, &pod.name);
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction",
+            "metadata": {"namespace": pod.namespace, "name": pod.name},
+            "deleteOptions": {"preconditions": {"uid": pod.uid}}});
+        let result = self.api.create::<IgnoredAny>(&PODS, &key, "eviction", &eviction, FIELD_MANAGER).await;
+        result.map(drop).map_err(|error| ApiError { message: format!("pod {}: {error}", pod.name), ..error })
+    }
+}
+
+fn status(member: &Member<'_>, stage: &Stage<'_>, order: Order, attempt: Option<&Attempt>) -> Status {
+    match (stage, order) {
+        (_, Order::Halt(halt)) => Status::Halted(halt),
+        (_, Order::Wait(first)) => Status::Waiting(first),
+        (Stage::Idle, _) => Status::Idle,
+        (Stage::Due { deferral, .. }, _) => Status::Deferred(deferral.unwrap_or(Deferral::Moment)),
+        (Stage::Rolling(state, _), _) => {
+            let evicts = attempt.is_some_and(|it| it.method == Method::Eviction);
+            Status::Rolling(state.clone(), evicts && !member.stale.is_empty())
+        }
+        (Stage::Failed(why), _) => Status::Failed(why.clone()),
+        (Stage::Stuck(hindrance, why), _) => Status::Stuck(*hindrance, why.clone()),
+    }
+}

@@ -1,0 +1,87 @@
+//! A workload with its pods and the changes that concern it. Pure. Times are Unix seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::ObjectRef;
+
+use super::Controller;
+use super::record::KeyChange;
+use crate::cluster::Inventory;
+use crate::consumers::Holder;
+use crate::consumers::pod::Pod;
+use crate::consumers::uses::{OtherKeys, Use};
+use crate::{Input, State, UseKind};
+
+pub(super) struct Member<'a> {
+    pub(super) controller: &'a Controller,
+    /// Those that have not finished.
+    pub(super) pods: Vec<&'a Pod>,
+    /// The API server's time before the pods were listed.
+    pub(super) now: i64,
+    /// The last change of each input that it is restarted for.
+    pub(super) changes: BTreeMap<Input, KeyChange>,
+    /// The inputs of which a pod holds an older value.
+    pub(super) stale: BTreeSet<Input>,
+    /// Those pods by name, without the terminating ones.
+    pub(super) stale_pods: BTreeMap<&'a str, &'a Pod>,
+    /// Describes one of them.
+    pub(super) reason: String,
+    /// Whether further changes are still being collected.
+    pub(super) is_early: bool,
+}
+
+impl<'a> Member<'a> {
+    /// One member without changes for each of the inventory's workloads.
+    pub(super) fn all(inventory: &'a Inventory) -> BTreeMap<&'a ObjectRef, Self> {
+        let now = inventory.now.as_second();
+        let mut members: BTreeMap<_, _> =
+            inventory.controllers.iter().map(|(object, it)| (object, Self::new(it, now))).collect();
+        for pod in inventory.pods.iter().filter(|pod| !pod.finished) {
+            members.entry(&pod.workload).and_modify(|member| member.pods.push(pod));
+        }
+        members
+    }
+
+    pub(super) fn new(controller: &'a Controller, now: i64) -> Self {
+        Self {
+            controller,
+            pods: Vec::new(),
+            now,
+            changes: BTreeMap::new(),
+            stale: BTreeSet::new(),
+            stale_pods: BTreeMap::new(),
+            reason: String::new(),
+            is_early: false,
+        }
+    }
+
+    /// The uses in its template and in its pods, with repetitions.
+    pub(super) fn uses(&self) -> impl Iterator<Item = &'a Use> {
+        self.controller.uses.iter().flatten().chain(self.pods.iter().flat_map(|pod| &pod.uses))
+    }
+
+    /// The pods that are not terminating.
+    pub(super) fn live(&self) -> impl Iterator<Item = &'a Pod> {
+        self.pods.iter().copied().filter(|pod| !pod.terminating)
+    }
+
+    /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.
+    pub(super) fn add(&mut self, Holder { pod, kind, input, consumer }: &Holder<'a>) {
+        let has_lost = consumer.state == State::Missing && *kind != UseKind::PullCredential;
+        if !(consumer.needs_restart || has_lost) || pod.terminating {
+            return;
+        }
+        if self.reason.is_empty() || consumer.certain {
+            self.reason = format!("{}: {}", consumer.verdict.label(consumer.certain), consumer.message);
+        }
+        self.stale.insert(input.clone());
+        self.stale_pods.insert(&pod.name, pod);
+    }
+}
+
+/// The latest of `times` among the keys that `usage` takes.
+pub(super) fn last_change(usage: &Use, times: &BTreeMap<String, i64>) -> Option<KeyChange> {
+    let keys = Vec::from_iter(times.keys().map(String::as_str));
+    let used = usage.bindings(&keys, &OtherKeys::new()).into_values();
+    used.filter_map(|key| Some(KeyChange { changed: *times.get(&key)?, key })).max()
+}

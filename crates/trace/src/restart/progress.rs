@@ -1,0 +1,81 @@
+//! How far one restart has come. Pure. The first row that applies decides.
+//!
+//! | Condition | Progress |
+//! |---|---|
+//! | the template is back as it was, its rollout is over, and stale pods remain | reverted |
+//! | a pod that was created for it fails, and is 30 s old | failed |
+//! | no stale pod remains, and the wanted pods are available and past their probation | complete |
+//! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
+//! | no pod has been created within the workload's deadline | failed |
+//! | otherwise | rolling |
+
+use super::member::Member;
+use super::record::{Attempt, Method};
+use crate::consumers::pod::Pod;
+use crate::text::{count, span};
+use crate::{Verdict, wait};
+
+/// Seconds for which a new pod may fail, as many do until a dependency or a sidecar is up.
+const GRACE: i64 = 30;
+
+pub(super) enum Progress<'a> {
+    Complete,
+    Reverted,
+    Failed(String),
+    /// With a description, and the pod that can be evicted now.
+    Rolling(String, Option<&'a Pod>),
+}
+
+pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt) -> Progress<'a> {
+    let (controller, started, now) = (member.controller, attempt.started, member.now);
+    let by_template = attempt.method == Method::Template;
+    let is_behind = |pod: &Pod| {
+        member.stale_pods.contains_key(pod.name.as_str())
+            && (pod.created < started || (by_template && pod.restarted_at != controller.restarted_at))
+    };
+    let behind = member.live().filter(|pod| is_behind(pod)).count();
+    let is_undone = attempt.method == controller.method && controller.restarted_at < Some(started);
+    if is_undone && 0 < behind && (controller.is_updated || !by_template) {
+        return Progress::Reverted;
+    }
+    let trouble = |pod: &Pod| pod.health.trouble(now, wait::PROBATION);
+    let troubled =
+        member.live().filter(|pod| started <= pod.created).filter_map(|pod| Some((pod, trouble(pod)?)));
+    let worst = troubled.max_by_key(|(pod, (verdict, _))| (*verdict, -pod.created));
+    let symptom = worst.as_ref().map(|(pod, (_, symptom))| format!("pod {}: {symptom}", pod.name));
+    if worst.is_some_and(|(pod, (verdict, _))| verdict == Verdict::Stale && pod.created + GRACE <= now) {
+        return Progress::Failed(symptom.unwrap_or_default());
+    }
+    let done = member.live().filter(|pod| !is_behind(pod) && trouble(pod).is_none()).count();
+    let is_available = symptom.is_none() && controller.wanted <= controller.available;
+    if behind == 0 && controller.wanted <= done && is_available && (controller.is_updated || !by_template) {
+        return Progress::Complete;
+    }
+    let mut state =
+        format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
+    state.extend(symptom.iter().map(|symptom| format!("; {symptom}")));
+    let is_quiet = symptom.is_none() && member.pods.iter().all(|pod| !pod.terminating);
+    if attempt.method == Method::Eviction && is_quiet && controller.wanted <= member.pods.len() {
+        // As a StatefulSet's controller does, start at the last pod.
+        let healthy =
+            member.live().filter(|pod| is_behind(pod) && is_available).max_by_key(|pod| ordinal(pod));
+        if let Some(pod) = broken(member, started).or(healthy) {
+            return Progress::Rolling(state, Some(pod));
+        }
+    }
+    let moved = member.pods.iter().map(|pod| pod.created).fold(started, i64::max);
+    if Some(started) <= controller.stalled_at || moved.saturating_add(controller.deadline) < now {
+        return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
+    }
+    Progress::Rolling(state, None)
+}
+
+/// The first pod from before `started` that does not work. A StatefulSet creates no later pod until it does.
+pub(super) fn broken<'a>(member: &Member<'a>, started: i64) -> Option<&'a Pod> {
+    let is_broken = |pod: &Pod| pod.health.trouble(member.now, std::time::Duration::ZERO).is_some();
+    member.live().filter(|pod| pod.created < started && is_broken(pod)).min_by_key(|pod| ordinal(pod))
+}
+
+fn ordinal(pod: &Pod) -> (usize, &str) {
+    (pod.name.len(), &pod.name)
+}

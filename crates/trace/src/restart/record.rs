@@ -1,0 +1,129 @@
+//! The annotation in which a workload keeps its part of a rollout, so that any process can continue. Pure.
+//!
+//! It has names and times, and no value or digest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Input;
+
+pub(super) const ANNOTATION: &str = "coffer.dev/restart";
+/// A longer annotation is ignored.
+const MAX_BYTES: usize = 64 * 1024;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) attempt: Option<Attempt>,
+    /// The proven changes that some of its pods lack.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) pending: BTreeMap<Input, Pending>,
+}
+
+/// A restart that has not been seen to succeed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    #[serde(with = "time")]
+    pub(super) started: i64,
+    pub(super) method: Method,
+    /// The changes that it delivers.
+    #[serde(rename = "for")]
+    pub(super) inputs: BTreeSet<Input>,
+}
+
+/// How the pods are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Method {
+    /// By their controller, after a change of the pod template.
+    Template,
+    /// By Argo Rollouts, after a change of `spec.restartAt`.
+    RestartAt,
+    /// One by one, through the Eviction API.
+    Eviction,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pending {
+    #[serde(flatten)]
+    pub(super) change: KeyChange,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) halt: Option<Halt>,
+}
+
+/// The latest change among the keys that a workload uses. It orders by time.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct KeyChange {
+    #[serde(with = "time")]
+    pub(super) changed: i64,
+    pub(super) key: String,
+}
+
+/// The failure that stopped a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Halt {
+    /// `KIND/NAME` of the workload that failed.
+    pub(super) by: String,
+    /// The start of its attempt.
+    #[serde(with = "time")]
+    pub(super) started: i64,
+    pub(super) reason: String,
+}
+
+impl Record {
+    /// Text that is no record counts as none, which can only lose the proof that a restart needs.
+    pub(super) fn parse(text: &str) -> Self {
+        Some(text)
+            .filter(|it| it.len() <= MAX_BYTES)
+            .and_then(|it| serde_json::from_str(it).ok())
+            .unwrap_or_default()
+    }
+
+    /// The value of the annotation, or `None` to remove it.
+    pub(super) fn text(&self) -> Option<String> {
+        serde_json::to_string(self).ok().filter(|_| !self.is_empty())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.attempt.is_none() && self.pending.is_empty()
+    }
+
+    pub(super) fn inputs(&self) -> impl Iterator<Item = &Input> {
+        self.pending.keys().chain(self.attempt.iter().flat_map(|attempt| &attempt.inputs))
+    }
+}
+
+/// Unix seconds as RFC 3339.
+mod time {
+    use coffer_types::time::Timestamp;
+    use serde::de::Error as _;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(second: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&crate::text::time(*second))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+        String::deserialize(deserializer)?.parse().map(Timestamp::as_second).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_stable_and_other_text_is_no_record() {
+        let text = concat!(
+            r#"{"attempt":{"started":"2026-01-01T00:00:10Z","method":"template","for":["secret/db"]},"#,
+            r#""pending":{"configmap/app":{"changed":"2026-01-01T00:00:00Z","key":"a","#,
+            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","reason":"r"}}}}"#
+        );
+        assert_eq!(Record::parse(text).text().as_deref(), Some(text));
+        let padded = text.to_owned() + &" ".repeat(MAX_BYTES);
+        for other in ["", "null", "[", &text.replace("secret/db", "secret/../db"), &padded] {
+            assert_eq!(Record::parse(other).text(), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The proof that new pods of a workload would find the Secrets, ConfigMaps and keys that they require.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_runtime::api::{ApiError, ObjectKey};
+use kube::Client;
+
+use super::Controller;
+use super::member::Member;
+use super::record::Method;
+use super::stage::Hindrance;
+use crate::secret::Secret;
+use crate::{Input, UseKind, text};
+
+/// Only [`check`] makes one.
+pub(super) struct Startable<'a>(&'a Controller);
+
+impl<'a> Startable<'a> {
+    pub(super) fn controller(&self) -> &'a Controller {
+        self.0
+    }
+}
+
+pub(super) async fn check<'a>(
+    client: &Client,
+    member: &Member<'a>,
+    method: Method,
+) -> Result<Startable<'a>, (Hindrance, String)> {
+    let namespace = member.controller.key().namespace;
+    for (input, keys) in required(member, method) {
+        let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
+            Ok(Some(found)) => {
+                let absent = Vec::from_iter(keys.into_iter().filter(|key| !found.data.contains_key(key)));
+                (!absent.is_empty()).then(|| format!("{} of {input}", text::keys(&absent)))
+            }
+            Ok(None) => Some(input.to_string()),
+            Err(error) => {
+                let why = ApiError::from(error).message;
+                return Err((Hindrance::Unknown, format!("cannot check that {input} exists: {why}")));
+            }
+        };
+        if let Some(missing) = missing {
+            return Err((Hindrance::Blocked, format!("missing {missing}: a restart would fail")));
+        }
+    }
+    Ok(Startable(member.controller))
+}
+
+/// Without a new template, a pod can come back with its own spec. The kubelet ignores an absent pull credential.
+fn required(member: &Member<'_>, method: Method) -> BTreeMap<Input, BTreeSet<String>> {
+    let uses = match method {
+        Method::Template => Vec::from_iter(member.controller.uses.iter().flatten()),
+        Method::RestartAt | Method::Eviction => member.uses().collect(),
+    };
+    let mut required = BTreeMap::<_, BTreeSet<_>>::new();
+    for usage in uses.into_iter().filter(|usage| usage.kind != UseKind::PullCredential) {
+        if let Some(keys) = usage.required() {
+            required.entry(usage.input()).or_default().extend(keys);
+        }
+    }
+    required
+}

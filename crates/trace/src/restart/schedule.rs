@@ -1,0 +1,84 @@
+//! The annotations that say in which order and at which times a workload is restarted. Pure.
+
+use coffer_model::eso::windows::next_start;
+use coffer_types::go::duration;
+use serde_json::Value as Json;
+
+const WAVE: &str = "coffer.dev/restart-wave";
+const WINDOW: &str = "coffer.dev/restart-window";
+const MAX_WINDOW_BYTES: usize = 256;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Invalid {
+    #[error("its annotation {WAVE} is not a whole number")]
+    Wave,
+    #[error(
+        "its annotation {WINDOW} is not a cron schedule that occurs and a duration of at least 1m, such as \"0 2 * * 6 4h\""
+    )]
+    Window,
+}
+
+pub(super) struct Schedule {
+    pub(super) wave: Result<i32, Invalid>,
+    window: Option<String>,
+}
+
+impl Schedule {
+    pub(super) fn new(annotations: &Json) -> Self {
+        let wave = annotations[WAVE].as_str().map_or(Ok(0), |text| text.trim().parse());
+        Self {
+            wave: wave.map_err(|_| Invalid::Wave),
+            window: annotations[WINDOW].as_str().map(str::to_owned),
+        }
+    }
+
+    /// The start of the next window, or `None` if a restart can start at `now`.
+    pub(super) fn closed_until(&self, now: i64) -> Result<Option<i64>, Invalid> {
+        let Some(window) = &self.window else { return Ok(None) };
+        let start = current_or_next(window, now).ok_or(Invalid::Window)?;
+        Ok(Some(start).filter(|start| now < *start))
+    }
+}
+
+fn current_or_next(window: &str, now: i64) -> Option<i64> {
+    let (schedule, length) = window.trim().rsplit_once(' ').filter(|_| window.len() <= MAX_WINDOW_BYTES)?;
+    let length = i64::try_from(duration::parse_non_negative(length).ok()?.as_secs()).ok()?;
+    // `@every` has no fixed start.
+    if length < 60 || schedule.starts_with("@every") {
+        return None;
+    }
+    next_start(schedule.trim_end(), now - length)
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_types::time::Timestamp;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_window_is_open_from_its_start_for_its_duration() {
+        let at = |time: &str| format!("2026-01-{time}Z").parse::<Timestamp>().unwrap().as_second();
+        for (window, now, expected) in [
+            ("0 2 * * 6 4h", "03T01:59:59", Ok(Some(at("03T02:00:00")))),
+            ("0 2 * * 6 4h", "03T02:00:00", Ok(None)),
+            ("0 2 * * 6  4h ", "03T05:59:59", Ok(None)),
+            ("0 2 * * 6 4h", "03T06:00:00", Ok(Some(at("10T02:00:00")))),
+            ("0 23 * * * 2h", "04T00:30:00", Ok(None)),
+            ("@daily 30m", "04T00:30:00", Ok(Some(at("05T00:00:00")))),
+            ("0 2 * * 6", "03T02:00:00", Err(Invalid::Window)),
+            ("0 2 * * 6 10s", "03T02:00:00", Err(Invalid::Window)),
+            ("0 2 * * 6 -4h", "03T02:00:00", Err(Invalid::Window)),
+            ("0 2 31 2 * 4h", "03T02:00:00", Err(Invalid::Window)),
+            ("@every 1h 5m", "03T02:00:00", Err(Invalid::Window)),
+            ("", "03T02:00:00", Err(Invalid::Window)),
+        ] {
+            assert_eq!(
+                Schedule::new(&json!({WINDOW: window})).closed_until(at(now)),
+                expected,
+                "{window} {now}"
+            );
+        }
+    }
+}

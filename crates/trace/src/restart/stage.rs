@@ -1,0 +1,197 @@
+//! Where one workload stands, without regard to the others. Pure.
+//!
+//! | Its last restart | A newer value | Stage |
+//! |---|---|---|
+//! | none, or complete | | due if a pod is stale, and otherwise idle |
+//! | rolling or failed | none | rolling or failed |
+//! | rolling or failed | exists | due as a repair |
+//! | reverted | none | due for eviction if that is allowed, and otherwise stuck |
+//! | reverted | exists | due |
+
+use std::fmt;
+use std::time::Duration;
+
+use super::controller::Obstacle;
+use super::member::Member;
+use super::progress::{self, Progress};
+use super::record::{Attempt, Method};
+use crate::cluster::kinds::STATEFUL_SETS;
+use crate::consumers::pod::Pod;
+use crate::{Verdict, text};
+
+/// Seconds by which the time of a change may be ahead of the API server's.
+const MAX_SKEW: i64 = 60;
+
+/// What a rollout may do.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Rules {
+    /// The start of the command that asks for it. `None` for automatic restarts.
+    pub(super) asked_at: Option<i64>,
+    pub(super) evict: bool,
+    /// The workloads of one change that may roll at once, or 0 for all.
+    pub(super) max_parallel: usize,
+    /// The minimum time between two restarts of one workload.
+    pub(super) cooldown: Duration,
+    /// The minimum time between any two restarts.
+    pub(super) interval: Duration,
+}
+
+#[derive(Clone)]
+pub(super) enum Stage<'a> {
+    Idle,
+    /// A repair replaces an attempt that has not succeeded.
+    Due {
+        method: Method,
+        is_repair: bool,
+        deferral: Option<Deferral>,
+    },
+    /// With a description, and the pod to evict.
+    Rolling(String, Option<&'a Pod>),
+    Failed(String),
+    Stuck(Hindrance, String),
+}
+
+/// Why a workload cannot be restarted until somebody acts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hindrance {
+    /// Only evictions replace its pods.
+    NeedsEviction,
+    /// So they do, because its restart was undone.
+    Reverted,
+    /// A restart would do harm, or an annotation is invalid.
+    Blocked,
+    /// It cannot be told whether new pods could start.
+    Unknown,
+    /// The API server refused, or the restart had no effect.
+    Rejected,
+}
+
+/// Why a restart cannot start yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deferral {
+    /// The change or another restart is too recent.
+    Moment,
+    Cooldown,
+    /// With the start of the next one.
+    Window(i64),
+}
+
+impl fmt::Display for Deferral {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Moment => formatter.write_str("it starts in a moment"),
+            Self::Cooldown => formatter.write_str("its last restart is too recent"),
+            Self::Window(start) => write!(formatter, "its restart window opens at {}", text::time(*start)),
+        }
+    }
+}
+
+/// The stage, and the attempt that still matters. `recorded` is the last one that Coffer started.
+pub(super) fn of<'a>(
+    member: &Member<'a>,
+    recorded: Option<&Attempt>,
+    rules: &Rules,
+) -> (Stage<'a>, Option<Attempt>) {
+    let fresh = || match member.stale.is_empty() {
+        true => (Stage::Idle, None),
+        false => (due(member, rules, None, false), None),
+    };
+    let Some(attempt) = attempt(member, recorded, rules) else { return fresh() };
+    let mut newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).peekable();
+    // A new command tries once more what an earlier one could not achieve.
+    let has_new_cause = newer.peek().is_some() || Some(attempt.started) < rules.asked_at;
+    // The change of another input is no cure, and must not be blamed for the next failure.
+    let is_superseded = newer.any(|(input, _)| rules.asked_at.is_some() || attempt.inputs.contains(input));
+    let stage = match progress::of(member, &attempt) {
+        Progress::Complete | Progress::Reverted if has_new_cause || member.stale.is_empty() => {
+            return fresh();
+        }
+        Progress::Complete => {
+            Stage::Stuck(Hindrance::Rejected, format!("after its restart, it is still {}", member.reason))
+        }
+        Progress::Reverted if rules.evict => due(member, rules, Some(Method::Eviction), false),
+        Progress::Reverted => Stage::Stuck(
+            Hindrance::Reverted,
+            "its restart was reverted, probably by its owner or a GitOps tool, and is not repeated"
+                .to_owned(),
+        ),
+        Progress::Rolling(..) | Progress::Failed(_) if is_superseded => {
+            due(member, rules, Some(attempt.method).filter(|it| *it == Method::Eviction && rules.evict), true)
+        }
+        Progress::Failed(why) => Stage::Failed(why),
+        Progress::Rolling(state, Some(_)) if !rules.evict => {
+            Stage::Stuck(Hindrance::NeedsEviction, format!("its evictions are unfinished: {state}"))
+        }
+        Progress::Rolling(state, next) => {
+            Stage::Rolling(state, next.or_else(|| blocker(member, &attempt, rules)))
+        }
+    };
+    (stage, Some(attempt))
+}
+
+/// The recorded attempt, or a later restart by somebody else.
+fn attempt(member: &Member<'_>, recorded: Option<&Attempt>, rules: &Rules) -> Option<Attempt> {
+    let controller = member.controller;
+    let is_effective = controller.obstacle.is_none_or(|it| it == Obstacle::Degraded);
+    let restarted = controller.restarted_at.filter(|time| is_effective && *time <= member.now);
+    if let Some(recorded) = recorded.filter(|it| it.started <= member.now + MAX_SKEW) {
+        return Some(match restarted.filter(|time| recorded.started < *time) {
+            Some(started) => Attempt { started, method: controller.method, ..recorded.clone() },
+            None => recorded.clone(),
+        });
+    }
+    let started = restarted?;
+    let fails =
+        |pod: &Pod| pod.health.trouble(member.now, Duration::ZERO).is_some_and(|it| it.0 == Verdict::Stale);
+    let is_asked_and_fails = rules.asked_at.is_some() && member.live().any(fails);
+    let matters = |input: &_| {
+        is_asked_and_fails || member.stale.contains(input) || controller.record.pending.contains_key(input)
+    };
+    let delivered = member.changes.iter().filter(|(input, it)| it.changed < started && matters(input));
+    let inputs = delivered.map(|(input, _)| input.clone()).collect();
+    Some(Attempt { started, method: controller.method, inputs }).filter(|it| !it.inputs.is_empty())
+}
+
+/// A StatefulSet's controller never replaces a pod that an earlier value has left unready.
+fn blocker<'a>(member: &Member<'a>, attempt: &Attempt, rules: &Rules) -> Option<&'a Pod> {
+    let controller = member.controller;
+    let is_quiet = member.pods.iter().all(|pod| !pod.terminating && pod.created < attempt.started);
+    let applies = rules.evict && controller.resource == STATEFUL_SETS && attempt.method == Method::Template;
+    progress::broken(member, attempt.started).filter(|_| applies && is_quiet && !controller.is_updated)
+}
+
+fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {
+    let (controller, now, is_asked) = (member.controller, member.now, rules.asked_at.is_some());
+    // The unavailable pod of a repair is the one that a rolling update replaces first.
+    let method = match controller.obstacle.filter(|it| !(is_repair && *it == Obstacle::Degraded)) {
+        None => method.unwrap_or(controller.method),
+        Some(obstacle) if rules.evict && (is_asked || obstacle != Obstacle::Paused) => Method::Eviction,
+        Some(obstacle) => {
+            return Stage::Stuck(Hindrance::NeedsEviction, format!("{}; {}", member.reason, obstacle.text()));
+        }
+    };
+    let window = if is_asked || is_repair { Ok(None) } else { controller.schedule.closed_until(now) };
+    let window = match controller.schedule.wave.and(window) {
+        Ok(window) => window,
+        Err(invalid) => return Stage::Stuck(Hindrance::Blocked, invalid.to_string()),
+    };
+    let changed = member.changes.values().map(|it| it.changed).max();
+    if Some(now + MAX_SKEW) < changed {
+        return Stage::Stuck(Hindrance::Unknown, "the change is dated in the future".to_owned());
+    }
+    let last = match method {
+        Method::Eviction => member.pods.iter().map(|pod| pod.created).max(),
+        Method::Template | Method::RestartAt => controller.restarted_at,
+    };
+    let cooldown = controller.policy.pause().unwrap_or(rules.cooldown).as_secs();
+    let is_broken = is_repair && controller.available < controller.wanted;
+    let deferrals = [
+        window.map(Deferral::Window),
+        last.filter(|last| !is_asked && !is_broken && now.abs_diff(*last) < cooldown)
+            .map(|_| Deferral::Cooldown),
+        // Times have whole seconds. A second later, a new pod is provably younger than the change.
+        (member.is_early || Some(now) <= changed || controller.restarted_at == Some(now))
+            .then_some(Deferral::Moment),
+    ];
+    Stage::Due { method, is_repair, deferral: deferrals.into_iter().flatten().next() }
+}

@@ -176,17 +176,14 @@ fn a_restarted_container_does_not_hide_an_older_reader_of_the_same_file() {
 
 #[test]
 fn automatic_restarts_ignore_old_writes_that_may_have_changed_only_a_label() {
-    let change = |versions: &[(i64, &str)], watched| {
+    let change = |versions: &[(i64, &str)]| {
         let versions = Vec::from_iter(versions.iter().map(|(at, a)| version(*at, json!({"a": a}))));
         let versions: Vec<Secret> = serde_json::from_value(json!(versions)).unwrap();
-        let mut timeline = Timeline::new(&versions[0], &versions[1..]);
-        timeline.forget_unproven_changes(watched);
-        timeline.periods["a"][0].since
+        Timeline::new(&versions[0], &versions[1..]).proven_changes().map(|(_, time)| time).max()
     };
-    assert_eq!(change(&[(500, NEW)], 600), Some(0));
-    assert_eq!(change(&[(500, NEW)], 400), Some(500));
-    assert_eq!(change(&[(500, OLD), (450, OLD)], 400), Some(0));
-    assert_eq!(change(&[(500, NEW), (450, OLD)], 600), Some(500));
+    assert_eq!(change(&[(500, NEW)]), None);
+    assert_eq!(change(&[(500, OLD), (450, OLD)]), None);
+    assert_eq!(change(&[(500, NEW), (450, OLD)]), Some(500));
 }
 
 #[test]

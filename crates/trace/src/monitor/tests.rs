@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use coffer_runtime::api::EVENTS;
+use coffer_runtime::api::{EVENTS, ObjectKey};
 use coffer_runtime::clock::SystemClock;
 use serde_json::Value as Json;
 

@@ -6,6 +6,8 @@
 
 mod ledger;
 mod notices;
+#[cfg(test)]
+mod simulation;
 mod survey;
 mod watches;
 

@@ -1,0 +1,192 @@
+//! A model of one namespace: Secrets, workloads with their controllers, a kubelet, and the API that the engine uses.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::restart::RESTARTED_AT;
+use crate::restart::record::ANNOTATION;
+use crate::text::time;
+
+pub(super) const SECRETS: [&str; 2] = ["api", "db"];
+pub(super) const REPLICAS: usize = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Version {
+    pub(super) written: i64,
+    pub(super) is_bad: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Strategy {
+    Rolling,
+    Recreate,
+    OnDelete,
+}
+
+pub(super) struct Pod {
+    pub(super) name: String,
+    pub(super) created: i64,
+    restarted_at: Value,
+    /// With the values that it read then.
+    pub(super) started: Option<(i64, BTreeMap<&'static str, Version>)>,
+}
+
+impl Pod {
+    pub(super) fn is_ready(&self) -> bool {
+        self.started.as_ref().is_some_and(|(_, values)| values.values().all(|it| !it.is_bad))
+    }
+}
+
+pub(super) struct Workload {
+    pub(super) strategy: Strategy,
+    pub(super) uses: Vec<&'static str>,
+    pub(super) wave: u64,
+    pub(super) record: Value,
+    pub(super) restarted_at: Value,
+    pub(super) version: u64,
+    pub(super) pods: Vec<Pod>,
+}
+
+/// What the engine has done.
+#[derive(Debug)]
+pub(super) enum Write {
+    Restart(String),
+    Eviction { workload: String, was_ready: bool, left_ready: usize },
+}
+
+#[derive(Default)]
+pub(super) struct Cluster {
+    pub(super) now: i64,
+    pub(super) secrets: BTreeMap<&'static str, Version>,
+    /// When the Secrets were last written, if only their labels.
+    pub(super) touched: BTreeMap<&'static str, i64>,
+    pub(super) workloads: BTreeMap<String, Workload>,
+    pub(super) writes: Vec<Write>,
+    /// The next write fails: before it is applied, or after.
+    pub(super) fault: Option<bool>,
+    serial: u64,
+}
+
+impl Workload {
+    pub(super) fn ready(&self) -> usize {
+        self.pods.iter().filter(|it| it.is_ready()).count()
+    }
+
+    fn spec(&self) -> Value {
+        let sources = Value::from_iter(self.uses.iter().map(|name| json!({"secretRef": {"name": name}})));
+        json!({"nodeName": "n", "containers": [{"name": "c", "readinessProbe": {}, "envFrom": sources}]})
+    }
+
+    pub(super) fn kind(&self) -> &'static str {
+        if self.strategy == Strategy::OnDelete { "StatefulSet" } else { "Deployment" }
+    }
+
+    pub(super) fn object(&self, name: &str) -> Value {
+        let updated = self.pods.iter().filter(|it| it.restarted_at == self.restarted_at).count();
+        json!({"metadata": {"name": name, "namespace": "n", "uid": name, "resourceVersion": self.version.to_string(),
+                "annotations": {"reloader.stakater.com/auto": "true", "coffer.dev/restart-wave": self.wave.to_string(),
+                    ANNOTATION: self.record}},
+            "spec": {"replicas": REPLICAS, "updateStrategy": {"type": format!("{:?}", self.strategy)},
+                "template": {"metadata": {"annotations": {RESTARTED_AT: self.restarted_at}}, "spec": self.spec()}},
+            "status": {"observedGeneration": 0, "replicas": self.pods.len(), "updatedReplicas": updated,
+                "availableReplicas": self.ready()}})
+    }
+
+    pub(super) fn pod(&self, name: &str, pod: &Pod) -> Value {
+        let state = match &pod.started {
+            Some((at, _)) if pod.is_ready() => json!({"running": {"startedAt": time(*at)}}),
+            Some(_) => json!({"waiting": {"reason": "CrashLoopBackOff"}}),
+            None => json!({"waiting": {"reason": "ContainerCreating"}}),
+        };
+        json!({"metadata": {"name": pod.name, "namespace": "n", "uid": pod.name, "creationTimestamp": time(pod.created),
+                "annotations": {RESTARTED_AT: pod.restarted_at},
+                "ownerReferences": [{"kind": self.kind(), "name": name, "controller": true}]},
+            "spec": self.spec(), "status": {"containerStatuses": [{"name": "c", "state": state}]}})
+    }
+}
+
+impl Cluster {
+    /// After a compaction, with no record of key changes.
+    pub(super) fn secret(&self, name: &str) -> Value {
+        let entry = json!({"time": time(self.touched[name]), "fieldsV1": {"f:data": {"f:password": {}}}});
+        json!({"metadata": {"name": name, "namespace": "n", "creationTimestamp": time(0), "managedFields": [entry]},
+            "data": {"password": format!("{:08}", self.secrets[name].written)}})
+    }
+
+    /// One step of each controller and of the kubelet.
+    pub(super) fn tick(&mut self, seconds: i64) {
+        self.now += seconds;
+        for (name, workload) in &mut self.workloads {
+            let (before, template) = ((workload.pods.len(), workload.ready()), workload.restarted_at.clone());
+            for pod in &mut workload.pods {
+                // A container that crashes reads the values again after its back-off.
+                if pod.started.as_ref().is_none_or(|(at, _)| !pod.is_ready() && at + 100 < self.now) {
+                    pod.started =
+                        Some((self.now, workload.uses.iter().map(|it| (*it, self.secrets[it])).collect()));
+                }
+            }
+            let is_old = |pod: &Pod| pod.restarted_at != template;
+            let limit = match workload.strategy {
+                Strategy::Rolling => {
+                    let is_spare = REPLICAS < workload.ready();
+                    let spare =
+                        workload.pods.iter().position(|it| is_old(it) && (is_spare || !it.is_ready()));
+                    spare.map(|index| workload.pods.remove(index));
+                    REPLICAS + usize::from(workload.pods.iter().any(is_old))
+                }
+                Strategy::Recreate => {
+                    workload.pods.retain(|it| !is_old(it));
+                    REPLICAS
+                }
+                Strategy::OnDelete => REPLICAS,
+            };
+            if workload.pods.len() < limit {
+                self.serial += 1;
+                let name = format!("{name}-{}", self.serial);
+                workload.pods.push(Pod { name, created: self.now, restarted_at: template, started: None });
+            }
+            workload.version += u64::from(before != (workload.pods.len(), workload.ready()));
+        }
+    }
+
+    /// The status code and body for a request.
+    pub(super) fn respond(&mut self, path: &str, body: &Value) -> (u16, Value) {
+        let segments = Vec::from_iter(path.split('/').skip_while(|it| *it != "n").skip(1));
+        if let ["secrets", name] = segments[..] {
+            return (200, self.secret(name));
+        }
+        let fault = self.fault.take();
+        let code = match segments[..] {
+            _ if fault == Some(false) => 500,
+            ["pods", pod, "eviction"] => self.evict(pod),
+            [_, name] => self.patch(name, body),
+            _ => 404,
+        };
+        let code = if fault.is_some() { 500 } else { code };
+        (code, json!({"kind": "Status", "status": "Failure", "code": code, "reason": "", "message": ""}))
+    }
+
+    fn evict(&mut self, pod: &str) -> u16 {
+        let name = pod.split('-').next().unwrap().to_owned();
+        let workload = self.workloads.get_mut(&name).unwrap();
+        let index = workload.pods.iter().position(|it| it.name == pod).unwrap();
+        let was_ready = workload.pods.remove(index).is_ready();
+        self.writes.push(Write::Eviction { workload: name, was_ready, left_ready: workload.ready() });
+        201
+    }
+
+    fn patch(&mut self, name: &str, patch: &Value) -> u16 {
+        let workload = self.workloads.get_mut(name).unwrap();
+        if patch["metadata"]["resourceVersion"].as_str() != Some(&workload.version.to_string()) {
+            return 409;
+        }
+        workload.version += 1;
+        workload.record = patch["metadata"]["annotations"][ANNOTATION].clone();
+        if let Some(time) = patch["spec"]["template"]["metadata"]["annotations"].get(RESTARTED_AT) {
+            workload.restarted_at = time.clone();
+            self.writes.push(Write::Restart(name.to_owned()));
+        }
+        200
+    }
+}

@@ -1,0 +1,257 @@
+//! Automatic restarts among good and bad values, labels, failed writes, deleted workloads and new leaders.
+//!
+//! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
+
+mod cluster;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ObjectKey};
+use coffer_sim::clock::SimClock;
+use coffer_sim::random::SeededRandom;
+use coffer_types::time::Timestamp;
+use kube::client::Body;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Version, Workload, Write};
+use super::ledger::Seen;
+use super::survey::{self, Proven};
+use crate::cluster::{Inventory, kinds};
+use crate::gather::Subject;
+use crate::restart::engine::Engine;
+use crate::restart::stage::Rules;
+use crate::secret::Timeline;
+use crate::{Input, InputKind, Options};
+
+const TICK: i64 = 7;
+
+struct Run {
+    seed: u64,
+    random: SeededRandom,
+    cluster: Arc<Mutex<Cluster>>,
+    options: Options,
+    engine: Engine,
+    /// The changes that this leader knows, from its watch or from the history.
+    seen: BTreeMap<&'static str, i64>,
+    /// The workloads that the engine has given each bad version.
+    exposed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
+    log: Vec<String>,
+}
+
+fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options) -> Engine {
+    let cluster = cluster.clone();
+    let service = tower::service_fn(move |request: http::Request<Body>| {
+        let cluster = cluster.clone();
+        async move {
+            let (head, body) = request.into_parts();
+            let body = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
+            let (code, body) = cluster.lock().respond(head.uri.path(), &body);
+            let response =
+                http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes()));
+            Ok::<_, Infallible>(response.unwrap())
+        }
+    });
+    let rules = Rules { evict: true, max_parallel: 1, cooldown: Duration::from_secs(20), ..Rules::default() };
+    Engine::new(Api::new(kube::Client::new(service, "n")), options.clock.clone(), rules)
+}
+
+impl Run {
+    fn new(seed: u64) -> Self {
+        let (random, mut cluster) = (SeededRandom::new(seed), Cluster::default());
+        for name in SECRETS {
+            cluster.secrets.insert(name, Version { written: 0, is_bad: false });
+            cluster.touched.insert(name, 0);
+        }
+        for name in ["a", "b", "c", "d", "e"] {
+            let workload = Workload {
+                strategy: [Strategy::Rolling, Strategy::Recreate, Strategy::OnDelete]
+                    [random.below(3) as usize],
+                uses: [&SECRETS[..1], &SECRETS[1..], &SECRETS][random.below(3) as usize].to_vec(),
+                wave: random.below(2),
+                record: Value::Null,
+                restarted_at: Value::Null,
+                version: 0,
+                pods: Vec::new(),
+            };
+            cluster.workloads.insert(name.to_owned(), workload);
+        }
+        (0..=REPLICAS).for_each(|_| cluster.tick(100));
+        let options = Options::new(Arc::new(SimClock::new(Timestamp::UNIX_EPOCH)));
+        let cluster = Arc::new(Mutex::new(cluster));
+        let engine = engine(&cluster, &options);
+        Self {
+            seed,
+            random,
+            cluster,
+            options,
+            engine,
+            seen: BTreeMap::new(),
+            exposed: BTreeMap::new(),
+            log: Vec::new(),
+        }
+    }
+
+    #[track_caller]
+    fn check(&self, holds: bool, rule: &str) {
+        assert!(holds, "COFFER_SEED={}: {rule}\n{}", self.seed, self.log.join("\n"));
+    }
+
+    fn write(&mut self, name: &'static str, is_bad: bool) {
+        let mut cluster = self.cluster.lock();
+        let written = cluster.now + 1;
+        cluster.secrets.insert(name, Version { written, is_bad });
+        cluster.touched.insert(name, written);
+        self.seen.insert(name, written);
+        self.log.push(format!("{written}: {name} is {}", if is_bad { "bad" } else { "good" }));
+    }
+
+    fn disturb(&mut self) {
+        let (name, now) = (SECRETS[self.random.below(2) as usize], self.cluster.lock().now);
+        match self.random.below(90) {
+            0 | 1 => self.write(name, false),
+            2 => self.write(name, true),
+            3 | 4 => drop(self.cluster.lock().touched.insert(name, now + 1)),
+            5..=9 => self.cluster.lock().fault = Some(self.random.one_in(2)),
+            10..=13 => {
+                self.engine = engine(&self.cluster, &self.options);
+                self.seen.retain(|_, changed| now < *changed + 30);
+                self.log.push(format!("{now}: a new leader"));
+            }
+            14 => {
+                // An administrator gives up on a workload whose failure has been reported.
+                let workloads = &mut self.cluster.lock().workloads;
+                let is_named = |name: &str| {
+                    workloads
+                        .values()
+                        .filter(|it| {
+                            it.record.as_str().is_some_and(|it| it.contains(&format!("/{name}\",\"started")))
+                        })
+                        .count()
+                };
+                if let Some(name) = workloads.keys().find(|name| 1 < is_named(name)).cloned() {
+                    workloads.remove(&name);
+                    self.log.push(format!("{now}: {name} is deleted"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    async fn round(&mut self) {
+        self.cluster.lock().tick(TICK);
+        let (inventory, mut changes) = self.observe();
+        for controller in inventory.controllers.values() {
+            changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));
+        }
+        let members =
+            survey::of(&inventory, &changes, &self.options, false, |it| self.engine.record(it)).members;
+        let needs = self.needs();
+        let round = self.engine.advance(&members).await;
+        let line = format!(
+            "{:?}",
+            Vec::from_iter(members.iter().map(|it| &it.controller.object.name).zip(round.statuses))
+        );
+        if self.log.last().is_none_or(|last| !last.ends_with(&line)) {
+            self.log.push(format!("{}: {line}", inventory.now.as_second()));
+        }
+        let writes = std::mem::take(&mut self.cluster.lock().writes);
+        writes.iter().for_each(|write| self.judge(write, &needs));
+    }
+
+    fn observe(&self) -> (Inventory, Vec<Proven>) {
+        let (cluster, mut inventory) = (self.cluster.lock(), Inventory::with_all_uses());
+        inventory.now = Timestamp::from_second(cluster.now).unwrap();
+        for (name, workload) in &cluster.workloads {
+            let resource = kinds::CONTROLLERS.iter().find(|it| it.kind == workload.kind()).unwrap();
+            inventory.add(resource, &serde_json::from_value(workload.object(name)).unwrap());
+            for pod in &workload.pods {
+                inventory.add(&kinds::PODS, &serde_json::from_value(workload.pod(name, pod)).unwrap());
+            }
+        }
+        let proven = |name: &str| {
+            let secret = serde_json::from_value(cluster.secret(name)).unwrap();
+            let (key, timeline) = (ObjectKey::new("n", name), Some(Timeline::new(&secret, &[])));
+            let subject =
+                Subject { key, secret: Some(secret), earlier: Vec::new(), timeline, unreadable: false };
+            let changed =
+                self.seen.get(name).map(|time| ("password".to_owned(), *time)).into_iter().collect();
+            Proven::new(
+                Input::new(InputKind::Secret, name),
+                subject,
+                Seen { changed, ..Seen::default() },
+                false,
+            )
+        };
+        (inventory, SECRETS.map(proven).into())
+    }
+
+    /// The workloads with a pod that is older than a value, or without all their pods.
+    fn needs(&self) -> BTreeSet<String> {
+        let cluster = self.cluster.lock();
+        let needs = |it: &Workload| {
+            let newest = it.uses.iter().map(|name| cluster.secrets[name].written).max();
+            it.ready() < REPLICAS || it.pods.iter().any(|pod| Some(pod.created) <= newest)
+        };
+        cluster.workloads.iter().filter(|(_, it)| needs(it)).map(|(name, _)| name.clone()).collect()
+    }
+
+    fn judge(&mut self, write: &Write, needs: &BTreeSet<String>) {
+        let (Write::Restart(name) | Write::Eviction { workload: name, .. }) = write;
+        self.check(needs.contains(name), &format!("{write:?} has no cause"));
+        if let Write::Eviction { was_ready: true, left_ready, .. } = write {
+            self.check(REPLICAS - 1 <= *left_ready, &format!("{write:?} is not one by one"));
+        }
+        let cluster = self.cluster.clone();
+        let cluster = cluster.lock();
+        let workload = &cluster.workloads[name];
+        // A workload that is broken already has nothing to lose.
+        let is_healthy = workload.pods.iter().all(|it| it.is_ready());
+        for secret in workload.uses.iter().filter(|it| is_healthy && cluster.secrets[*it].is_bad) {
+            let exposed = self.exposed.entry((secret, cluster.secrets[secret].written)).or_default();
+            exposed.insert(name.clone());
+            let rule = format!("the bad {secret} was given to {exposed:?}");
+            let is_contained = exposed.len() == 1;
+            self.check(is_contained, &rule);
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        let cluster = self.cluster.lock();
+        let is_current =
+            |values: &BTreeMap<&str, Version>| values.iter().all(|(name, it)| cluster.secrets[name] == *it);
+        cluster.workloads.values().all(|it| {
+            it.record.is_null()
+                && it.ready() == REPLICAS
+                && it
+                    .pods
+                    .iter()
+                    .all(|pod| pod.started.as_ref().is_some_and(|(_, values)| is_current(values)))
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_bad_value_reaches_one_workload_and_a_good_one_reaches_all() {
+    let number = |name: &str, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let (first, mut exposures) = (number("COFFER_SEED", 0), 0);
+    for seed in first..first + number("COFFER_SEEDS", 12) {
+        let mut run = Run::new(seed);
+        for _ in 0..200 {
+            run.disturb();
+            run.round().await;
+        }
+        SECRETS.into_iter().for_each(|name| run.write(name, false));
+        for _ in 0..200 {
+            if !run.is_finished() {
+                run.round().await;
+            }
+        }
+        run.check(run.is_finished(), "the good values did not reach every pod");
+        exposures += run.exposed.len();
+    }
+    assert!(0 < exposures, "no bad value was rolled");
+}

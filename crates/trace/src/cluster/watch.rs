@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::fmt::Debug;
+use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::{self, Change, Informer, Kept};
 use coffer_runtime::queue::core::backoff;
 use coffer_types::time::{Clock, Timestamp};
+use futures::StreamExt as _;
 use kube::Client;
 use kube::core::{ApiResource, DynamicResourceScope};
 use kube::runtime::watcher::{self, Event};
@@ -73,6 +75,8 @@ pub(crate) struct Watch<'a> {
     /// "" for all.
     pub(crate) namespace: &'a str,
     pub(crate) resource: Resource,
+    /// Whether a caller who may only list gets a new list every 30 s, instead of a failure.
+    pub(crate) may_poll: bool,
 }
 
 impl Watch<'_> {
@@ -92,12 +96,23 @@ impl Watch<'_> {
         }
         let (cache, attempts) = (Informer::default(), Attempts::new(self.clock, report));
         let attempt = || async {
-            match self.served().await? {
-                Some(resource) => {
-                    let api = informer::dynamic(self.client.clone(), &resource, self.namespace);
-                    let events = watcher::watcher(api, config.clone());
-                    cache.follow(events, &keep, &changed, || attempts.listed(Phase::Watching)).await
-                }
+            let events = |resource: &Resource| {
+                watcher::watcher(
+                    informer::dynamic(self.client.clone(), resource, self.namespace),
+                    config.clone(),
+                )
+            };
+            let listed = || attempts.listed(Phase::Watching);
+            let served = self.served().await;
+            if self.may_poll && served.as_ref().is_err_and(|error| error.code == 403) {
+                let mut is_done = false;
+                let list = events(&self.resource).take_while(move |event| {
+                    ready(!std::mem::replace(&mut is_done, matches!(event, Ok(Event::InitDone))))
+                });
+                return cache.follow(list, &keep, &changed, listed).await;
+            }
+            match served? {
+                Some(resource) => cache.follow(events(&resource), &keep, &changed, listed).await,
                 None => {
                     let empty = futures::stream::iter([Event::Init, Event::InitDone].map(Ok));
                     cache.follow(empty, &keep, &changed, || attempts.listed(Phase::NotInstalled)).await

@@ -113,6 +113,7 @@ impl Monitor {
             clock: &*self.options.clock,
             namespace: &self.settings.namespace,
             resource,
+            may_poll: false,
         }
     }
 

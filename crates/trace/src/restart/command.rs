@@ -281,7 +281,7 @@ impl Command<'_> {
         tally.statuses.clear();
         for (member, status) in members.iter().zip(round.statuses) {
             let object = &member.controller.object;
-            if status == Status::Started {
+            if matches!(status, Status::Started(_)) {
                 let reason = if member.stale.is_empty() {
                     "its last restart has not succeeded"
                 } else {
@@ -326,7 +326,10 @@ impl Command<'_> {
                 let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
                 let last = uses.into_iter().filter_map(|usage| member::last_change(usage, &times)).max();
-                member.changes.extend(last.map(|change| (input.clone(), change)));
+                if let Some(change) = last {
+                    member.changes.insert(input.clone(), change);
+                    member.last_write = member.last_write.max(times.values().copied().max());
+                }
             }
         }
         for holder in &holders {
@@ -349,15 +352,17 @@ impl Command<'_> {
     fn step(&self, member: &Member<'_>, status: &Status, started: Option<&String>) -> Option<Step> {
         let (action, message) = match (status, started) {
             (Status::Idle, None) => return None,
-            (Status::Started, Some(reason)) if self.request.dry_run => (Action::WouldRestart, reason.clone()),
-            (Status::Rolling(_, true), _) => (Action::InProgress, describe(status)),
-            (Status::Started | Status::Rolling(..), _) if self.request.wait => {
+            (Status::Started(_), Some(reason)) if self.request.dry_run => {
+                (Action::WouldRestart, reason.clone())
+            }
+            (Status::Started(true) | Status::Rolling(_, true), _) => (Action::InProgress, describe(status)),
+            (Status::Started(_) | Status::Rolling(..), _) if self.request.wait => {
                 (Action::InProgress, describe(status))
             }
-            (Status::Idle | Status::Started | Status::Rolling(..), Some(reason)) => {
+            (Status::Idle | Status::Started(_) | Status::Rolling(..), Some(reason)) => {
                 (Action::Restarted, reason.clone())
             }
-            (Status::Started | Status::Rolling(..), None) => (Action::InProgress, describe(status)),
+            (Status::Started(_) | Status::Rolling(..), None) => (Action::InProgress, describe(status)),
             (Status::Deferred(_) | Status::Waiting(_) | Status::Halted(_), _) => {
                 (Action::Blocked, describe(status))
             }
@@ -410,9 +415,13 @@ impl Tally {
     /// Whether another round can move anything. A failure ends the rollout at once.
     fn continues(&self, wait: bool) -> bool {
         let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
-        let is_rolling = any(|it| matches!(it, Status::Started | Status::Rolling(..)));
-        let has_work =
-            any(|it| matches!(it, Status::Rolling(_, true) | Status::Retrying(_) | Status::Deferred(_)));
+        let is_rolling = any(|it| matches!(it, Status::Started(_) | Status::Rolling(..)));
+        let has_work = any(|it| {
+            matches!(
+                it,
+                Status::Started(true) | Status::Rolling(_, true) | Status::Retrying(_) | Status::Deferred(_)
+            )
+        });
         !any(|it| matches!(it, Status::Failed(_)))
             && (has_work || (is_rolling && (wait || any(|it| matches!(it, Status::Waiting(_))))))
     }
@@ -421,7 +430,7 @@ impl Tally {
 fn describe(status: &Status) -> String {
     match status {
         Status::Idle => "done".to_owned(),
-        Status::Started => "restarting".to_owned(),
+        Status::Started(_) => "restarting".to_owned(),
         Status::Rolling(text, _) | Status::Retrying(text) | Status::Failed(text) | Status::Stuck(_, text) => {
             text.clone()
         }

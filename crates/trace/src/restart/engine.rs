@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use super::machine::{self, Lane, Order, Seat};
+use super::machine::{self, Lane, Order};
 use super::member::Member;
-use super::record::{self, Attempt, Halt, Method, Pending, Record};
+use super::record::{self, Attempt, Halt, Method, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT};
+use super::{Controller, RESTARTED_AT, lanes, progress};
 use crate::cluster::kinds::PODS;
 use crate::consumers::pod::Pod;
 use crate::{Input, text};
@@ -26,8 +26,8 @@ const FIELD_MANAGER: &str = "coffer-restart";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Status {
     Idle,
-    /// In a dry run, it would have been.
-    Started,
+    /// With whether Coffer has to evict its pods. In a dry run, it would have been started.
+    Started(bool),
     /// With a description, and whether Coffer has pods left to evict.
     Rolling(String, bool),
     /// A write was refused for now, or its result is unknown.
@@ -50,7 +50,7 @@ pub(super) struct Engine {
     api: Api,
     clock: Arc<dyn Clock>,
     rules: Rules,
-    /// The last record that was written, by the workload's UID. An owner can remove the annotation.
+    /// The last record that was written or confirmed, by the workload's UID. An owner can remove the annotation.
     written: Mutex<HashMap<String, Record>>,
     /// By the monotonic clock.
     last_start: Mutex<Option<Duration>>,
@@ -66,23 +66,27 @@ impl Engine {
         self.written.lock().remove(uid);
     }
 
-    /// The workload's record, or the one that was removed from it.
+    /// The workload's record, or the one that an owner or `kubectl rollout undo` has removed from it.
     pub(super) fn record(&self, controller: &Controller) -> Record {
-        let remembered =
-            self.written.lock().get(&controller.uid).filter(|_| controller.record.is_empty()).cloned();
-        remembered.unwrap_or_else(|| controller.record.clone())
+        let started = |record: &Record| record.attempt.as_ref().map(|it| it.started);
+        let is_lost =
+            |it: &&Record| controller.record.is_empty() || started(&controller.record) < started(it);
+        self.written.lock().get(&controller.uid).filter(is_lost).unwrap_or(&controller.record).clone()
     }
 
     /// What [`Self::advance`] would do if every restart succeeded.
     pub(super) async fn preview(&self, members: &[Member<'_>]) -> Round {
         let assessed = self.assess(members);
-        let seats = self.seats(members, &assessed);
+        let seats = lanes::seats(&self.rules, members, &assessed);
         let mut statuses = Vec::new();
         for ((member, seat), order) in members.iter().zip(&seats).zip(machine::decide(&seats, 0).orders) {
             statuses.push(match seat.stage {
                 Stage::Due { method, .. } if !matches!(order, Order::Halt(_)) => {
                     let checked = requirements::check(self.api.client(), member, method).await;
-                    checked.map_or_else(|(hindrance, why)| Status::Stuck(hindrance, why), |_| Status::Started)
+                    checked.map_or_else(
+                        |(hindrance, why)| Status::Stuck(hindrance, why),
+                        |_| Status::Started(false),
+                    )
                 }
                 _ => status(member, &seat.stage, order, None),
             });
@@ -92,7 +96,7 @@ impl Engine {
 
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
         let assessed = self.assess(members);
-        let mut seats = self.seats(members, &assessed);
+        let mut seats = lanes::seats(&self.rules, members, &assessed);
         let mut acted = BTreeMap::new();
         // A workload that turns out to be stuck gives its place to the next.
         let plan = loop {
@@ -134,52 +138,6 @@ impl Engine {
             .collect()
     }
 
-    fn seats<'s>(
-        &self,
-        members: &'s [Member<'_>],
-        assessed: &'s [(Stage<'_>, Option<Attempt>)],
-    ) -> Vec<Seat<'s>> {
-        let attempts = assessed.iter().filter_map(|(_, attempt)| attempt.as_ref());
-        let open: BTreeSet<&Input> =
-            members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
-        let seat = |(member, (stage, attempt)): (&'s Member<'_>, &'s (Stage<'_>, Option<Attempt>))| {
-            let controller = member.controller;
-            let mut seat = Seat {
-                name: controller.object.to_string(),
-                stage: stage.clone(),
-                wave: controller.schedule.wave.unwrap_or_default(),
-                restarted: attempt.as_ref().map(|it| it.started).or(controller.restarted_at),
-                wants: BTreeSet::from([Lane::Command]),
-                carries: BTreeSet::from([Lane::Command]),
-                halts: BTreeMap::new(),
-            };
-            let pending = controller.record.pending.iter();
-            let mut halts = pending.filter_map(|(input, it)| Some((input, &it.change, it.halt.as_ref()?)));
-            if self.rules.asked_at.is_some() {
-                // A command resumes only the changes that it names.
-                if let Some((input, _, halt)) = halts.find(|(input, ..)| !member.changes.contains_key(input))
-                    && matches!(stage, Stage::Due { is_repair: false, .. })
-                {
-                    let why = format!(
-                        "a restart would also deliver {input}, which is halted since {} failed",
-                        halt.by
-                    );
-                    seat.stage = Stage::Stuck(Hindrance::Blocked, why);
-                }
-                return seat;
-            }
-            let used =
-                member.uses().filter(|_| attempt.is_none()).filter_map(|it| open.get(&it.input()).copied());
-            seat.wants = member.stale.iter().chain(used).map(Lane::Input).collect();
-            seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(Lane::Input).collect();
-            let valid =
-                halts.filter(|(input, change, _)| member.changes.get(input).is_none_or(|it| it == *change));
-            seat.halts = valid.map(|(input, _, halt)| (Lane::Input(input), halt)).collect();
-            seat
-        };
-        members.iter().zip(assessed).map(seat).collect()
-    }
-
     /// Starts a restart or evicts a pod. An error is the stage of a workload that was not touched.
     async fn act<'a>(
         &self,
@@ -203,13 +161,18 @@ impl Engine {
                 }
                 let earlier = attempt.iter().flat_map(|it| &it.inputs);
                 let inputs = member.stale.iter().chain(earlier).cloned().collect();
-                let attempt = Attempt { started: member.now, method, inputs };
-                self.start(&proof, self.wanted_record(member, Some(&attempt), None))
+                let attempt = Attempt { started: member.now, method, resumed: None, inputs };
+                self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None))
                     .await
-                    .map(|()| Status::Started)
+                    .map(|()| Status::Started(method == Method::Eviction))
             }
             Stage::Rolling(ref state, Some(pod)) => {
-                let evicted = self.evict(&check(Method::Eviction).await?, pod).await;
+                let proof = check(Method::Eviction).await?;
+                let evicted = async {
+                    self.renew(member, attempt).await?;
+                    self.evict(&proof, pod).await
+                };
+                let evicted = evicted.await;
                 evicted.map(|()| Status::Rolling(format!("{state}; pod {} was evicted", pod.name), true))
             }
             _ => return Err(stage.clone()),
@@ -233,32 +196,6 @@ impl Engine {
         is_free
     }
 
-    /// Without `halts`, the record is that of a new attempt.
-    fn wanted_record(
-        &self,
-        member: &Member<'_>,
-        attempt: Option<&Attempt>,
-        halts: Option<&BTreeMap<Lane<'_>, Halt>>,
-    ) -> Record {
-        let is_open = |input: &Input| {
-            member.stale.contains(input) || attempt.is_some_and(|it| it.inputs.contains(input))
-        };
-        let mut pending = member.controller.record.pending.clone();
-        if self.rules.asked_at.is_some() {
-            // A command's changes need no proof, so it records none.
-            pending.retain(|input, _| {
-                !member.changes.contains_key(input) || (is_open(input) && halts.is_some())
-            });
-        } else {
-            let entry = |(input, change): (&Input, &record::KeyChange)| {
-                let halt = halts.and_then(|halts| halts.get(&Lane::Input(input))).cloned();
-                (input.clone(), Pending { change: change.clone(), halt })
-            };
-            pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
-        }
-        Record { attempt: attempt.cloned(), pending }
-    }
-
     /// A failure is left to the next round, which the conflicting write or the open rollout causes.
     async fn keep_record(
         &self,
@@ -266,15 +203,28 @@ impl Engine {
         attempt: Option<&Attempt>,
         halts: &BTreeMap<Lane<'_>, Halt>,
     ) {
-        let (controller, record) = (member.controller, self.wanted_record(member, attempt, Some(halts)));
-        if record.is_empty() && controller.record.is_empty() {
-            self.forget(&controller.uid);
-        } else if record != self.record(controller)
+        let (controller, record) =
+            (member.controller, lanes::record(&self.rules, member, attempt, Some(halts)));
+        if record == controller.record {
+            self.remember(controller, record);
+        // An owner that has removed this record would do so again.
+        } else if !(controller.record.is_empty() && record == self.record(controller))
             && let Err(error) = self.write(controller, record, json!({})).await
             && !error.is_conflict()
         {
             tracing::warn!(workload = %controller.object, %error, "cannot record the progress of a restart");
         }
+    }
+
+    /// Records an eviction that comes so late that its successor would miss the deadline.
+    async fn renew(&self, member: &Member<'_>, attempt: Option<&Attempt>) -> Result<(), ApiError> {
+        let controller = member.controller;
+        let Some(attempt) = attempt.filter(|it| controller.deadline / 4 < progress::idle_time(member, it))
+        else {
+            return Ok(());
+        };
+        let attempt = Attempt { resumed: (member.now - attempt.started).try_into().ok(), ..attempt.clone() };
+        self.write(controller, lanes::record(&self.rules, member, Some(&attempt), None), json!({})).await
     }
 
     /// The restart and its record are one write.
@@ -296,11 +246,15 @@ impl Engine {
         self.api
             .merge_patch::<IgnoredAny>(&controller.resource, &controller.key(), "", &patch, FIELD_MANAGER)
             .await?;
+        self.remember(controller, record);
+        Ok(())
+    }
+
+    fn remember(&self, controller: &Controller, record: Record) {
         match record.is_empty() {
             true => self.forget(&controller.uid),
             false => drop(self.written.lock().insert(controller.uid.clone(), record)),
         }
-        Ok(())
     }
 
     async fn evict(&self, _: &Startable<'_>, pod: &Pod) -> Result<(), ApiError> {

@@ -5,7 +5,7 @@
 //!
 //! | The workload is | and one of its lanes | Order |
 //! |---|---|---|
-//! | due, or has a pod to evict | has a failure that no repair or later restart has replaced | halt |
+//! | due, or has a pod to evict | has a failure that no newer value or later restart has replaced | halt |
 //! | due, but no repair | has an unfinished workload in a lower wave | wait |
 //! | due | has `max_parallel` workloads that roll or are being repaired | wait |
 //! | due and not deferred | | start |
@@ -36,6 +36,8 @@ pub(super) struct Seat<'a> {
     pub(super) wants: BTreeSet<Lane<'a>>,
     /// The changes that its attempt delivers, and that its failure halts.
     pub(super) carries: BTreeSet<Lane<'a>>,
+    /// The last change of the keys that it uses.
+    pub(super) changed: BTreeMap<Lane<'a>, i64>,
     /// From its record, for the changes that have no newer value.
     pub(super) halts: BTreeMap<Lane<'a>, &'a Halt>,
 }
@@ -114,10 +116,12 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
 /// A halt outlasts the workload that caused it, so that deleting or reverting that one exposes no other.
 fn halts<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     let by_name: BTreeMap<&str, &Seat<'_>> = seats.iter().map(|seat| (&*seat.name, seat)).collect();
-    let is_replaced = |halt: &Halt| {
-        by_name.get(&*halt.by).is_some_and(|it| it.is_repair() || Some(halt.started) < it.restarted)
+    let is_replaced = |lane: &Lane<'_>, halt: &Halt| {
+        by_name.get(&*halt.by).is_some_and(|it| {
+            it.is_repair() || Some(halt.started) < it.restarted || Some(&halt.started) <= it.changed.get(lane)
+        })
     };
-    let recorded = seats.iter().flat_map(|seat| &seat.halts).filter(|(_, halt)| !is_replaced(halt));
+    let recorded = seats.iter().flat_map(|seat| &seat.halts).filter(|(lane, halt)| !is_replaced(lane, halt));
     let mut halts: BTreeMap<_, _> = recorded.map(|(lane, halt)| (*lane, (*halt).clone())).collect();
     for seat in seats {
         let Stage::Failed(reason) = &seat.stage else { continue };

@@ -20,6 +20,8 @@ pub(super) struct Member<'a> {
     pub(super) now: i64,
     /// The last change of each input that it is restarted for.
     pub(super) changes: BTreeMap<Input, KeyChange>,
+    /// For a command, the last change of any key of those inputs. A later restart counts as part of the rollout.
+    pub(super) last_write: Option<i64>,
     /// The inputs of which a pod holds an older value.
     pub(super) stale: BTreeSet<Input>,
     /// Those pods by name, without the terminating ones.
@@ -48,6 +50,7 @@ impl<'a> Member<'a> {
             pods: Vec::new(),
             now,
             changes: BTreeMap::new(),
+            last_write: None,
             stale: BTreeSet::new(),
             stale_pods: BTreeMap::new(),
             reason: String::new(),

@@ -2,15 +2,19 @@
 //!
 //! | Condition | Progress |
 //! |---|---|
-//! | the template is back as it was, its rollout is over, and stale pods remain | reverted |
 //! | a pod that was created for it fails, and is 30 s old | failed |
+//! | the template is back as it was, its rollout is over, the new pods work, and stale ones remain | reverted |
 //! | no stale pod remains, and the wanted pods are available and past their probation | complete |
 //! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
+//! | evictions are allowed, and a StatefulSet's controller waits for an old pod that does not work | that pod can be evicted |
 //! | no pod has been created within the workload's deadline | failed |
 //! | otherwise | rolling |
 
+use std::time::Duration;
+
 use super::member::Member;
 use super::record::{Attempt, Method};
+use crate::cluster::kinds::STATEFUL_SETS;
 use crate::consumers::pod::Pod;
 use crate::text::{count, span};
 use crate::{Verdict, wait};
@@ -26,7 +30,7 @@ pub(super) enum Progress<'a> {
     Rolling(String, Option<&'a Pod>),
 }
 
-pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt) -> Progress<'a> {
+pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) -> Progress<'a> {
     let (controller, started, now) = (member.controller, attempt.started, member.now);
     let by_template = attempt.method == Method::Template;
     let is_behind = |pod: &Pod| {
@@ -34,10 +38,6 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt) -> Progress<'a> {
             && (pod.created < started || (by_template && pod.restarted_at != controller.restarted_at))
     };
     let behind = member.live().filter(|pod| is_behind(pod)).count();
-    let is_undone = attempt.method == controller.method && controller.restarted_at < Some(started);
-    if is_undone && 0 < behind && (controller.is_updated || !by_template) {
-        return Progress::Reverted;
-    }
     let trouble = |pod: &Pod| pod.health.trouble(now, wait::PROBATION);
     let troubled =
         member.live().filter(|pod| started <= pod.created).filter_map(|pod| Some((pod, trouble(pod)?)));
@@ -45,6 +45,10 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt) -> Progress<'a> {
     let symptom = worst.as_ref().map(|(pod, (_, symptom))| format!("pod {}: {symptom}", pod.name));
     if worst.is_some_and(|(pod, (verdict, _))| verdict == Verdict::Stale && pod.created + GRACE <= now) {
         return Progress::Failed(symptom.unwrap_or_default());
+    }
+    let is_undone = attempt.method == controller.method && controller.restarted_at < Some(started);
+    if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
+        return Progress::Reverted;
     }
     let done = member.live().filter(|pod| !is_behind(pod) && trouble(pod).is_none()).count();
     let is_available = symptom.is_none() && controller.wanted <= controller.available;
@@ -54,26 +58,36 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt) -> Progress<'a> {
     let mut state =
         format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
     state.extend(symptom.iter().map(|symptom| format!("; {symptom}")));
-    let is_quiet = symptom.is_none() && member.pods.iter().all(|pod| !pod.terminating);
-    if attempt.method == Method::Eviction && is_quiet && controller.wanted <= member.pods.len() {
+    let is_quiet = symptom.is_none()
+        && controller.wanted <= member.pods.len()
+        && member.pods.iter().all(|pod| !pod.terminating);
+    // A StatefulSet creates no later pod until the first one that does not work has been replaced.
+    let is_broken = |pod: &Pod| pod.created < started && pod.health.trouble(now, Duration::ZERO).is_some();
+    let broken = member.live().filter(|pod| is_quiet && is_broken(pod)).min_by_key(|pod| ordinal(pod));
+    if attempt.method == Method::Eviction {
         // As a StatefulSet's controller does, start at the last pod.
-        let healthy =
-            member.live().filter(|pod| is_behind(pod) && is_available).max_by_key(|pod| ordinal(pod));
-        if let Some(pod) = broken(member, started).or(healthy) {
+        let healthy = member.live().filter(|pod| is_quiet && is_available && is_behind(pod));
+        if let Some(pod) = broken.or(healthy.max_by_key(|pod| ordinal(pod))) {
             return Progress::Rolling(state, Some(pod));
         }
+    } else if let Some(pod) =
+        broken.filter(|_| controller.resource == STATEFUL_SETS && !controller.is_updated)
+    {
+        if may_evict {
+            return Progress::Rolling(state, Some(pod));
+        }
+        state += &format!("; unless the old pod {} becomes ready, only an eviction replaces it", pod.name);
     }
-    let moved = member.pods.iter().map(|pod| pod.created).fold(started, i64::max);
-    if Some(started) <= controller.stalled_at || moved.saturating_add(controller.deadline) < now {
+    if Some(started) <= controller.stalled_at || controller.deadline < idle_time(member, attempt) {
         return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
     }
     Progress::Rolling(state, None)
 }
 
-/// The first pod from before `started` that does not work. A StatefulSet creates no later pod until it does.
-pub(super) fn broken<'a>(member: &Member<'a>, started: i64) -> Option<&'a Pod> {
-    let is_broken = |pod: &Pod| pod.health.trouble(member.now, std::time::Duration::ZERO).is_some();
-    member.live().filter(|pod| pod.created < started && is_broken(pod)).min_by_key(|pod| ordinal(pod))
+/// The seconds since the attempt has last moved.
+pub(super) fn idle_time(member: &Member<'_>, attempt: &Attempt) -> i64 {
+    let resumed = attempt.started + i64::from(attempt.resumed.unwrap_or_default());
+    member.now - member.pods.iter().map(|pod| pod.created).fold(resumed, i64::max)
 }
 
 fn ordinal(pod: &Pod) -> (usize, &str) {

@@ -27,6 +27,9 @@ pub(super) struct Attempt {
     #[serde(with = "time")]
     pub(super) started: i64,
     pub(super) method: Method,
+    /// The seconds from `started` to an eviction after a long wait, whose successor gets the whole deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) resumed: Option<u32>,
     /// The changes that it delivers.
     #[serde(rename = "for")]
     pub(super) inputs: BTreeSet<Input>,

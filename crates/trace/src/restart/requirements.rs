@@ -30,13 +30,14 @@ pub(super) async fn check<'a>(
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
             Ok(Some(found)) => {
-                let absent = Vec::from_iter(keys.into_iter().filter(|key| !found.data.contains_key(key)));
+                let absent =
+                    Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
                 (!absent.is_empty()).then(|| format!("{} of {input}", text::keys(&absent)))
             }
-            Ok(None) => Some(input.to_string()),
+            Ok(None) => keys.map(|_| input.to_string()),
             Err(error) => {
                 let why = ApiError::from(error).message;
-                return Err((Hindrance::Unknown, format!("cannot check that {input} exists: {why}")));
+                return Err((Hindrance::Unknown, format!("cannot read {input}: {why}")));
             }
         };
         if let Some(missing) = missing {
@@ -46,17 +47,18 @@ pub(super) async fn check<'a>(
     Ok(Startable(member.controller))
 }
 
+/// An optional input has `None`, and has to be readable if it exists.
+///
 /// Without a new template, a pod can come back with its own spec. The kubelet ignores an absent pull credential.
-fn required(member: &Member<'_>, method: Method) -> BTreeMap<Input, BTreeSet<String>> {
+fn required(member: &Member<'_>, method: Method) -> BTreeMap<Input, Option<BTreeSet<String>>> {
     let uses = match method {
         Method::Template => Vec::from_iter(member.controller.uses.iter().flatten()),
         Method::RestartAt | Method::Eviction => member.uses().collect(),
     };
-    let mut required = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut required = BTreeMap::<_, Option<BTreeSet<_>>>::new();
     for usage in uses.into_iter().filter(|usage| usage.kind != UseKind::PullCredential) {
-        if let Some(keys) = usage.required() {
-            required.entry(usage.input()).or_default().extend(keys);
-        }
+        let known = required.entry(usage.input()).or_default();
+        usage.required().into_iter().for_each(|keys| known.get_or_insert_default().extend(keys));
     }
     required
 }

@@ -15,7 +15,6 @@ use super::controller::Obstacle;
 use super::member::Member;
 use super::progress::{self, Progress};
 use super::record::{Attempt, Method};
-use crate::cluster::kinds::STATEFUL_SETS;
 use crate::consumers::pod::Pod;
 use crate::{Verdict, text};
 
@@ -96,13 +95,19 @@ pub(super) fn of<'a>(
         true => (Stage::Idle, None),
         false => (due(member, rules, None, false), None),
     };
-    let Some(attempt) = attempt(member, recorded, rules) else { return fresh() };
-    let mut newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).peekable();
+    let Some(mut attempt) = attempt(member, recorded) else { return fresh() };
+    let progress = progress::of(member, &attempt, rules.evict);
+    let newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).map(|(input, _)| input);
+    let newer = Vec::from_iter(newer);
     // A new command tries once more what an earlier one could not achieve.
-    let has_new_cause = newer.peek().is_some() || Some(attempt.started) < rules.asked_at;
-    // The change of another input is no cure, and must not be blamed for the next failure.
-    let is_superseded = newer.any(|(input, _)| rules.asked_at.is_some() || attempt.inputs.contains(input));
-    let stage = match progress::of(member, &attempt) {
+    let has_new_cause = !newer.is_empty() || Some(attempt.started) < rules.asked_at;
+    // The pods of a running attempt receive every change. After a failure, the change of another input is no cure,
+    // and must not be blamed for the next one.
+    if matches!(progress, Progress::Rolling(..)) || rules.asked_at.is_some() {
+        attempt.inputs.extend(newer.iter().copied().cloned());
+    }
+    let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
+    let stage = match progress {
         Progress::Complete | Progress::Reverted if has_new_cause || member.stale.is_empty() => {
             return fresh();
         }
@@ -122,42 +127,35 @@ pub(super) fn of<'a>(
         Progress::Rolling(state, Some(_)) if !rules.evict => {
             Stage::Stuck(Hindrance::NeedsEviction, format!("its evictions are unfinished: {state}"))
         }
-        Progress::Rolling(state, next) => {
-            Stage::Rolling(state, next.or_else(|| blocker(member, &attempt, rules)))
-        }
+        Progress::Rolling(state, next) => Stage::Rolling(state, next),
     };
     (stage, Some(attempt))
 }
 
 /// The recorded attempt, or a later restart by somebody else.
-fn attempt(member: &Member<'_>, recorded: Option<&Attempt>, rules: &Rules) -> Option<Attempt> {
+fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
     let controller = member.controller;
     let is_effective = controller.obstacle.is_none_or(|it| it == Obstacle::Degraded);
     let restarted = controller.restarted_at.filter(|time| is_effective && *time <= member.now);
     if let Some(recorded) = recorded.filter(|it| it.started <= member.now + MAX_SKEW) {
         return Some(match restarted.filter(|time| recorded.started < *time) {
-            Some(started) => Attempt { started, method: controller.method, ..recorded.clone() },
+            Some(started) => {
+                Attempt { started, method: controller.method, resumed: None, ..recorded.clone() }
+            }
             None => recorded.clone(),
         });
     }
     let started = restarted?;
     let fails =
         |pod: &Pod| pod.health.trouble(member.now, Duration::ZERO).is_some_and(|it| it.0 == Verdict::Stale);
-    let is_asked_and_fails = rules.asked_at.is_some() && member.live().any(fails);
+    let is_asked_and_fails = member.last_write.is_some_and(|time| time < started) && member.live().any(fails);
     let matters = |input: &_| {
         is_asked_and_fails || member.stale.contains(input) || controller.record.pending.contains_key(input)
     };
     let delivered = member.changes.iter().filter(|(input, it)| it.changed < started && matters(input));
     let inputs = delivered.map(|(input, _)| input.clone()).collect();
-    Some(Attempt { started, method: controller.method, inputs }).filter(|it| !it.inputs.is_empty())
-}
-
-/// A StatefulSet's controller never replaces a pod that an earlier value has left unready.
-fn blocker<'a>(member: &Member<'a>, attempt: &Attempt, rules: &Rules) -> Option<&'a Pod> {
-    let controller = member.controller;
-    let is_quiet = member.pods.iter().all(|pod| !pod.terminating && pod.created < attempt.started);
-    let applies = rules.evict && controller.resource == STATEFUL_SETS && attempt.method == Method::Template;
-    progress::broken(member, attempt.started).filter(|_| applies && is_quiet && !controller.is_updated)
+    Some(Attempt { started, method: controller.method, resumed: None, inputs })
+        .filter(|it| !it.inputs.is_empty())
 }
 
 fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {

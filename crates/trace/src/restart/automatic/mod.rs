@@ -247,7 +247,7 @@ impl Restarter {
         let moves = |status: &Status| {
             matches!(
                 status,
-                Status::Started
+                Status::Started(_)
                     | Status::Rolling(..)
                     | Status::Retrying(_)
                     | Status::Deferred(Deferral::Moment)

@@ -150,10 +150,10 @@ impl Notices {
 fn news(member: &Member<'_>, status: &Status, is_moving: bool) -> Option<(Reason, String)> {
     const RESUME: &str = "a newer value or coffer restart resumes it";
     Some(match status {
-        Status::Started if member.stale.is_empty() => {
+        Status::Started(_) if member.stale.is_empty() => {
             (Reason::Restarted, "a newer value replaces its last restart".to_owned())
         }
-        Status::Started => (Reason::Restarted, member.reason.clone()),
+        Status::Started(_) => (Reason::Restarted, member.reason.clone()),
         Status::Deferred(window @ Deferral::Window(_)) => (Reason::RestartPostponed, window.to_string()),
         Status::Waiting(first) if !is_moving => {
             (Reason::RestartPostponed, format!("it waits for {first}, which is in a lower wave"))

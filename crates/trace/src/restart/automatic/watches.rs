@@ -42,6 +42,8 @@ impl Restarter {
             clock: &*self.options.clock,
             namespace: &self.settings.namespace,
             resource,
+            // The roles of earlier releases cannot watch workloads.
+            may_poll: kinds::CONTROLLERS.contains(&resource),
         }
     }
 

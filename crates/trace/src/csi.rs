@@ -53,7 +53,7 @@ pub async fn classes(
     targets: &[Target],
 ) -> Result<BTreeSet<String>, Error> {
     let mut classes = BTreeSet::new();
-    for target in targets.iter().filter(|target| !target.is_one_secret()) {
+    for target in targets.iter().filter(|target| !target.is_one_secret() && target.input().is_none()) {
         let spec = target.pod_spec(client, namespace).await?;
         let volumes = items(&spec["volumes"]).iter().map(|it| &it["csi"]).filter(|it| it["driver"] == DRIVER);
         let names = volumes.filter_map(|it| filled(&it["volumeAttributes"]["secretProviderClass"]));

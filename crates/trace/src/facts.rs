@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
 use crate::cluster::references::Referrer;
@@ -12,6 +11,7 @@ use crate::consumers::Holder;
 use crate::consumers::starts::{self, PodStart};
 use crate::copies::OtherCopy;
 use crate::csi::Mount;
+use crate::gather::Subject;
 use crate::health::Vacancy;
 use crate::holders::Match;
 use crate::holders::unchecked::{Acknowledged, UncheckedHolder};
@@ -20,7 +20,10 @@ use crate::owner::{OwnerCondition, OwnerStatus};
 use crate::restart::Decision;
 use crate::secret::Owner;
 use crate::source::External;
-use crate::{AtRest, Consumer, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict, Workload};
+use crate::{
+    AtRest, Consumer, Input, InputKind, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict,
+    Workload,
+};
 
 /// Everything that was gathered about one Secret.
 #[derive(Default)]
@@ -55,10 +58,12 @@ pub(crate) struct Facts<'a> {
     pub(crate) verify: bool,
 }
 
-/// The report on one Secret: a [`Life`], and the typed facts for which that has no field.
+/// The report on one Secret or ConfigMap: a [`Life`], and the typed facts for which that has no field.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Trace {
+    /// The kind of the traced object.
+    pub kind: InputKind,
     /// The documented fields of the report.
     #[serde(flatten)]
     pub life: Life,
@@ -78,7 +83,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub(crate) fn new(key: &ObjectKey, facts: Facts<'_>, conclusion: Conclusion) -> Self {
+    pub(crate) fn new(Subject { kind, key, .. }: &Subject, facts: Facts<'_>, conclusion: Conclusion) -> Self {
         let Conclusion { findings, not_checked, verdict, summary } = conclusion;
         let lines = |severity: Severity| {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
@@ -115,6 +120,7 @@ impl Trace {
         };
         let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
         Self {
+            kind: *kind,
             life,
             starts,
             owner_conditions,
@@ -122,6 +128,11 @@ impl Trace {
             kinds,
             verify: facts.verify,
         }
+    }
+
+    /// The traced object.
+    pub fn input(&self) -> Input {
+        Input::new(self.kind, &self.life.name)
     }
 
     /// The consumers that use the Secret in this way.
@@ -160,13 +171,13 @@ fn workloads(decisions: Vec<Decision<'_>>, vacancies: &[Vacancy<'_>]) -> Vec<Wor
     all.into_values().collect()
 }
 
-/// The reports on several Secrets.
+/// The reports on several Secrets and ConfigMaps.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Traces {
     /// The worst verdict, or current if there are no Secrets.
     pub verdict: Verdict,
-    /// One report for each Secret.
+    /// One report for each Secret and ConfigMap.
     pub items: Vec<Trace>,
     /// The values that the traced workloads mount without a Secret.
     #[serde(rename = "csiMounts", skip_serializing_if = "Vec::is_empty")]
@@ -199,8 +210,7 @@ mod tests {
                 verdict: Verdict::Unknown,
                 summary: String::new(),
             };
-            let mut trace =
-                Trace::new(&ObjectKey::new("ns", "db"), Facts { verify, ..Facts::default() }, conclusion);
+            let mut trace = Trace::new(&Subject::absent(), Facts { verify, ..Facts::default() }, conclusion);
             trace.life.consumers.push(Consumer {
                 verdict: Verdict::Unknown,
                 certain: false,

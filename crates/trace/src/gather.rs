@@ -1,4 +1,4 @@
-//! Gathers the evidence about named Secrets.
+//! Gathers the evidence about named Secrets and ConfigMaps.
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ use crate::copies::values::Needles;
 use crate::copies::{CopyKind, OtherCopy, manifests};
 use crate::facts::Facts;
 use crate::holders::unchecked::{self, Acknowledged};
-use crate::holders::{self, Confidence, Match, Matches};
+use crate::holders::{self, Match, Matches};
 use crate::judge::Judge;
 use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
 use crate::{
-    AtRest, Evidence, InputKind, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health, judge,
-    source, text,
+    AtRest, Evidence, Input, InputKind, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health,
+    judge, source, text,
 };
 
 /// The longest chain of mirrors that is followed to its source.
@@ -125,8 +125,61 @@ pub fn report<'a>(
     })
 }
 
-/// The Secret that is traced.
+/// Like [`report`] for Secrets and ConfigMaps. The reports on the Secrets come first.
+///
+/// # Errors
+/// If the request for one of them fails.
+pub async fn report_on(
+    client: &Client,
+    namespace: &str,
+    inputs: &[Input],
+    options: &Options,
+) -> Result<Traces, Error> {
+    let names = |kind| Vec::from_iter(inputs.iter().filter(|it| it.kind == kind).map(|it| it.name.clone()));
+    let (secrets, maps, mut traces) = (names(InputKind::Secret), names(InputKind::ConfigMap), Vec::new());
+    if !secrets.is_empty() {
+        traces = report(client, namespace, &secrets, options).await?.items;
+    }
+    if !maps.is_empty() {
+        traces.extend(config_maps(client, namespace, maps, options).boxed().await?);
+    }
+    Ok(Traces::new(traces))
+}
+
+/// A ConfigMap has consumers and pod templates. Nothing is searched for its values.
+async fn config_maps(
+    client: &Client,
+    namespace: &str,
+    names: Vec<String>,
+    options: &Options,
+) -> Result<Vec<Trace>, Error> {
+    let mut subjects = Vec::new();
+    for name in &names {
+        let (key, recent) = (ObjectKey::new(namespace, name), options.recent_reads.as_deref());
+        subjects.push(Subject::read_as(client, InputKind::ConfigMap, key, recent).await?);
+    }
+    // Each was named, so a wait does not take its absence as neutral.
+    let options =
+        &Options { awaited: if options.follow_copies { names } else { Vec::new() }, ..options.clone() };
+    let inventory =
+        &Inventory::with_all_uses().fill(client, &*options.clock, namespace, &kinds::for_config_maps()).await;
+    let tracer = Tracer { client, options, inventory, matches: &Matches::default(), scan: &Scan::default() };
+    let mut traces = Vec::new();
+    for subject in &subjects {
+        let mut facts = tracer.delivery(subject, inventory).await;
+        facts.acknowledged = Acknowledged::new(options, namespace, None);
+        if subject.secret.is_some() || subject.unreadable {
+            facts.at_rest = AtRest::Unknown { why: "it is checked only for Secrets".to_owned() };
+        }
+        let conclusion = Judge { subject, inventory, options }.conclude(&facts);
+        traces.push(Trace::new(subject, facts, conclusion));
+    }
+    Ok(traces)
+}
+
+/// The Secret or ConfigMap that is traced.
 pub(crate) struct Subject {
+    pub(crate) kind: InputKind,
     pub(crate) key: ObjectKey,
     pub(crate) secret: Option<Secret>,
     /// Its preceding versions, newest first.
@@ -137,6 +190,13 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
+    /// A Secret that does not exist.
+    #[cfg(test)]
+    pub(crate) fn absent() -> Self {
+        let (kind, key) = (InputKind::Secret, ObjectKey::new("ns", "db"));
+        Self { kind, key, secret: None, earlier: Vec::new(), timeline: None, unreadable: false }
+    }
+
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
         Self::read_again(client, key, None).await
     }
@@ -164,7 +224,7 @@ impl Subject {
             None => Vec::new(),
         };
         let timeline = secret.as_ref().map(|secret| Timeline::new(secret, &earlier));
-        Ok(Self { key, secret, earlier, timeline, unreadable })
+        Ok(Self { kind, key, secret, earlier, timeline, unreadable })
     }
 
     /// Reads the owning ExternalSecret for a caller who may get it but not list it.
@@ -236,17 +296,21 @@ impl Tracer<'_> {
         facts.copies.extend(releases);
         facts.searched.push(search);
         let conclusion = Judge { subject, inventory, options }.conclude(&facts);
-        Trace::new(key, facts, conclusion)
+        Trace::new(subject, facts, conclusion)
     }
 
     /// The source, and the consumers and references that `local` has.
     async fn delivery<'a>(&'a self, subject: &Subject, local: &'a Inventory) -> Facts<'a> {
         let (key, secret, timeline) = (&subject.key, subject.secret.as_ref(), subject.timeline.as_ref());
+        let sources = match subject.kind {
+            InputKind::Secret => source::check(self.client, self.options, self.inventory, subject).await,
+            InputKind::ConfigMap => Vec::new(),
+        };
         let mut facts = Facts {
             secret: secret.zip(timeline).map(|(secret, timeline)| secret.facts(timeline)),
             owner: secret.and_then(Secret::owner),
-            sources: source::check(self.client, self.options, self.inventory, subject).await,
-            referrers: local.references(key, timeline),
+            sources,
+            referrers: local.references_to(subject.kind, key, timeline),
             searched: local.searched.clone(),
             verify: self.options.verify,
             ..Facts::default()
@@ -260,7 +324,7 @@ impl Tracer<'_> {
                 facts.not_checked.push("the owner's conditions".to_owned());
             }
         }
-        let mut evaluator = Evaluator::new(local, self.options, key, timeline);
+        let mut evaluator = Evaluator::of(subject.kind, local, self.options, key, timeline);
         if subject.unreadable {
             evaluator.unreadable = true;
             facts.referrers.iter_mut().for_each(|referrer| referrer.missing = None);
@@ -284,7 +348,7 @@ impl Tracer<'_> {
             facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
         facts.holders = facts.holders.into_iter().map(|it| it.with_health(local, self.options)).collect();
-        facts.vacancies = health::vacancies(local, &facts.referrers, &evaluator.uses);
+        facts.vacancies = health::vacancies(subject.kind, local, &facts.referrers, &evaluator.uses);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
         facts
@@ -303,15 +367,6 @@ impl Tracer<'_> {
             Some(subject) => {
                 let referrers = self.inventory.references(&subject.key, subject.timeline.as_ref());
                 unchecked::among(&referrers).chain(self.matches_of(subject)).map(through).collect()
-            }
-            None if copy.object.kind == CONFIG_MAPS.kind && copy.verdict == Verdict::Current => {
-                let usage = "it has or had the value, and its consumers are not traced".to_owned();
-                vec![Match {
-                    object: copy.object.clone(),
-                    usage,
-                    confidence: Confidence::Certain,
-                    holds: true,
-                }]
             }
             None => Vec::new(),
         }
@@ -361,22 +416,38 @@ impl Tracer<'_> {
     async fn life(&self, subject: &Subject, local: &Inventory, acknowledged: Acknowledged) -> Life {
         let facts = Facts { acknowledged, ..self.delivery(subject, local).await };
         let conclusion = Judge { subject, inventory: local, options: self.options }.conclude(&facts);
-        Trace::new(&subject.key, facts, conclusion).life
+        Trace::new(subject, facts, conclusion).life
     }
 
     /// Adds the copy's own source and, if copies are followed, its consumers.
-    async fn copy(&self, Followed { mut copy, subject }: Followed, acknowledged: &Acknowledged) -> OtherCopy {
+    async fn copy(
+        &self,
+        Followed { mut copy, mut subject }: Followed,
+        acknowledged: &Acknowledged,
+    ) -> OtherCopy {
         let (Self { client, options, .. }, is_sibling) = (*self, copy.kind == CopyKind::SameRemoteKey);
+        let is_config_map = copy.object.kind == CONFIG_MAPS.kind;
+        if is_config_map && options.follow_copies {
+            let key = ObjectKey::new(copy.namespace(), &copy.object.name);
+            match Subject::read_as(client, InputKind::ConfigMap, key, None).await {
+                Ok(found) => subject = Some(found),
+                Err(error) => copy.add(Verdict::Unknown, &ApiError::from(error).message),
+            }
+        }
         let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
-        let mut local = Inventory::default();
+        let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::default() };
         if options.follow_copies {
             let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
-            local = Inventory::read(client, &*options.clock, &subject.key.namespace, &resources).await;
+            local = local.fill(client, &*options.clock, &subject.key.namespace, &resources).await;
         }
-        let is_unused =
-            local.users(&subject.key).iter().all(|pod| pod.finished) && local.failure(&kinds::PODS).is_none();
+        let is_unused = local.users_of(subject.kind, &subject.key).iter().all(|pod| pod.finished)
+            && local.failure(&kinds::PODS).is_none();
         if subject.secret.is_none() && copy.kind == CopyKind::SameValue && is_unused {
             return copy;
+        }
+        // No search covers the objects that name a ConfigMap.
+        if is_config_map && is_unused {
+            copy.add(Verdict::Unknown, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
         let source = options.source.clone().filter(|_| is_sibling);

@@ -17,7 +17,7 @@ use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::Use;
 use crate::text::count;
-use crate::{Consumer, Evidence, Options, State, UseKind, Verdict};
+use crate::{Consumer, Evidence, InputKind, Options, State, UseKind, Verdict};
 
 /// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
 const LONG_RUN: i64 = 600;
@@ -211,15 +211,17 @@ impl Consumer {
 pub(crate) struct Vacancy<'a> {
     pub(crate) workload: &'a ObjectRef,
     wanted: usize,
+    kind: InputKind,
 }
 
 impl fmt::Display for Vacancy<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
-            "{} wants {}, but none runs with the Secret",
+            "{} wants {}, but none runs with the {}",
             self.workload,
-            count(self.wanted, "pod")
+            count(self.wanted, "pod"),
+            self.kind
         )
     }
 }
@@ -239,6 +241,7 @@ pub(crate) fn wanted_pods(kind: &str, workload: &Object) -> usize {
 
 /// The workloads among `referrers` that have no live pod among `uses`.
 pub(crate) fn vacancies<'a>(
+    kind: InputKind,
     inventory: &'a Inventory,
     referrers: &[Referrer<'a>],
     uses: &[(&Pod, &Use)],
@@ -251,7 +254,7 @@ pub(crate) fn vacancies<'a>(
     for (pod, _) in uses.iter().filter(|(pod, _)| !pod.finished && !pod.terminating) {
         vacant.remove(&pod.workload);
     }
-    vacant.into_iter().map(|(workload, wanted)| Vacancy { workload, wanted }).collect()
+    vacant.into_iter().map(|(workload, wanted)| Vacancy { workload, wanted, kind }).collect()
 }
 
 #[cfg(test)]

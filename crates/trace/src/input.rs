@@ -6,7 +6,7 @@ use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde::{Deserialize, Serialize};
 
 /// Whether an [`Input`] is a Secret or a ConfigMap.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[non_exhaustive]
 pub enum InputKind {
     /// A Secret.
@@ -32,6 +32,13 @@ impl InputKind {
             Self::Secret => "secret",
             Self::ConfigMap => "configmap",
         }
+    }
+}
+
+/// `Secret` or `ConfigMap`.
+impl fmt::Display for InputKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.resource().kind)
     }
 }
 

@@ -15,8 +15,8 @@ use crate::secret::Secret;
 use crate::source::External;
 use crate::text::{self, count};
 use crate::{
-    AtRest, Consumer, Entry, Evidence, Finding, Life, Options, Part, Search, SearchResult, Severity, Source,
-    State, Traces, Verdict,
+    AtRest, Consumer, Entry, Evidence, Finding, InputKind, Life, Options, Part, Search, SearchResult,
+    Severity, Source, State, Traces, Verdict,
 };
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
@@ -84,7 +84,9 @@ impl Judge<'_> {
         }
         self.origin(facts, found.of(Part::Sync));
         self.secret(facts, found.of(Part::Secret));
-        self.at_rest(&facts.at_rest, found.of(Part::AtRest));
+        if self.subject.kind == InputKind::Secret {
+            self.at_rest(&facts.at_rest, found.of(Part::AtRest));
+        }
         self.consumers(facts, found.of(Part::Workload));
         self.health(facts, found.of(Part::Workload));
         self.references(facts, found.of(Part::Elsewhere));
@@ -182,6 +184,12 @@ impl Judge<'_> {
     /// A Secret without a visible ExternalSecret can still have a source.
     fn other_owner(&self, facts: &Facts<'_>, found: &mut Findings) {
         let Some(secret) = &self.subject.secret else { return };
+        if secret.kind == InputKind::ConfigMap {
+            if facts.owner.as_ref().is_some_and(|it| it.has_source) {
+                found.skipped(SOURCE_VALUE);
+            }
+            return;
+        }
         let csi = facts.referrers.iter().find(|it| *it.usage == Usage::CsiTarget).map(|it| it.object);
         let owner = facts.owner.as_ref().filter(|it| it.has_source).map(|it| &it.object).or(csi);
         let synced = secret.is_edited().is_some()
@@ -213,21 +221,22 @@ impl Judge<'_> {
     }
 
     fn secret(&self, facts: &Facts<'_>, found: &mut Findings) {
-        let key = &self.subject.key;
+        let Subject { kind, key, .. } = self.subject;
+        let object = format!("{} {key}", kind.lowercase());
         let problem = match &facts.secret {
             None if self.subject.unreadable => Some(format!(
-                "secret {key} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"
+                "{object} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"
             )),
             None if facts.dispensable => {
-                found.add(Warning, format!("secret {key} does not exist, and every use of it is optional"));
-                found.skipped("whether the Secret existed earlier");
+                found.add(Warning, format!("{object} does not exist, and every use of it is optional"));
+                found.skipped(&format!("whether the {kind} existed earlier"));
                 None
             }
             None if facts.sources.is_empty() && facts.holders.is_empty() && facts.referrers.is_empty() => {
-                Some(format!("secret {key} does not exist; use -n to select another namespace"))
+                Some(format!("{object} does not exist; use -n to select another namespace"))
             }
-            None => Some(format!("secret {key} does not exist")),
-            Some(secret) => secret.deleting.then(|| format!("secret {key} is being deleted")),
+            None => Some(format!("{object} does not exist")),
+            Some(secret) => secret.deleting.then(|| format!("{object} is being deleted")),
         };
         problem.into_iter().for_each(|message| found.add(Problem, message));
         let expiry = self.subject.secret.as_ref().and_then(Secret::certificate_expiry);
@@ -482,26 +491,35 @@ pub(crate) fn unsearched(searched: &[Search]) -> Vec<String> {
 impl Traces {
     /// The result of all reports in one line.
     pub fn summary(&self) -> String {
-        summarize_all(self.items.iter().map(|trace| &trace.life))
+        let number = |kind| self.items.iter().filter(|trace| trace.kind == kind).count();
+        let objects = match InputKind::ALL.map(number) {
+            [secrets, 0] => count(secrets, "Secret"),
+            [0, maps] => count(maps, "ConfigMap"),
+            [secrets, maps] => format!("{} and {}", count(secrets, "Secret"), count(maps, "ConfigMap")),
+        };
+        summarize_all(&objects, self.items.iter().map(|trace| &trace.life))
     }
 }
 
 /// The result of several reports in one line.
 pub fn summarize(lives: &[Life]) -> String {
-    summarize_all(lives.iter())
+    summarize_all(&count(lives.len(), "Secret"), lives.iter())
 }
 
-fn summarize_all<'a>(lives: impl Iterator<Item = &'a Life> + Clone) -> String {
+fn summarize_all<'a>(objects: &str, lives: impl Iterator<Item = &'a Life> + Clone) -> String {
     let mut all = Findings::default();
     lives.clone().flat_map(|life| &life.not_checked).for_each(|part| all.skipped(part));
-    tally(&lives.map(|life| life.verdict).collect::<Vec<_>>(), &all.not_checked)
+    tally_of(objects, &lives.map(|life| life.verdict).collect::<Vec<_>>(), &all.not_checked)
 }
 
 pub(crate) fn tally(verdicts: &[Verdict], not_checked: &[String]) -> String {
+    tally_of(&count(verdicts.len(), "Secret"), verdicts, not_checked)
+}
+
+fn tally_of(objects: &str, verdicts: &[Verdict], not_checked: &[String]) -> String {
     let [stale, unknown, current] = [Verdict::Stale, Verdict::Unknown, Verdict::Current]
         .map(|wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count());
-    let secrets = count(verdicts.len(), "Secret");
-    summary(&format!("{secrets}: {stale} stale or broken, {unknown} unknown, {current} current"), not_checked)
+    summary(&format!("{objects}: {stale} stale or broken, {unknown} unknown, {current} current"), not_checked)
 }
 
 pub(crate) fn summary(result: &str, not_checked: &[String]) -> String {

@@ -144,13 +144,7 @@ mod tests {
             let searched = vec![Search { resource, result, ..Search::default() }];
             let mut inventory = Inventory::default();
             inventory.searched.clone_from(&searched);
-            let subject = Subject {
-                key: ObjectKey::new("ns", "db"),
-                secret: None,
-                earlier: Vec::new(),
-                timeline: None,
-                unreadable: false,
-            };
+            let subject = Subject::absent();
             let facts = Facts {
                 secret: Some(Default::default()),
                 searched,

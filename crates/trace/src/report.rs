@@ -554,7 +554,11 @@ mod tests {
         }
         let conditions = json!({"ownerConditions": [crate::OwnerCondition::default()], "uncheckedHolders": [crate::UncheckedHolder::default()]});
         paths("", &conditions, &mut found);
-        paths("", &json!({"starts": [crate::PodStart::default()]}), &mut found);
+        paths(
+            "",
+            &json!({"kind": crate::InputKind::Secret, "starts": [crate::PodStart::default()]}),
+            &mut found,
+        );
         let page = include_str!("../../../docs/reference/trace.md");
         let documented = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         assert_eq!(found, documented.map(str::to_owned).collect());

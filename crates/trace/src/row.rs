@@ -11,7 +11,7 @@ use crate::consumers::Evaluator;
 use crate::holders::unchecked::{self, UncheckedHolder};
 use crate::secret::{self, Outline};
 use crate::text::{self, count};
-use crate::{Options, Overview, Row, Search, State, Verdict, health, judge};
+use crate::{InputKind, Options, Overview, Row, Search, State, Verdict, health, judge};
 
 /// The types of Secrets that are used without being named by an object.
 const SELF_CONTAINED: [&str; 3] =
@@ -99,16 +99,12 @@ pub(crate) fn row(
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
     let evaluator = Evaluator::new(inventory, options, key, timeline);
-    let vacancies = health::vacancies(inventory, &references, &evaluator.uses);
+    let vacancies = health::vacancies(InputKind::Secret, inventory, &references, &evaluator.uses);
     let mut missing: BTreeSet<_> =
         references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
-    missing.extend(
-        evaluator
-            .uses
-            .iter()
-            .filter(|(pod, _)| !pod.finished)
-            .filter_map(|(pod, usage)| Some((&pod.workload, secret::missing(timeline, &usage.required()?)?))),
-    );
+    missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
+        Some((&pod.workload, secret::missing(usage.from, timeline, &usage.required()?)?))
+    }));
     let is_missing = !missing.is_empty() || secret.is_none() && sync.is_some();
     if let Some((object, what)) = missing.pop_first() {
         let more = if missing.is_empty() { String::new() } else { format!(" (and {} more)", missing.len()) };

@@ -213,9 +213,10 @@ impl Secret {
         })
     }
 
-    /// The expiry of the first certificate in `tls.crt`, in Unix seconds.
+    /// The expiry of the first certificate in a Secret's `tls.crt`, in Unix seconds.
     pub(crate) fn certificate_expiry(&self) -> Option<i64> {
-        let blocks = x509_parser::pem::Pem::iter_from_buffer(self.data.get("tls.crt")?.expose());
+        let chain = self.data.get("tls.crt").filter(|_| self.kind == InputKind::Secret)?;
+        let blocks = x509_parser::pem::Pem::iter_from_buffer(chain.expose());
         let first = blocks.map_while(Result::ok).find(|block| block.label == "CERTIFICATE")?;
         Some(first.parse_x509().ok()?.validity().not_after.timestamp())
     }
@@ -279,6 +280,7 @@ pub(crate) struct Period {
 
 /// What is known about a Secret over time, without its values.
 pub(crate) struct Timeline {
+    pub(crate) kind: InputKind,
     pub(crate) created: i64,
     pub(crate) immutable: bool,
     pub(crate) labels: BTreeMap<String, String>,
@@ -305,6 +307,7 @@ impl Timeline {
             (old.version().to_owned(), keys.cloned().collect())
         };
         Self {
+            kind: secret.kind,
             created: secret.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
             immutable: secret.immutable == Some(true),
             labels: secret.metadata.labels.clone().unwrap_or_default(),
@@ -377,9 +380,9 @@ fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change
     periods
 }
 
-/// Names the Secret, or those of the `required` keys, that do not exist.
-pub(crate) fn missing(secret: Option<&Timeline>, required: &[String]) -> Option<String> {
-    let Some(secret) = secret else { return Some("the Secret".to_owned()) };
+/// Names the object, or those of the `required` keys, that do not exist.
+pub(crate) fn missing(kind: InputKind, secret: Option<&Timeline>, required: &[String]) -> Option<String> {
+    let Some(secret) = secret else { return Some(format!("the {kind}")) };
     let absent: Vec<&str> =
         required.iter().map(String::as_str).filter(|key| !secret.keys.contains(*key)).collect();
     (!absent.is_empty() && !secret.metadata_only).then(|| text::keys(&absent))

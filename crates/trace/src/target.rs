@@ -1,10 +1,11 @@
-//! Resolves arguments in kubectl's spellings to the names of Secrets.
+//! Resolves arguments in kubectl's spellings to the names of Secrets and ConfigMaps.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use kube::core::Status;
 use kube::{Client, Error};
 use serde_json::Value as Json;
 
@@ -106,7 +107,7 @@ fn resource(spelling: &str) -> Option<Resource> {
 /// The sorted names of the Secrets that `targets` are, write or use.
 ///
 /// # Errors
-/// If an object other than a Secret cannot be read.
+/// If a target is a ConfigMap, which only [`inputs`] takes, or an object other than a Secret cannot be read.
 pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<String>, Error> {
     let mut names = BTreeSet::new();
     for target in targets {
@@ -114,7 +115,10 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
             names.insert(target.name.clone());
         } else if target.resource == kinds::EXTERNAL_SECRETS {
             names.insert(source::target_name(&target.read(client, namespace).await?));
-        } else if target.resource != CONFIG_MAPS {
+        } else if target.resource == CONFIG_MAPS {
+            let message = format!("{target} is not a Secret, and neither writes nor uses one");
+            return Err(Error::Api(Status::failure(&message, "BadRequest").with_code(400).boxed()));
+        } else {
             let spec = target.pod_spec(client, namespace).await?;
             names.extend(uses::of(&spec).into_iter().map(|usage| usage.secret));
         }
@@ -127,7 +131,8 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
 /// # Errors
 /// If an object other than a Secret or ConfigMap cannot be read.
 pub async fn inputs(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<Input>, Error> {
-    let secrets = secrets(client, namespace, targets)
+    let indirect = Vec::from_iter(targets.iter().filter(|it| it.input().is_none()).cloned());
+    let secrets = secrets(client, namespace, &indirect)
         .await?
         .into_iter()
         .map(|name| Input::new(InputKind::Secret, name));

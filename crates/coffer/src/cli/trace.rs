@@ -14,7 +14,7 @@ use super::{StoreFlags, go_duration};
     .conflicts_with_all(["targets", "verify", "skip_source", "ambient_credentials", "store", "skip_copies", "old_value_file"]))]
 #[command(after_help = "Exit codes: 0 current, 1 stale or broken, 4 undetermined, 124 --wait timed out.")]
 pub(crate) struct Trace {
-    /// Secrets, or objects that write or use them, such as es/NAME, pod/NAME or deployment/NAME
+    /// Secrets, configmap/NAME, or objects that write or use Secrets, such as es/NAME, pod/NAME or deployment/NAME
     #[arg(value_name = "secret/NAME", required_unless_present_any = ["all", "all_namespaces", "value_file"])]
     pub(crate) targets: Vec<String>,
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
-use coffer_trace::target::{self, Target};
+use coffer_trace::target;
 use coffer_trace::text::printable;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Options, Value, ValueSearch, Verdict, csi, gather};
+use coffer_trace::{AtRest, Input, InputKind, Options, Value, ValueSearch, Verdict, csi, gather};
 use coffer_types::SecretBytes;
 
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
@@ -23,6 +23,11 @@ use crate::{config_files, environment, put, say};
 pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure> {
     let targets = target::parse(&flags.targets)
         .map_err(|why| Failure::usage(why).next("write it as: coffer trace secret/NAME [-n NAMESPACE]"))?;
+    let is_config_map =
+        |target: &target::Target| target.input().is_some_and(|it| it.kind == InputKind::ConfigMap);
+    if !targets.is_empty() && targets.iter().all(is_config_map) {
+        reject_flags_for_secrets(flags)?;
+    }
     let mut options = with_source(options(global, &flags.consumers), &flags.source);
     if let Some(file) = &flags.value_file {
         return locate(global, &value("--value-file", file)?, &options).await;
@@ -40,16 +45,19 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     options.acknowledged.clone_from(&flags.acknowledge);
     options.ignored_copies.clone_from(&flags.ignore_copy);
     let server = client::connect(global).await?;
-    let names = secret_names(&server, &targets).await?;
+    let (client, namespace) = (&server.client, server.client.default_namespace());
+    let inputs =
+        target::inputs(client, namespace, &targets).await.map_err(|error| failed(&server, &error))?;
     if flags.wait {
         (options.follow_copies, options.probation) = (true, wait::PROBATION);
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
-        options.awaited = secret_names(&server, &named).await?;
+        options.awaited =
+            target::secrets(client, namespace, &named).await.map_err(|error| failed(&server, &error))?;
     }
-    let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
-    let classes = csi::classes(&server.client, server.client.default_namespace(), &targets).await;
+    let single = matches!(targets.as_slice(), [target] if target.is_one_secret() || is_config_map(target));
+    let classes = csi::classes(client, namespace, &targets).await;
     let classes = classes.map_err(|error| failed(&server, &error))?;
-    let request = Request { global, flags, server, classes, names, single, options };
+    let request = Request { global, flags, server, classes, inputs, single, options };
     if flags.wait {
         if flags.targets.is_empty() {
             say(
@@ -61,6 +69,27 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let (text, progress) = request.attempt().await?;
     put(&text)?;
     Ok(progress.verdict.into())
+}
+
+fn reject_flags_for_secrets(flags: &Trace) -> Result<(), Failure> {
+    let given = [
+        ("--old-value-file", !flags.old_value_file.is_empty()),
+        ("--ignore-copy", !flags.ignore_copy.is_empty()),
+        ("--reference-table", !flags.reference_table.is_empty()),
+        ("--ambient-credentials", flags.source.ambient_credentials),
+        ("the check of encryption at rest", names_store(&flags.store)),
+    ];
+    match given.into_iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => {
+            Err(Failure::usage(format!("{flag} applies only to Secrets, and every target is a ConfigMap")))
+        }
+        None => Ok(()),
+    }
+}
+
+fn names_store(store: &StoreFlags) -> bool {
+    let paths = [&store.snapshot, &store.data_dir, &store.etcd.etcd_cafile, &store.etcd.etcd_certfile];
+    !store.etcd.etcd_servers.is_empty() || paths.iter().any(|path| path.is_some())
 }
 
 /// The error does not name the file, because a common mistake is to give the value instead.
@@ -120,11 +149,6 @@ pub(super) fn defaults(global: &Global) -> Options {
     options
 }
 
-pub(super) async fn secret_names(server: &Server, targets: &[Target]) -> Result<Vec<String>, Failure> {
-    let names = target::secrets(&server.client, server.client.default_namespace(), targets).await;
-    names.map_err(|error| failed(server, &error))
-}
-
 pub(super) fn failed(server: &Server, error: &kube::Error) -> Failure {
     let failure = client::unreachable(&server.url, error);
     Failure { message: printable(&failure.message), ..failure }
@@ -136,7 +160,7 @@ struct Request<'a> {
     server: Server,
     /// The SecretProviderClasses that the targets mount.
     classes: BTreeSet<String>,
-    names: Vec<String>,
+    inputs: Vec<Input>,
     /// Whether the document is one report rather than a list.
     single: bool,
     options: Options,
@@ -171,7 +195,7 @@ impl Request<'_> {
             return self.overview().await;
         }
         let (client, options) = (&self.server.client, self.with_stored_copies().await?);
-        let traces = gather::report(client, client.default_namespace(), &self.names, &options).await;
+        let traces = gather::report_on(client, client.default_namespace(), &self.inputs, &options).await;
         let mut traces = traces.map_err(|error| failed(&self.server, &error))?;
         let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
         traces.add_csi_mounts(mounts);
@@ -182,9 +206,7 @@ impl Request<'_> {
                 Paint::new(self.global.color),
                 0 < self.global.verbose,
             ),
-            Output::Name => {
-                traces.items.iter().map(|it| format!("secret/{}\n", printable(&it.life.name))).collect()
-            }
+            Output::Name => traces.items.iter().map(|it| printable(&it.input().to_string()) + "\n").collect(),
             format if self.single => document(&traces.items[0], format)?,
             format => document(&traces, format)?,
         };
@@ -211,12 +233,11 @@ impl Request<'_> {
     /// The options, with the stored copies from the store that the flags name.
     async fn with_stored_copies(&self) -> Result<Options, Failure> {
         let (mut options, store) = (self.options.clone(), &self.flags.store);
-        let paths = [&store.snapshot, &store.data_dir, &store.etcd.etcd_cafile, &store.etcd.etcd_certfile];
-        if store.etcd.etcd_servers.is_empty() && paths.iter().all(|path| path.is_none()) {
+        if !names_store(store) {
             return Ok(options);
         }
         let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
-        for name in &self.names {
+        for Input { name, .. } in self.inputs.iter().filter(|it| it.kind == InputKind::Secret) {
             let copy = stored_copy(self.global, store, config, namespace, name).await?;
             options.at_rest.insert(name.clone(), copy);
         }

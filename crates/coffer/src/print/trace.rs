@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
-    AtRest, Entry, Life, Listing, Locations, Part, SearchResult, Severity, Source, Trace, Traces, UseKind,
-    Verdict,
+    AtRest, Entry, InputKind, Life, Listing, Locations, Part, SearchResult, Severity, Source, Trace, Traces,
+    UseKind, Verdict,
 };
 use jiff::Timestamp;
 
@@ -14,20 +14,26 @@ use crate::print::{Paint, columns};
 /// The current copies that a report lists, unless it is verbose.
 const CURRENT_COPIES: usize = 5;
 
-/// The report on one Secret. A `verbose` one has every copy and every list request.
+/// The report on one Secret or ConfigMap. A `verbose` one has every copy and every list request.
 pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool) -> String {
     let (life, mut page) = (&trace.life, Page::new(paint));
-    page.secret(life);
+    let is_secret = trace.kind == InputKind::Secret;
+    page.subject(trace);
     page.findings(trace);
-    page.heading("Source");
-    life.sources().for_each(|source| page.source(source, now));
-    match (&life.source, life.owner.as_str()) {
-        (Some(_), _) => {}
-        (None, "") => page.line("  no ExternalSecret that writes it was found"),
-        (None, owner) => page.line(&format!("  managed by {owner}")),
+    if is_secret || !life.owner.is_empty() {
+        page.heading("Source");
+        life.sources().for_each(|source| page.source(source, now));
+        match (&life.source, life.owner.as_str()) {
+            (Some(_), _) => {}
+            (None, "") => page.line("  no ExternalSecret that writes it was found"),
+            (None, owner) => page.line(&format!("  managed by {owner}")),
+        }
+        trace.owner_conditions.iter().for_each(|condition| page.line(&format!("  {condition}")));
     }
-    trace.owner_conditions.iter().for_each(|condition| page.line(&format!("  {condition}")));
-    page.at_rest(&life.at_rest);
+    match is_secret {
+        true => page.at_rest(&life.at_rest),
+        false => page.keys(life),
+    }
     page.consumers(trace);
     page.elsewhere(trace, verbose);
     if verbose {
@@ -154,8 +160,8 @@ impl Page {
         self.text += &columns(&rows, indent);
     }
 
-    fn secret(&mut self, life: &Life) {
-        self.marked(&self.paint.bold("Secret"), &format!("{}/{}", life.namespace, life.name));
+    fn subject(&mut self, Trace { kind, life, .. }: &Trace) {
+        self.marked(&self.paint.bold(&kind.to_string()), &format!("{}/{}", life.namespace, life.name));
         let Some(secret) = &life.secret else {
             let absent = life.at_rest == AtRest::default();
             let is_problem = life.findings_of(Severity::Problem).any(|it| it.part == Part::Secret);
@@ -165,10 +171,22 @@ impl Page {
             );
         };
         let keys = count(secret.keys.len(), "key");
-        self.line(&format!("  {}, {keys}, resourceVersion {}", secret.secret_type, secret.resource_version));
+        let secret_type =
+            if *kind == InputKind::Secret { format!("{}, ", secret.secret_type) } else { String::new() };
+        self.line(&format!("  {secret_type}{keys}, resourceVersion {}", secret.resource_version));
         if !secret.certificate_expires.is_empty() {
             self.line(&format!("  certificate valid until {}", secret.certificate_expires));
         }
+    }
+
+    fn keys(&mut self, life: &Life) {
+        let Some(object) = life.secret.as_ref().filter(|it| !it.keys.is_empty()) else { return };
+        self.heading("Keys");
+        let rows = object
+            .keys
+            .iter()
+            .map(|key| cells(&[key, object.changed.get(key).map_or("unknown", String::as_str)]));
+        self.table("  ", &["KEY", "UNCHANGED SINCE"], rows.collect());
     }
 
     fn findings(&mut self, trace: &Trace) {

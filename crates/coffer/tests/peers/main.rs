@@ -14,6 +14,7 @@ mod chart;
 mod client_certificates;
 mod clients;
 mod config_errors;
+mod config_maps;
 mod console;
 mod custom_resources;
 mod differential;

@@ -10,6 +10,8 @@ pub(crate) const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "dep
 pub(crate) const STATEFUL_SETS: Resource = Resource::namespaced("apps", "v1", "statefulsets", "StatefulSet");
 pub(crate) const DAEMON_SETS: Resource = Resource::namespaced("apps", "v1", "daemonsets", "DaemonSet");
 pub(crate) const REPLICA_SETS: Resource = Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet");
+const REPLICATION_CONTROLLERS: Resource =
+    Resource::namespaced("", "v1", "replicationcontrollers", "ReplicationController");
 pub(crate) const ROLLOUTS: Resource = Resource::namespaced("argoproj.io", "v1alpha1", "rollouts", "Rollout");
 pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "Job");
 pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cronjobs", "CronJob");
@@ -38,7 +40,7 @@ pub(crate) const HEALTH: &[Resource] = &[NODES, EVENTS];
 const REFERRERS: &[Resource] = &[
     JOBS,
     CRON_JOBS,
-    Resource::namespaced("", "v1", "replicationcontrollers", "ReplicationController"),
+    REPLICATION_CONTROLLERS,
     SERVICE_ACCOUNTS,
     Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress"),
     Resource::namespaced("gateway.networking.k8s.io", "v1", "gateways", "Gateway"),
@@ -75,6 +77,11 @@ pub(crate) fn owner_kind(resource: &Resource) -> &'static str {
 
 pub(crate) fn all() -> Vec<Resource> {
     [WORKLOADS, HEALTH, REFERRERS].concat()
+}
+
+/// What a trace of a ConfigMap reads.
+pub(crate) fn for_config_maps() -> Vec<Resource> {
+    [WORKLOADS, HEALTH, &[JOBS, CRON_JOBS, REPLICATION_CONTROLLERS]].concat()
 }
 
 /// Whether objects outside a Secret's namespace can name it or share its source.

@@ -145,11 +145,11 @@ impl Inventory {
                     Controller::new(*resource, object, if self.all_uses { &InputKind::ALL } else { &[] });
                 self.controllers.insert(controller.object.clone(), controller);
             }
-            "Pod" if self.all_uses => return self.add_pod(Pod::new(object, &InputKind::ALL)),
             "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
             _ => {}
         }
-        self.insert(Reduced::new(resource, object, self.now));
+        let inputs: &[_] = if self.all_uses { &InputKind::ALL } else { &[InputKind::Secret] };
+        self.insert(Reduced::with_uses(inputs, resource, object, self.now));
     }
 
     fn insert(&mut self, Reduced { role, mentions }: Reduced) {
@@ -214,19 +214,32 @@ impl Inventory {
 
     /// The sorted references to a Secret.
     pub(crate) fn references(&self, key: &ObjectKey, secret: Option<&Timeline>) -> Vec<Referrer<'_>> {
+        self.references_to(InputKind::Secret, key, secret)
+    }
+
+    pub(crate) fn references_to(
+        &self,
+        kind: InputKind,
+        key: &ObjectKey,
+        secret: Option<&Timeline>,
+    ) -> Vec<Referrer<'_>> {
         let at = |namespace: &str, name: &str| {
             self.mentions.get(&ObjectKey::new(namespace, name)).into_iter().flatten()
         };
         let selected =
             at(&key.namespace, "").filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels)));
         let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
-        let referrers = all.map(|mention| mention.referrer(secret));
+        let referrers = all.filter(|mention| mention.kind == kind).map(|mention| mention.referrer(secret));
         referrers.map(|it| (Reference::from(&it), it)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// The Secrets that something requires or should write.
     pub(crate) fn expected(&self) -> BTreeSet<ObjectKey> {
-        let mentioned = self.mentions.values().flatten().filter(|mention| mention.required.is_some());
+        let mentioned = self
+            .mentions
+            .values()
+            .flatten()
+            .filter(|it| it.kind == InputKind::Secret && it.required.is_some());
         let mut keys: BTreeSet<_> =
             mentioned.map(|it| &it.secret).chain(self.externals.keys()).cloned().collect();
         for pod in self.pods.iter().filter(|pod| !pod.finished) {

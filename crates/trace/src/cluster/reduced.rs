@@ -48,8 +48,18 @@ pub(crate) enum Context<'a> {
 
 impl Reduced {
     pub(crate) fn new(resource: &Resource, object: &Object, now: Timestamp) -> Self {
+        Self::with_uses(&[InputKind::Secret], resource, object, now)
+    }
+
+    /// Keeps what a pod or a pod template takes from `inputs`.
+    pub(super) fn with_uses(
+        inputs: &[InputKind],
+        resource: &Resource,
+        object: &Object,
+        now: Timestamp,
+    ) -> Self {
         let role = match resource.kind {
-            "Pod" => Role::Pod(Box::new(Pod::new(object, &[InputKind::Secret]))),
+            "Pod" => Role::Pod(Box::new(Pod::new(object, inputs))),
             "Node" => Role::Node { name: object.metadata.name.clone(), silence: silence(object) },
             "Event" => failed_mount(object).unwrap_or(Role::None),
             "ReplicaSet" => {
@@ -59,7 +69,7 @@ impl Reduced {
                 .map_or(Role::None, |(target, external)| Role::External(target, Box::new(external))),
             _ => Role::None,
         };
-        let mut mentions = references::of(resource, object);
+        let mut mentions = references::of(resource, object, inputs);
         mentions.shrink_to_fit();
         Self { role, mentions }
     }

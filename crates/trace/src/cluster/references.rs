@@ -12,7 +12,7 @@ use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS};
 use super::object::{Object, filled, items, members, second, string};
 use crate::consumers::uses;
 use crate::secret::{self, Timeline};
-use crate::{Reference, UseKind, health, source};
+use crate::{InputKind, Reference, UseKind, health, source};
 
 /// An object other than a pod that names the traced Secret.
 pub(crate) struct Referrer<'a> {
@@ -118,9 +118,10 @@ impl fmt::Display for Usage {
     }
 }
 
-/// One mention of a Secret.
+/// One mention of a Secret or, in a pod template, of a ConfigMap.
 #[derive(Clone)]
 pub(crate) struct Mention {
+    pub(super) kind: InputKind,
     /// An empty namespace matches every namespace. An empty name matches by `selector`.
     pub(super) secret: ObjectKey,
     pub(super) selector: Json,
@@ -134,7 +135,7 @@ pub(crate) struct Mention {
 
 impl Mention {
     pub(super) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
-        let missing = self.required.as_ref().and_then(|keys| secret::missing(secret, keys));
+        let missing = self.required.as_ref().and_then(|keys| secret::missing(self.kind, secret, keys));
         Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted }
     }
 
@@ -154,8 +155,8 @@ impl Mention {
     }
 }
 
-/// Every mention in `object`.
-pub(super) fn of(resource: &Resource, object: &Object) -> Vec<Mention> {
+/// Every mention in `object`. Of a pod template, only those of `inputs`.
+pub(super) fn of(resource: &Resource, object: &Object, inputs: &[InputKind]) -> Vec<Mention> {
     let mut found = Finder { kind: resource.kind, object, mentions: Vec::new() };
     let spec = &object.spec;
     match resource.kind {
@@ -176,7 +177,7 @@ pub(super) fn of(resource: &Resource, object: &Object) -> Vec<Mention> {
         "ExternalSecret" => found.templates(&spec["target"]["template"]),
         "PushSecret" => found.push(),
         _ if resource.group == GENERATORS => found.credentials("", spec),
-        _ => found.workload(),
+        _ => found.workload(inputs),
     }
     found.mentions
 }
@@ -191,6 +192,7 @@ impl Finder<'_> {
     fn mention(&self, namespace: Option<&str>, name: &str, usage: Usage) -> Mention {
         let secret = ObjectKey::new(namespace.unwrap_or(&self.object.metadata.namespace), name);
         Mention {
+            kind: InputKind::Secret,
             secret,
             selector: Json::Null,
             object: self.object.reference(self.kind),
@@ -219,7 +221,7 @@ impl Finder<'_> {
         );
     }
 
-    fn workload(&mut self) {
+    fn workload(&mut self, inputs: &[InputKind]) {
         let object = self.object;
         // Old revisions and finished Jobs start no more pods, and the others are listed as their owner.
         let owner = object.controller();
@@ -231,10 +233,10 @@ impl Finder<'_> {
         if covered && !(self.kind == "Job" && 0 < wanted) || retired || object.has_finished() {
             return;
         }
-        let all = uses::of(&object.template()["spec"]);
+        let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let mention = self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place()));
-            self.mentions.push(Mention { required: usage.required(), wanted, ..mention });
+            self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });
         }
     }
 

@@ -182,9 +182,10 @@ impl<'a, 's> Evaluator<'a, 's> {
         let finding = match read {
             // It may as well be a default from the image or a ConfigMap, which no restart removes.
             Some(Ok(finding)) if self.secret.is_none() && finding.verdict() == Verdict::Stale => {
-                Finding::unknown(
-                    "the container has a value where the absent optional Secret would provide one",
-                )
+                let kind = self.kind;
+                Finding::unknown(format!(
+                    "the container has a value where the absent optional {kind} would provide one"
+                ))
             }
             Some(Ok(finding)) => finding,
             Some(Err(why)) => {
@@ -251,12 +252,13 @@ impl<'a, 's> Evaluator<'a, 's> {
         if pod.finished {
             return Finding::holds_nothing("the pod has finished");
         }
+        let kind = self.kind;
         let fault = match self.unreadable {
             // `optional` covers only a Secret that does not exist.
-            true => Some("the Secret is unreadable".to_owned()),
+            true => Some(format!("the {kind} is unreadable")),
             false => usage
                 .required()
-                .and_then(|keys| secret::missing(self.secret, &keys))
+                .and_then(|keys| secret::missing(kind, self.secret, &keys))
                 .map(|missing| format!("missing {missing}")),
         };
         if let Some(fault) = fault {
@@ -271,15 +273,15 @@ impl<'a, 's> Evaluator<'a, 's> {
             return Finding::holds_nothing("the pod is not scheduled yet");
         }
         let Some(secret) = self.secret else {
-            let by_node =
-                |state| Finding::certain(state, Evidence::NodeReport, "the optional Secret does not exist");
+            let absent = format!("the optional {kind} does not exist");
+            let by_node = |state| Finding::certain(state, Evidence::NodeReport, &absent);
             return match pod.reported(usage) {
                 Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
                 Some(_) => by_node(State::Stale),
-                None if self.deleted || self.predates_deletion(pod) => Finding::unknown(
-                    "the optional Secret may have been deleted, and the pod may still have its values",
-                ),
-                None => Finding::likely(State::Current, Evidence::Pod, "the optional Secret does not exist"),
+                None if self.deleted || self.predates_deletion(pod) => Finding::unknown(format!(
+                    "the optional {kind} may have been deleted, and the pod may still have its values"
+                )),
+                None => Finding::likely(State::Current, Evidence::Pod, &absent),
             };
         };
         let reported =
@@ -295,9 +297,9 @@ impl<'a, 's> Evaluator<'a, 's> {
             Some(why) if reported.is_some() || !finding.certain => {
                 Finding::likely(State::Silent, Evidence::None, why)
             }
-            _ if reported.is_none() && self.frozen.contains(pod.node.as_str()) => Finding::unknown(
-                "the Secret is immutable and newer than a pod on this node, which may cache its predecessor",
-            ),
+            _ if reported.is_none() && self.frozen.contains(pod.node.as_str()) => Finding::unknown(format!(
+                "the {kind} is immutable and newer than a pod on this node, which may cache its predecessor"
+            )),
             _ => finding,
         }
     }
@@ -391,9 +393,10 @@ impl<'a, 's> Evaluator<'a, 's> {
                         && finding.state == State::Current
                         && pod.silence.is_none() =>
                 {
-                    Finding::holds_nothing(
-                        "the container is not running, and reads the Secret when it starts",
-                    )
+                    Finding::holds_nothing(&format!(
+                        "the container is not running, and reads the {} when it starts",
+                        self.kind
+                    ))
                 }
                 finding if finding.certain => finding,
                 finding => self.obstacle(pod, usage).map_or(finding, Finding::unknown),

@@ -65,7 +65,7 @@ impl Read {
         });
         let event = match evidence {
             _ if !secret.keys.contains(key) => format!("key {key} was removed"),
-            _ if changed == secret.created => "the Secret was created".to_owned(),
+            _ if changed == secret.created => format!("the {} was created", secret.kind),
             Evidence::ManagedFields | Evidence::History if periods.len() == 1 => {
                 format!("the manager of key {key} last wrote")
             }
@@ -83,7 +83,7 @@ impl Read {
             None if changed == secret.created && self.waited_for(secret) => Finding::likely(
                 State::Current,
                 evidence,
-                "the pod first started after the Secret was created",
+                format!("the pod first started after the {} was created", secret.kind),
             ),
             None if changed == secret.created => Finding::likely(State::Unknown, evidence, close),
             None => Finding::likely(State::Stale, evidence, close),
@@ -116,7 +116,7 @@ fn dated<'a>(key: &str, secret: &'a Timeline) -> Option<(i64, &'a [Period])> {
 
 fn undated(key: &str, secret: &Timeline) -> Finding {
     Finding::unknown(match secret.keys.contains(key) {
-        true => format!("the Secret has no managedFields for key {key}"),
+        true => format!("the {} has no managedFields for key {key}", secret.kind),
         false => format!("key {key} does not exist, and may have been removed after the container started"),
     })
 }

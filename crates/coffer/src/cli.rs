@@ -142,6 +142,8 @@ pub(crate) enum Command {
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value, one at a time
     Restart(Restart),
+    /// Restart annotated workloads when a value changes, without the sync controllers
+    Restarter(Box<Restarter>),
     /// Watch Secrets and their consumers, and export the verdicts as Prometheus metrics
     Monitor(Box<monitor::Monitor>),
     /// Serve a read-only console for Secrets, rotations and keys on this machine

@@ -218,6 +218,12 @@ impl Registry {
         self.collectors.write().push(Collector(Box::new(collect)));
     }
 
+    /// The present number of each series of a family; none if it is not registered.
+    pub fn values(&self, name: &str) -> Vec<f64> {
+        let Some(family) = self.families.read().get(name).cloned() else { return Vec::new() };
+        family.series.lock().iter().map(|(_, slot)| slot.read(|series| series.value)).collect()
+    }
+
     /// Everything in the Prometheus text format.
     pub fn render(&self) -> String {
         self.collectors.read().iter().for_each(|collector| collector.0());

@@ -13,6 +13,7 @@ use super::go_flags::{GoBool, Ignored, ListenAddress};
 /// `coffer operator`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("client_qps", |flag| flag.hide(false)), mut_arg("client_burst", |flag| flag.hide(false)))]
+#[command(mut_args(super::restart::require_opt_in))]
 pub(crate) struct Operator {
     #[command(subcommand)]
     pub(crate) command: Option<OperatorCommand>,
@@ -96,6 +97,10 @@ pub(crate) struct Operator {
     /// Record remote versions and the time of each key's change in annotations, for `coffer trace`
     #[arg(long, go_bool = true)]
     pub(crate) record_source_versions: bool,
+
+    /// Restart workloads that have Reloader's annotations and hold a stale key
+    #[arg(long, go_bool = false)]
+    pub(crate) enable_restarts: bool,
 
     #[command(flatten)]
     pub(crate) restarts: super::RestartFlags,
@@ -334,6 +339,7 @@ impl super::Command {
             Self::Operator(flags) => flags.process.loglevel,
             Self::Webhook(flags) => flags.process.loglevel,
             Self::Certcontroller(flags) => flags.process.loglevel,
+            Self::Restarter(flags) => flags.process.loglevel,
             Self::Monitor(flags) => flags.process.loglevel,
             _ => None,
         }

@@ -1,11 +1,13 @@
 //! The flags of `coffer restart` and of automatic restarts.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, Args, ValueEnum};
 use coffer_lang::label_selector::LabelSelector;
 
-use super::go_flags::GoBool;
+use super::go_flags::{GoBool, ListenAddress};
+use super::operator::{ElectionFlags, ProcessFlags};
 use super::{ConsumerFlags, go_duration};
 
 /// `coffer restart`.
@@ -53,15 +55,30 @@ pub(crate) struct Restart {
     pub(crate) consumers: ConsumerFlags,
 }
 
-/// The operator's automatic restarts.
+/// `coffer restarter`.
+#[derive(Debug, Clone, Args)]
+#[command(mut_arg("leader_election_id", |flag| flag.default_value("coffer-restarter")))]
+#[command(after_help = "It does what coffer operator --enable-restarts adds. Run only one of the two.")]
+pub(crate) struct Restarter {
+    #[command(flatten)]
+    pub(crate) restarts: RestartFlags,
+
+    /// Address of /healthz and /readyz; 0 disables them
+    #[arg(long, value_name = "ADDR", default_value = ":8081")]
+    pub(crate) healthz_addr: ListenAddress,
+
+    #[command(flatten)]
+    pub(crate) election: ElectionFlags,
+
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+}
+
+/// The automatic restarts of the operator and the restarter.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RestartFlags {
-    /// Restart workloads that have Reloader's annotations and hold a stale key
+    /// Also restart stale workloads without Reloader's annotations
     #[arg(long, go_bool = false)]
-    pub(crate) enable_restarts: bool,
-
-    /// Also restart stale workloads without those annotations
-    #[arg(long, go_bool = false, requires = "enable_restarts")]
     pub(crate) restart_unannotated: bool,
 
     /// Time for which changes in a namespace are collected before a restart
@@ -99,4 +116,27 @@ pub(crate) struct RestartFlags {
     /// Restart only for the Secrets and ConfigMaps with these labels
     #[arg(long, value_name = "SELECTOR", value_parser = LabelSelector::parse)]
     pub(crate) restart_resource_selector: Option<LabelSelector>,
+
+    /// File with the URL of a webhook that receives each step; changes apply without a restart
+    #[arg(long, value_name = "FILE")]
+    pub(crate) restart_alert_url_file: Option<PathBuf>,
+
+    /// Body of the webhook's requests
+    #[arg(long, value_name = "FORMAT", default_value = "chat", requires = "restart_alert_url_file")]
+    pub(crate) restart_alert_format: AlertFormat,
+}
+
+/// The body of an alert: one line of text for Slack, Teams or Google Chat, or the fields of the notice.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum AlertFormat {
+    Chat,
+    Json,
+}
+
+/// Makes one of the operator's [`RestartFlags`] an error without `--enable-restarts`.
+pub(super) fn require_opt_in(flag: Arg) -> Arg {
+    /// A release has accepted these on their own.
+    const EXEMPT: [&str; 3] = ["restart_delay", "restart_interval", "restart_cooldown"];
+    let id = flag.get_id().as_str();
+    if id.starts_with("restart_") && !EXEMPT.contains(&id) { flag.requires("enable_restarts") } else { flag }
 }

@@ -51,6 +51,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["inspect"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["restart"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+    (&["restarter"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["monitor"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["ui"], &["namespace", "kubeconfig", "context", "verbose"]),
 ];
@@ -59,6 +60,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
 const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
+    (&["restarter"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["monitor"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["ui"], "namespace", "Namespace that the link opens; defaults to all namespaces"),
 ];

@@ -14,6 +14,7 @@ mod node;
 mod operator;
 mod providers;
 mod restart;
+mod restarter;
 mod run;
 mod store;
 mod stored;
@@ -42,6 +43,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Run(flags) => run::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
+        Command::Restarter(flags) => restarter::run(&cli.global, &flags).await,
         Command::Monitor(flags) => monitor::run(&cli.global, &flags).await,
         Command::Ui(flags) => ui::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,

@@ -1,16 +1,13 @@
-//! `coffer restart`, and the wiring of the operator's restarts.
+//! `coffer restart`.
 
-use std::sync::Arc;
-
-use coffer_operator::{LeaderTask, OperatorConfig};
 use coffer_runtime::api::Api;
 use coffer_runtime::site::Site;
-use coffer_trace::restart::{self, Request, automatic};
+use coffer_trace::restart::{self, Request};
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
 
 use super::trace;
-use crate::cli::{Global, Output, Restart, RestartFlags};
+use crate::cli::{Global, Output, Restart};
 use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint};
 use crate::{client, put, say};
@@ -72,25 +69,4 @@ fn require_active(site: Site) -> Result<(), Failure> {
         }
         _ => Ok(()),
     }
-}
-
-/// The restart controller, if it is enabled.
-pub(super) fn controller(flags: &RestartFlags, config: &OperatorConfig) -> Option<LeaderTask> {
-    let settings = flags.enable_restarts.then(|| automatic::Settings {
-        namespace: config.namespace.clone(),
-        unannotated: flags.restart_unannotated,
-        delay: flags.restart_delay,
-        interval: flags.restart_interval,
-        cooldown: flags.restart_cooldown,
-    })?;
-    let (client, options) = (config.client.clone(), coffer_trace::Options::new(config.clock.clone()));
-    let mut controls = automatic::Controls::default();
-    (controls.config_maps, controls.evict) = (flags.restart_config_maps, flags.restart_evict);
-    (controls.max_parallel, controls.metrics) = (flags.restart_max_parallel, config.metrics.clone());
-    controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
-    controls.input_selector.clone_from(&flags.restart_resource_selector);
-    controls.ignored_namespaces.extend(flags.restart_ignore_namespaces.iter().cloned());
-    Some(Arc::new(move |stop| {
-        automatic::run_with(client.clone(), options.clone(), settings.clone(), controls.clone(), stop)
-    }))
 }

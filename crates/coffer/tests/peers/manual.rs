@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use coffer_sim::pages;
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Process, program, run, until};
+use coffer_sim::peers::{
+    ApiserverOptions, Coffer, Etcd, KubeApiserver, Process, free_port, program, run, until,
+};
 use regex::Regex;
 
 use crate::{loud, quiet};
@@ -141,6 +143,12 @@ fn the_metrics_reference_is_current() {
         .arg(coffer.kubeconfig());
     let monitor = Process::start("monitor", &mut command, home.path());
     until("the monitor", || monitor.log().contains("the monitor watches").then_some(()));
+    let url = home.path().join("url");
+    std::fs::write(&url, format!("http://127.0.0.1:{}", free_port())).expect("written");
+    let mut command = loud();
+    command.args(["restarter", "--metrics-addr=0", "--healthz-addr=0", "--restart-alert-url-file"]).arg(url);
+    let restarter = Process::start("restarter", command.env("KUBECONFIG", coffer.kubeconfig()), home.path());
+    until("the restarter", || restarter.log().contains("restarts are watching").then_some(()));
     coffer.end();
     let mut command = loud();
     command.args(["webhook", "--bind-address=127.0.0.1", "--port=0", "--metrics-addr=0", "--healthz-addr=0"]);
@@ -149,13 +157,13 @@ fn the_metrics_reference_is_current() {
     let line = r#"registered a metric name="(\w+)" kind=(\w+).* labels="(.*)" help="(.*)""#;
     let rows: BTreeSet<String> = Regex::new(line)
         .expect("a pattern")
-        .captures_iter(&(coffer.log() + &webhook.log() + &monitor.log()))
+        .captures_iter(&(coffer.log() + &webhook.log() + &monitor.log() + &restarter.log()))
         .map(|found| {
             format!("| `{}` | {} | {} | {} |\n", &found[1], found[2].to_lowercase(), &found[3], &found[4])
         })
         .collect();
     let mut page = "# Metrics\n\nGenerated from the metrics that the components register.\n\
-        The API server serves `/metrics` on its HTTPS port. The metrics of the operator, the webhook and the monitor, such as\n\
+        The API server serves `/metrics` on its HTTPS port. The metrics of the operator, the webhook, the restarter and the monitor, such as\n\
         `controller_runtime_*`, `externalsecret_*` and `workqueue_*`, are on `--metrics-addr` of their own commands.\n\
         Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\
         The [key manager](../keys.md) and the [replicator](../sync.md) list theirs on their own pages.\n\n\

@@ -21,9 +21,10 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::install::{Old, install};
 use self::process::{Process, done, election};
+use super::restarter::Restarts;
 use crate::cli::Global;
 use crate::cli::operator::{Operator, OperatorCommand};
-use crate::client::{self, Server};
+use crate::client::Server;
 use crate::environment;
 use crate::exit::{Exit, Failure};
 
@@ -36,14 +37,13 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         return plan::run(global, flags).await;
     }
     let process = Process::new(global, &flags.process)?;
-    // In a pod, --namespace limits only what is reconciled: ESO's chart grants the Lease beside the pod.
-    let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-    let namespace = global.namespace.clone().filter(|_| !in_pod);
-    let configuration = client::configuration(&Global { namespace, ..global.clone() })?;
+    let restarts = flags.enable_restarts.then(|| Restarts::new(global, &flags.restarts)).transpose()?;
+    let configuration = process::configuration(global)?;
     let election = election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
+    options.leader_task = restarts.map(|it| it.task(client.clone(), config.metrics.clone()));
     options.health = Some(process.health.clone());
     let (clock, synced) = (config.clock.clone(), config.synced.clone());
     process.health.add("caches", move || synced.is_cancelled());
@@ -88,7 +88,6 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
     config.refuse_foreign_keys = flags.refuse_foreign_keys;
     config.record_source_versions = flags.record_source_versions;
     let mut options = default_options(&config);
-    options.leader_task = super::restart::controller(&flags.restarts, &config);
     options.concurrent_total = usize::from(flags.concurrent_total);
     options.rate_limit = flags.process.rate_limit();
     options.push_secrets = flags.enable_push_secret_reconciler;

@@ -1,10 +1,11 @@
-//! What the operator, the webhook, the certcontroller and the monitor share: probes, metrics, elections and shutdown.
+//! What the operator, the webhook, the certcontroller, the restarter and the monitor share: probes, metrics, elections and shutdown.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
 use coffer_runtime::api::{Api, ObjectKey};
+use coffer_runtime::client::Config;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::health::{self, Health};
 use coffer_runtime::lease::{ElectionConfig, Ended};
@@ -147,7 +148,15 @@ pub(crate) async fn bind(address: SocketAddr, flag: &str) -> Result<(TcpListener
     Ok((listener, address))
 }
 
-pub(super) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<ElectionConfig>, Failure> {
+/// The connection, whose namespace is that of the Lease. In a pod, --namespace limits only what is reconciled: the
+/// charts grant the Lease beside the pod.
+pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
+    let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let namespace = global.namespace.clone().filter(|_| !in_pod);
+    client::configuration(&Global { namespace, ..global.clone() })
+}
+
+pub(crate) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<ElectionConfig>, Failure> {
     if !flags.enable_leader_election {
         return Ok(None);
     }
@@ -165,7 +174,7 @@ pub(super) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<
     Ok(Some(config))
 }
 
-pub(super) fn done(ended: Ended) -> Result<(), Failure> {
+pub(crate) fn done(ended: Ended) -> Result<(), Failure> {
     match ended {
         Ended::Shutdown => Ok(()),
         _ => Err(Failure::problem("this replica lost its leadership").next("restart it to stand by")),

@@ -1,0 +1,117 @@
+//! `coffer restarter`, and the wiring of automatic restarts, which the operator shares.
+
+mod alerts;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use coffer_operator::LeaderTask;
+use coffer_runtime::api::Api;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::lease::Election;
+use coffer_runtime::metrics::Registry;
+use coffer_trace::Options;
+use coffer_trace::restart::automatic::{self, Controls, Settings};
+use coffer_trace::text::printable;
+use coffer_types::time::Clock;
+use futures::FutureExt as _;
+use kube::Client;
+
+use self::alerts::Webhook;
+use super::operator::process::{self, Process};
+use super::operator::start;
+use crate::cli::{Global, RestartFlags, Restarter};
+use crate::client::Server;
+use crate::exit::{Exit, Failure};
+use crate::say;
+
+/// Runs until a signal arrives or the leadership is lost.
+pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Failure> {
+    let process = Process::new(global, &flags.process)?;
+    process.ignore_rate_limit();
+    let restarts = Restarts::new(global, &flags.restarts)?;
+    let configuration = process::configuration(global)?;
+    let election = process::election(&flags.election, &configuration.namespace)?;
+    let Server { client, url } = start::connect(&configuration, &*restarts.clock).await?;
+    let election = election.map(|it| Election::new(it, Api::new(client.clone()), restarts.clock.clone()));
+    if let Some(election) = &election {
+        process.health.add("lease", election.readiness());
+    }
+    let (registry, leads) = (Arc::<Registry>::default(), Arc::new(AtomicBool::new(election.is_none())));
+    let probed = (registry.clone(), leads.clone());
+    process
+        .health
+        .add("watches", move || !probed.1.load(Ordering::Relaxed) || watches_are_current(&probed.0));
+    process.health.export(&registry);
+    let endpoints = process.listen(registry.clone(), flags.healthz_addr, "--healthz-addr").await?;
+    let does = if election.is_some() { "stands by to watch" } else { "watches" };
+    let scope = match restarts.settings.namespace.as_str() {
+        "" => "all namespaces".to_owned(),
+        namespace => format!("namespace {}", printable(namespace)),
+    };
+    say(&format!("coffer: the restarter {does} {scope} of {url} until Ctrl-C; {endpoints}"));
+    let (task, stop) = (restarts.task(client, registry), process.stop.clone());
+    let lead = |stop| {
+        leads.store(true, Ordering::Relaxed);
+        task(stop)
+    };
+    let work = async {
+        match election {
+            Some(election) => process::done(election.run(stop, lead).await),
+            None => lead(stop).map(Ok).await,
+        }
+    };
+    process.run(work).await
+}
+
+fn watches_are_current(registry: &Registry) -> bool {
+    let watches = registry.values("coffer_restart_watch_current");
+    !watches.is_empty() && watches.iter().all(|current| 0.0 < *current)
+}
+
+/// Automatic restarts, with their flags checked.
+pub(super) struct Restarts {
+    clock: Arc<dyn Clock>,
+    settings: Settings,
+    controls: Controls,
+    webhook: Option<Arc<Webhook>>,
+}
+
+impl Restarts {
+    pub(super) fn new(global: &Global, flags: &RestartFlags) -> Result<Self, Failure> {
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+        let settings = Settings {
+            namespace: global.namespace.clone().unwrap_or_default(),
+            unannotated: flags.restart_unannotated,
+            delay: flags.restart_delay,
+            interval: flags.restart_interval,
+            cooldown: flags.restart_cooldown,
+        };
+        let mut controls = Controls::default();
+        (controls.config_maps, controls.evict) = (flags.restart_config_maps, flags.restart_evict);
+        controls.max_parallel = flags.restart_max_parallel;
+        controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
+        controls.input_selector.clone_from(&flags.restart_resource_selector);
+        controls.ignored_namespaces.extend(flags.restart_ignore_namespaces.iter().cloned());
+        let webhook = flags.restart_alert_url_file.clone();
+        let webhook = webhook.map(|file| Webhook::new(file, flags.restart_alert_format, clock.clone()));
+        Ok(Self { webhook: webhook.transpose()?.map(Arc::new), clock, settings, controls })
+    }
+
+    /// The controller, for the time in which this process leads.
+    pub(super) fn task(self, client: Client, metrics: Arc<Registry>) -> LeaderTask {
+        Arc::new(move |stop| {
+            let mut controls = self.controls.clone();
+            controls.metrics = metrics.clone();
+            let (listener, sender) = self.webhook.clone().map(|it| it.channel(&metrics)).unzip();
+            controls.listener = listener;
+            let options = Options::new(self.clock.clone());
+            let controller =
+                automatic::run_with(client.clone(), options, self.settings.clone(), controls, stop);
+            match sender {
+                Some(sender) => sender.run_beside(controller).boxed(),
+                None => controller,
+            }
+        })
+    }
+}

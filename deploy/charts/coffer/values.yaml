@@ -84,8 +84,29 @@ genericTargets:
 
 # Restarts workloads that have Reloader's annotations and hold a stale key.
 restarts:
+  # Runs them in the operator. `restarter.create` runs them on their own, with the same values below.
   enabled: false
+  # Also workloads without those annotations.
   unannotated: false
+  # Also for changes of ConfigMaps.
+  configMaps: false
+  # Evicts pods where a rolling restart would not replace them.
+  evict: false
+  # The workloads of one change that roll at once; 0 for all.
+  maxParallel: 1
+  # These default to 10s, 5s and 1m.
+  delay: ""
+  interval: ""
+  cooldown: ""
+  # Label selectors, such as team=shop, for namespaces and for Secrets and ConfigMaps.
+  namespaceSelector: ""
+  resourceSelector: ""
+  ignoreNamespaces: []
+  alerts:
+    # A Secret whose key `url` is the URL of a webhook.
+    urlSecretName: ""
+    # chat or json.
+    format: chat
 
 # Refreshes ExternalSecrets when their store reports a change, through the Service FULLNAME-notifications.
 notifications:
@@ -167,7 +188,7 @@ networkPolicy: &networkPolicy
   # server and the stores, or set it to [] if another policy allows them.
   enabled: false
 resources: {}
-# Flags without their dashes, such as {restart-delay: 30s, refuse-foreign-keys: true}.
+# Flags without their dashes, such as {concurrent-total: 64, refuse-foreign-keys: true}.
 extraArgs: {}
 extraEnv: []
 extraVolumes: []
@@ -279,6 +300,24 @@ monitor:
   scopedNamespace: ""
   # Requests no Secret's data, so expiry, edited values and missing keys are not checked. The role stays the same.
   metadataOnly: false
+  rbac:
+    create: true
+  replicaCount: 1
+  livenessProbe: *livenessProbe
+  readinessProbe: *readinessProbe
+  log: *log
+  serviceAccount: *serviceAccount
+  securityContext: *securityContext
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  podDisruptionBudget: *podDisruptionBudget
+  networkPolicy: *networkPolicy
+
+# `coffer restarter`, which `restarts` configures. To install nothing else, set the same values to false as for the monitor.
+restarter:
+  create: false
+  # Watches only this namespace, with a Role instead of a ClusterRole.
+  scopedNamespace: ""
   rbac:
     create: true
   replicaCount: 1

@@ -3,6 +3,7 @@
 mod monitor;
 mod monitoring;
 mod pair;
+mod restarter;
 
 use std::process::Command;
 
@@ -119,6 +120,9 @@ fn bad_values_are_rejected_with_their_name() {
         ("networkPolicy.enabled=true", "list its destinations in networkPolicy.egress"),
         ("resources.limit.memory=1Gi", "Additional property limit is not allowed"),
         ("monitor.metadataonly=true", "Additional property metadataonly is not allowed"),
+        ("restarter.create=true,restarts.enabled=true", "set only one of them"),
+        ("restarts.maxParallel=-1", "restarts.maxParallel: Must be greater than or equal to 0"),
+        ("restarts.alerts.format=slack", "restarts.alerts.format must be one of"),
         ("keyAgent.create=true", "keyAgent.config is required"),
         ("keyAgent.create=true,keyAgent.config=/encryption.yaml", "keyAgent.config: Does not match"),
         ("sync.create=true", "sync.source.servers and sync.target.servers are required"),
@@ -135,9 +139,15 @@ fn every_container_has_valid_arguments_and_probes() {
     // `--help` comes last, so the parser reads every argument before it.
     let parse = |arguments: &[&str]| run(quiet().args(arguments).arg("--help"));
     assert_eq!(parse(&["operator", "--concurrent=many"]).code, 2);
-    for (flags, count) in
-        [("", 3), (EVERYTHING, 7), (eso.as_str(), 3), ("--set=scopedRBAC=true,webhook.create=false", 1)]
-    {
+    let restarter =
+        format!("{EVERYTHING} --set=restarts.enabled=false,restarter.create=true --set=extraArgs=null");
+    for (flags, count) in [
+        ("", 3),
+        (EVERYTHING, 7),
+        (restarter.as_str(), 8),
+        (eso.as_str(), 3),
+        ("--set=scopedRBAC=true,webhook.create=false", 1),
+    ] {
         let mut workloads = render(flags);
         workloads.retain(|object| object["spec"]["template"].is_object());
         assert_eq!(workloads.len(), count, "{flags}");

@@ -118,6 +118,31 @@ groups:
         annotations:
           summary: The certificate in Secret {{ $labels.namespace }}/{{ $labels.secret }} expires within a week, or has expired.
 
+  # An operator with --enable-restarts has these too, under its own job.
+  - name: coffer-restarter
+    rules:
+      - alert: CofferRestartHalted
+        expr: >-
+          max by (namespace, input) (label_replace(
+          coffer_restart_halted{job="coffer-restarter-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A restart for {{ $labels.input }} in {{ $labels.namespace }} failed, so its other workloads keep the old value. Run coffer trace.
+      - alert: CofferRestartWatchFailing
+        expr: min by (resource) (coffer_restart_watch_current{job="coffer-restarter-metrics"}) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Automatic restarts cannot watch {{ $labels.resource }}, so they miss changes. The log names the cause.
+      - alert: CofferRestartsDown
+        expr: absent(coffer_restart_watch_current{job="coffer-restarter-metrics"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No replica runs automatic restarts.
+
   - name: coffer-key-manager
     rules:
       - alert: CofferKeyManagerDown

@@ -109,7 +109,7 @@ volumeMounts: {{ toJson . }}
 {{- end -}}
 {{- end -}}
 
-{{/* Takes the component's values: the flags that the operator, the webhook, the certcontroller and the monitor share. */}}
+{{/* Takes the component's values: the flags that the operator, the webhook, the certcontroller, the restarter and the monitor share. */}}
 {{- define "coffer.processFlags" -}}
 {{- $listen := .metrics.listen -}}
 {{- if and $listen.auth.enabled (not $listen.secure.enabled) -}}
@@ -126,7 +126,7 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- end }}
 {{- end -}}
 
-{{/* Gives the webhook, the certcontroller or the monitor its probes and the shared flags. */}}
+{{/* Gives the webhook, the certcontroller, the restarter or the monitor its probes and the shared flags. */}}
 {{- define "coffer.addHealthPort" -}}
 {{- $ready := .values.readinessProbe -}}
 {{- $_ := merge .flags (include "coffer.processFlags" .values | fromYaml) (dict "healthz-addr" (print ($ready.address | default "") ":" (int $ready.port))) -}}
@@ -153,6 +153,19 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- $_ := set $c "mounts" (append ($c.mounts | default list) $mount) -}}
 {{- range $flag, $key := last . }}{{ $_ := set $c.flags $flag (print $path "/" $key) }}{{ end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Gives the operator or the restarter the flags of the values `restarts`, and their alerts. */}}
+{{- define "coffer.addRestarts" -}}
+{{- $v := .root.Values.restarts -}}
+{{- range $name, $value := dict "unannotated" $v.unannotated "config-maps" $v.configMaps "evict" $v.evict
+  "max-parallel" (int $v.maxParallel | toString) "delay" $v.delay "interval" $v.interval "cooldown" $v.cooldown
+  "namespace-selector" $v.namespaceSelector "resource-selector" $v.resourceSelector "ignore-namespaces" (join "," $v.ignoreNamespaces)
+  "alert-format" (and $v.alerts.urlSecretName $v.alerts.format) -}}
+{{- if $value }}{{ $_ := set $.flags (print "restart-" $name) $value }}{{ end -}}
+{{- end -}}
+{{- include "coffer.addSecret" (list . "restart-alerts" $v.alerts.urlSecretName (dict "restart-alert-url-file" "url")) -}}
+{{- $_ := set . "restarts" true -}}
 {{- end -}}
 
 {{/* Takes (list COMPONENT PREFIX ETCD): adds the flags and the certificates of one etcd. */}}

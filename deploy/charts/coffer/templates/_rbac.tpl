@@ -69,6 +69,31 @@ subjects:
 {{- without $names "generatorstates" (.Values.processClusterGenerator | ternary "" "clustergenerators") | toJson -}}
 {{- end -}}
 
+{{/* Lets a component without a ClusterRole recognize a Standby. */}}
+{{- define "coffer.markerRole" -}}
+{{- if or .root.Values.sync.create .root.Values.keyManager.create -}}
+{{- $marker := dict "apiGroups" (list "") "resources" (list "configmaps") "resourceNames" (list "etcd-sync") "verbs" (list "get" "watch") -}}
+{{- include "coffer.role" (list . (dict "ending" "-marker" "namespace" "kube-public" "rules" (list $marker))) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes the values `restarts`: the requests of automatic restarts. */}}
+{{- define "coffer.restartRules" -}}
+- {apiGroups: [""], resources: [secrets], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [configmaps], verbs: [get{{ if .configMaps }}, list, watch{{ end }}]}
+- {apiGroups: [""], resources: [events], verbs: [create, patch]}
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [apps], resources: [replicasets], verbs: [list]}
+- {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, watch, patch]}
+- {apiGroups: [argoproj.io], resources: [rollouts], verbs: [list, watch, patch]}
+{{- if .namespaceSelector }}
+- {apiGroups: [""], resources: [namespaces], verbs: [get]}
+{{- end }}
+{{- if .evict }}
+- {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+{{- end }}
+{{- end -}}
+
 {{/* The requests that the operator makes. */}}
 {{- define "coffer.operatorRules" -}}
 {{- $v := .Values -}}
@@ -118,9 +143,7 @@ subjects:
 {{- end }}
 {{- end }}
 {{- if $v.restarts.enabled }}
-- {apiGroups: [""], resources: [pods], verbs: [list]}
-- {apiGroups: [apps], resources: [replicasets], verbs: [list]}
-- {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, patch]}
+{{ include "coffer.restartRules" $v.restarts }}
 {{- end }}
 {{- range $v.rbac.extraRules }}
 - {{ toJson . }}

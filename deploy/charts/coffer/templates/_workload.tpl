@@ -124,10 +124,13 @@ spec:
 {{- end }}
 {{- $rule := .root.Values.prometheusRule -}}
 {{- if and $rule.enabled (include "coffer.hasPrometheus" .root) -}}
-{{- $group := print "coffer" .suffix -}}
+{{- $names := list (print "coffer" .suffix) (.restarts | default false | ternary "coffer-restarter" "") -}}
 {{- $job := include "coffer.name" (list . "-metrics") -}}
-{{- range (.root.Files.Get "files/alerts.yaml" | replace (print `"` $group `-metrics"`) (quote $job) | fromYaml).groups -}}
-{{- if eq .name $group }}
+{{- $groups := list -}}
+{{- range (regexReplaceAllLiteral `job="[^"]*"` (.root.Files.Get "files/alerts.yaml") (print "job=" (quote $job)) | fromYaml).groups -}}
+{{- if has .name $names }}{{ $groups = append $groups . }}{{ end -}}
+{{- end -}}
+{{- if $groups }}
 {{- if not (or $monitored $metrics.service.enabled) -}}
 {{- fail (print "prometheusRule.enabled needs serviceMonitor.enabled, or its alerts would report the job " $job " as down; if you scrape it yourself, set that component's metrics.service.enabled") -}}
 {{- end }}
@@ -136,8 +139,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 {{ include "coffer.metadata" (list $ (dict "namespace" ($rule.namespace | default $.root.Values.namespaceOverride | default $.root.Release.Namespace) "labels" $rule.additionalLabels)) }}
 spec:
-  groups: {{- toYaml (list .) | nindent 4 }}
-{{- end }}
+  groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}
 {{- end }}
 {{- end -}}

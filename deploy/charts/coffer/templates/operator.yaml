@@ -50,7 +50,7 @@
 {{- if $v.genericTargets.enabled }}{{ $_ := set $flags "unsafe-allow-generic-targets" true }}{{ end -}}
 {{- if $v.restarts.enabled -}}
 {{- $_ := set $flags "enable-restarts" true -}}
-{{- $_ := set $flags "restart-unannotated" $v.restarts.unannotated -}}
+{{- include "coffer.addRestarts" $c -}}
 {{- end -}}
 
 {{- with $v.notifications -}}
@@ -68,10 +68,7 @@
 {{- if $v.rbac.create -}}
 {{- $rules := include "coffer.operatorRules" . | fromYamlArray -}}
 {{- include "coffer.role" (list $c (dict "ending" "-controller" "cluster" (not $v.scopedRBAC) "namespace" $scope "rules" $rules)) -}}
-{{- if and $v.scopedRBAC (or $v.sync.create $v.keyManager.create) -}}
-{{- $marker := dict "apiGroups" (list "") "resources" (list "configmaps") "resourceNames" (list "etcd-sync") "verbs" (list "get" "watch") -}}
-{{- include "coffer.role" (list $c (dict "ending" "-marker" "namespace" "kube-public" "rules" (list $marker))) -}}
-{{- end -}}
+{{- if $v.scopedRBAC }}{{ include "coffer.markerRole" $c }}{{ end -}}
 {{- $extra := $v.extraArgs | default dict -}}
 {{- if or $v.leaderElect (hasKey $extra "enable-leader-election") -}}
 {{- include "coffer.leaseRole" (list $c (get $extra "leader-election-id" | default ($v.leaderElect | ternary $lease "external-secrets-controller"))) -}}

@@ -20,6 +20,8 @@ tests:
       - {series: 'coffer_sync_lag_seconds{job="coffer-sync-metrics"}', values: 300x130}
       - {series: 'coffer_sync_rules_invalid{job="coffer-sync-metrics"}', values: 0x130}
       - {series: 'coffer_sync_differences{job="coffer-sync-metrics", kind="missed"}', values: 0x130}
+      - {series: 'coffer_restart_watch_current{job="coffer-restarter-metrics", resource="secrets"}', values: 1x125 0x5}
+      - {series: 'coffer_restart_halted{job="coffer-restarter-metrics", namespace="shop", input="secret/db"}', values: 1x100 stale}
       - {series: 'coffer_monitor_complete{job="coffer-monitor-metrics"}', values: 1x130}
       - {series: 'coffer_monitor_omitted{job="coffer-monitor-metrics", kind="secrets"}', values: 0x130}
       - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="stale"}', values: _x80 3x50}
@@ -46,6 +48,8 @@ tests:
       - {series: 'coffer_sync_key_problem{job="coffer-sync-metrics", reason="BundleMissing"}', values: 1x130}
       - {series: 'coffer_sync_rules_invalid{job="coffer-sync-metrics"}', values: 1x130}
       - {series: 'coffer_sync_differences{job="coffer-sync-metrics", kind="missed"}', values: 3x130}
+      - {series: 'coffer_restart_watch_current{job="coffer-restarter-metrics", resource="secrets"}', values: 0x115 stale}
+      - {series: 'coffer_restart_halted{job="coffer-restarter-metrics", namespace="coffer", exported_namespace="shop", input="secret/db"}', values: 1x130}
       - {series: 'coffer_monitor_complete{job="coffer-monitor-metrics"}', values: 0x130}
       - {series: 'coffer_monitor_omitted{job="coffer-monitor-metrics", kind="secrets"}', values: 1x130}
       - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="stale"}', values: 1x130}
@@ -73,6 +77,8 @@ tests:
           - {labels: '{alertname="CofferSecretMissing", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferSecretNotSynced", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferCertificateExpiring", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferRestartHalted", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferRestartsDown"}', value: 1}
           - {labels: '{alertname="CofferKeyManagerDown"}', value: 1}
           - {labels: '{alertname="CofferKeyRotationProblem"}', value: 1}
           - {labels: '{alertname="CofferKeysNotLoaded"}', value: 1}
@@ -81,3 +87,8 @@ tests:
           - {labels: '{alertname="CofferStandbyLacksKey"}', value: 1}
           - {labels: '{alertname="CofferReplicationRulesInvalid"}', value: 1}
           - {labels: '{alertname="CofferSitesDiffer"}', value: 1}
+      - expr: count by (alertname, resource) (ALERTS{alertstate="firing", alertname=~"CofferRestart.*"})
+        eval_time: 100m
+        exp_samples:
+          - {labels: '{alertname="CofferRestartHalted"}', value: 1}
+          - {labels: '{alertname="CofferRestartWatchFailing", resource="secrets"}', value: 1}

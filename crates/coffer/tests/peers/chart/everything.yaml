@@ -12,7 +12,18 @@ systemAuthDelegator: true
 genericTargets:
   enabled: true
   resources: [{apiGroup: example.com, resources: [apps], verbs: [get, list, watch, create, update, delete]}]
-restarts: {enabled: true, unannotated: true}
+restarts:
+  enabled: true
+  unannotated: true
+  configMaps: true
+  evict: true
+  maxParallel: 0
+  interval: 1s
+  cooldown: 5m
+  namespaceSelector: team in (shop, web)
+  resourceSelector: "!frozen"
+  ignoreNamespaces: [kube-system, default]
+  alerts: {urlSecretName: chat, format: json}
 notifications: {enabled: true, tokenSecretName: tokens, tlsSecretName: notify-tls}
 extraArgs: {refuse-foreign-keys: true, enable-flood-gate: false, vault-token-cache-size: 1000000, restart-delay: 30s}
 topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: ScheduleAnyway}]

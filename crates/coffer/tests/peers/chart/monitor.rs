@@ -39,7 +39,7 @@ fn install(server: &KubeApiserver, flags: &str) -> (Process, u16, tempfile::Temp
     (monitor, metrics, directory)
 }
 
-fn get(port: u16, path: &str) -> Option<String> {
+pub(super) fn get(port: u16, path: &str) -> Option<String> {
     let response = request(&format!("http://127.0.0.1:{port}"), "GET", path, &[], "")?;
     (response.status == 200).then_some(response.body)
 }

@@ -63,10 +63,13 @@ fn registered() -> BTreeMap<String, BTreeSet<String>> {
     let monitor =
         start("monitor", &format!("monitor --healthz-addr=0 --metrics-addr=0 --kubeconfig={kubeconfig}"));
     until("the monitor", || monitor.log().contains("the monitor watches").then_some(()));
+    let restarter =
+        start("restarter", &format!("restarter --healthz-addr=0 --metrics-addr=0 --kubeconfig={kubeconfig}"));
+    until("the restarter", || restarter.log().contains("restarts are watching").then_some(()));
     up.end();
     until("the replicator", || sync.log().contains("Start Sync update").then_some(()));
     until("the webhook", || webhook.log().contains("the webhook listens").then_some(()));
-    let log = [up.log(), sync.log(), webhook.log(), monitor.log()].concat();
+    let log = [up.log(), sync.log(), webhook.log(), monitor.log(), restarter.log()].concat();
     let line = Regex::new(r#"registered a metric name="(\w+)" .* labels="(.*)" help="#).expect("a pattern");
     let labels = |text: &str| text.split(", ").map(str::to_owned).collect();
     line.captures_iter(&log).map(|found| (found[1].to_owned(), labels(&found[2]))).collect()
@@ -116,8 +119,8 @@ fn alerts_fire_on_failures_and_not_on_a_healthy_release() {
 fn each_alert_selects_a_job_of_its_release() {
     let objects = render(&format!("{EVERYTHING} --set=fullnameOverride={}", "long".repeat(15)));
     let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
-    let rules: Vec<&Value> =
-        of_kind("PrometheusRule").flat_map(|rule| items(&rule["spec"]["groups"][0]["rules"])).collect();
+    let groups = of_kind("PrometheusRule").flat_map(|rule| items(&rule["spec"]["groups"]));
+    let rules: Vec<&Value> = groups.flat_map(|group| items(&group["rules"])).collect();
     assert_eq!(rules.len(), file("alerts.yaml").matches("- alert:").count());
     for rule in rules {
         let job = captures(r#"job="(.*?)""#, rule["expr"].as_str().expect("an expression"))[0];

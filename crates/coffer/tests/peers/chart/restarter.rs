@@ -1,0 +1,245 @@
+//! The chart's automatic restarts, with their role on kube-apiserver and their alerts at a receiver on loopback.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::mpsc;
+
+use coffer_sim::marks::Mark;
+use coffer_sim::peers::{KubeApiserver, free_port, request};
+
+use super::monitor::get;
+use super::*;
+use crate::config_maps::Cluster;
+
+const ALONE: &str = "--set=restarter.create=true,createOperator=false,installCRDs=false,webhook.create=false,rbac.create=false";
+const QUICK: &str =
+    "--set=restarts.delay=0s,restarts.interval=0s,restarts.cooldown=0s,restarts.alerts.urlSecretName=chat";
+const TOKEN: &str = "marked0webhook0token";
+
+#[test]
+fn the_restarter_is_off_by_default_and_has_only_the_permissions_of_its_values() {
+    assert!(!succeeds(template("")).contains("restart"));
+    let permissions = |flags: &str| {
+        let objects = render(&format!("{ALONE} {flags}"));
+        assert!(objects.iter().all(|it| it["metadata"]["name"].to_string().contains("coffer-restarter")));
+        let mut all = Vec::new();
+        for rule in items(&find(&objects, "ClusterRole", "coffer-restarter")["rules"]) {
+            let verbs = items(&rule["verbs"]).iter().filter_map(Value::as_str);
+            all.extend(
+                verbs.map(|verb| format!("{verb} {}", rule["resources"][0].as_str().expect("a name"))),
+            );
+        }
+        all
+    };
+    let least = permissions("");
+    for (value, expected) in [
+        ("configMaps=true", &["list configmaps", "watch configmaps"][..]),
+        ("evict=true", &["create pods/eviction"]),
+        ("namespaceSelector=team", &["get namespaces"]),
+    ] {
+        let mut added = permissions(&format!("--set=restarts.{value}"));
+        added.retain(|it| !least.contains(it));
+        assert_eq!(added, expected);
+    }
+}
+
+#[test]
+fn restart_flags_without_effect_or_with_a_bad_url_are_rejected() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, format!("ftp://127.0.0.1/{TOKEN}")).expect("written");
+    let lines = [
+        "unannotated",
+        "config-maps",
+        "evict",
+        "max-parallel=2",
+        "namespace-selector=a",
+        "resource-selector=a",
+        "ignore-namespaces=a",
+        "alert-url-file=a",
+    ];
+    let lines = lines.map(|flag| (format!("operator --restart-{flag}"), "--enable-restarts"));
+    for (line, message) in lines.into_iter().chain([
+        ("restarter --restart-alert-format=json".to_owned(), "--restart-alert-url-file"),
+        (
+            format!("restarter --restart-alert-url-file={}", file.path().display()),
+            "not one http or https URL",
+        ),
+        (
+            format!("operator --enable-restarts --restart-alert-url-file=http://127.0.0.1/{TOKEN}"),
+            "No such file",
+        ),
+    ]) {
+        let output = run(quiet().args(line.split(' ')).arg("--kubeconfig=absent"));
+        assert!(output.code == 2 && output.stderr.contains(message), "{line}: {}", output.stderr);
+        Mark::new(TOKEN).assert_absent(&line, &output.stderr);
+    }
+}
+
+/// The one container of a release, which runs as its ServiceAccount.
+struct Installed {
+    process: Process,
+    metrics: u16,
+    health: u16,
+    directory: tempfile::TempDir,
+}
+
+impl Installed {
+    fn start(server: &KubeApiserver, manifests: &str, receiver: &TcpListener) -> Self {
+        let objects = documents(manifests);
+        let deployment = objects.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
+        let pod = &deployment["spec"]["template"]["spec"];
+        assert_eq!(pod["volumes"][0]["secret"]["secretName"], "chat");
+        let mount = pod["containers"][0]["volumeMounts"][0]["mountPath"].as_str().expect("a path");
+        let account = pod["serviceAccountName"].as_str().expect("a name");
+        server.pki().certificate(account, &format!("system:serviceaccount:coffer:{account}"), &[], &[]);
+        let kubeconfig = server.pki().kubeconfig(account, server.url());
+        let context = ["config", "set-context", "--current", "--namespace=coffer", "--kubeconfig"];
+        succeeds(run(Command::new(program("kubectl")).args(context).arg(&kubeconfig)));
+        let (metrics, health, directory) =
+            (free_port(), free_port(), tempfile::tempdir().expect("a directory"));
+        write_url(directory.path(), receiver);
+        let mut command = crate::loud();
+        for argument in arguments(deployment) {
+            command.arg(match argument.split_once("-addr=") {
+                Some(("--metrics", _)) => format!("--metrics-addr=127.0.0.1:{metrics}"),
+                Some((flag, _)) => format!("{flag}-addr=127.0.0.1:{health}"),
+                None => argument.replace(mount, &directory.path().to_string_lossy()),
+            });
+        }
+        let process = Process::start(account, command.env("KUBECONFIG", kubeconfig), directory.path());
+        Self { process, metrics, health, directory }
+    }
+
+    fn has_metric(&mut self, line: &str) {
+        let port = self.metrics;
+        self.process.wait_until(|| get(port, "/metrics").is_some_and(|text| text.contains(line)));
+    }
+
+    fn end(mut self) {
+        self.process.signal(rustix::process::Signal::TERM);
+        assert_eq!(self.process.wait(), 0);
+        Mark::new(TOKEN).assert_absent("the log", self.process.log());
+    }
+}
+
+fn write_url(directory: &Path, receiver: &TcpListener) {
+    let address = receiver.local_addr().expect("an address");
+    std::fs::write(directory.join("url"), format!("http://{address}/{TOKEN}?key={TOKEN}\n"))
+        .expect("written");
+}
+
+/// Responds to one request with each status, and passes on the bodies.
+fn respond(receiver: TcpListener, statuses: &'static [u16]) -> impl Fn() -> Value {
+    let (sender, bodies) = mpsc::channel();
+    std::thread::spawn(move || {
+        for status in statuses {
+            let mut stream = BufReader::new(receiver.accept().expect("a connection").0);
+            let head =
+                Vec::from_iter((&mut stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()));
+            assert_eq!(head[0], format!("POST /{TOKEN}?key={TOKEN} HTTP/1.1"));
+            assert!(head.iter().any(|it| it == "content-type: application/json"));
+            let length = head.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+            let mut body = vec![0; length.expect("a length")];
+            stream.read_exact(&mut body).expect("a body");
+            write!(stream.get_mut(), "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{TOKEN}")
+                .expect("written");
+            sender.send(serde_json::from_slice(&body).expect("JSON")).expect("sent");
+        }
+    });
+    move || until("an alert", || bodies.try_recv().ok())
+}
+
+fn listen() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").expect("a port")
+}
+
+fn is_restarted(cluster: &Cluster<'_>, name: &str) -> bool {
+    cluster
+        .kubectl(&format!("get deployment {name} -o jsonpath={{.spec.template.metadata.annotations}}"))
+        .contains("restartedAt")
+}
+
+#[test]
+fn the_restarter_restarts_and_alerts_under_its_role() {
+    let etcd = Etcd::start();
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let cluster = Cluster(&server);
+    cluster.kubectl("create namespace coffer");
+    cluster.kubectl("create configmap app --from-literal=a=old");
+    cluster.workload("Deployment", "web", &json!({"configMapRef": {"name": "app"}}));
+    for (kind, name) in [("Deployment", "api"), ("StatefulSet", "db")] {
+        cluster.kubectl(&format!("create secret generic {name} --from-literal=a=old"));
+        cluster.workload(kind, name, &json!({"secretRef": {"name": name}}));
+    }
+    let status = json!({"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}});
+    cluster.kubectl(&format!("patch statefulset db --subresource=status --type=merge -p {status}"));
+    let values = "--set=restarts.configMaps=true,restarts.evict=true,restarts.namespaceSelector=!frozen";
+    let manifests = succeeds(template(&format!("{ALONE} {QUICK} {values}")));
+
+    // The role of a release without ConfigMaps lets it lead, but not watch them.
+    server.kubectl().apply(&succeeds(template(ALONE)));
+    let receiver = listen();
+    let mut restarter = Installed::start(&server, &manifests, &receiver);
+    restarter.has_metric(r#"coffer_restart_watch_current{resource="secrets"} 1"#);
+    let health = restarter.health;
+    let probe =
+        request(&format!("http://127.0.0.1:{health}"), "GET", "/readyz", &[], "").expect("a response");
+    assert!(probe.status != 200 && probe.body.contains("watches"), "{}", probe.body);
+    assert!(get(health, "/healthz").is_some());
+    server.kubectl().apply(&manifests);
+    restarter.process.wait_until(|| get(health, "/readyz").is_some());
+    server.kubectl().ok(&["get", "lease/coffer-restarter", "-n=coffer"]);
+
+    let alert = respond(receiver, &[503, 200, 404]);
+    cluster.kubectl(r#"patch configmap app -p {"data":{"a":"new"}}"#);
+    let (first, repeated) = (alert(), alert());
+    let text = first["text"].as_str().expect("a text");
+    assert!(text.starts_with("Restarted: Deployment/web in namespace default: "), "{text}");
+    assert_eq!(repeated, json!({"text": text}));
+    assert!(is_restarted(&cluster, "web") && !is_restarted(&cluster, "api"));
+    restarter.has_metric(r#"coffer_restart_alerts_total{result="sent"} 1"#);
+
+    cluster.kubectl(r#"patch secret db -p {"stringData":{"a":"new"}}"#);
+    assert!(alert()["text"].to_string().contains("Restarted: StatefulSet/db"));
+    restarter.has_metric(r#"coffer_restart_alerts_total{result="failed"} 1"#);
+    until("the eviction", || {
+        cluster.kubectl("get pod db -o json").contains("deletionTimestamp").then_some(())
+    });
+    until("the event", || cluster.kubectl("get events").contains("Restarted").then_some(()));
+    restarter.end();
+}
+
+#[test]
+fn the_operator_restarts_under_its_role_while_the_receiver_is_silent() {
+    let etcd = Etcd::start();
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let cluster = Cluster(&server);
+    cluster.kubectl(&format!("create --validate=false -f {}", pages::path("deploy/crds").display()));
+    cluster.kubectl("create namespace coffer");
+    for name in ["api", "web"] {
+        cluster.kubectl(&format!("create secret generic {name} --from-literal=a=old"));
+        cluster.workload("Deployment", name, &json!({"secretRef": {"name": name}}));
+    }
+    let values = "--set=restarts.enabled=true,restarts.alerts.format=json,webhook.create=false";
+    let manifests = succeeds(template(&format!("{QUICK} {values}")));
+    server.kubectl().apply(&manifests);
+    let silent = listen();
+    let mut operator = Installed::start(&server, &manifests, &silent);
+    operator.has_metric(r#"coffer_restart_watch_current{resource="secrets"} 1"#);
+    for name in ["api", "web"] {
+        cluster.kubectl(&format!(r#"patch secret {name} -p {{"stringData":{{"a":"new"}}}}"#));
+        until("the restart", || is_restarted(&cluster, name).then_some(()));
+    }
+    // Both restarts preceded the last attempt of the first alert, which finds the new URL.
+    let receiver = listen();
+    write_url(operator.directory.path(), &receiver);
+    drop(silent);
+    let alert = respond(receiver, &[204, 204]);
+    for name in ["api", "web"] {
+        let body = alert();
+        let fields = json!([body["reason"], body["namespace"], body["workload"]]);
+        assert_eq!(fields, json!(["Restarted", "default", format!("Deployment/{name}")]));
+    }
+    operator.end();
+}

@@ -175,8 +175,14 @@ impl Run {
         let proven = |name: &str| {
             let secret = serde_json::from_value(cluster.secret(name)).unwrap();
             let (key, timeline) = (ObjectKey::new("n", name), Some(Timeline::new(&secret, &[])));
-            let subject =
-                Subject { key, secret: Some(secret), earlier: Vec::new(), timeline, unreadable: false };
+            let subject = Subject {
+                kind: InputKind::Secret,
+                key,
+                secret: Some(secret),
+                earlier: Vec::new(),
+                timeline,
+                unreadable: false,
+            };
             let changed =
                 self.seen.get(name).map(|time| ("password".to_owned(), *time)).into_iter().collect();
             Proven::new(

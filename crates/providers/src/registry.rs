@@ -101,6 +101,11 @@ pub fn address(key: &str, spec: &Json) -> Option<String> {
     store(key)?.address(spec).filter(|address| !address.is_empty())
 }
 
+/// The built-in store `key`'s [location](crate::contract::StoreBackend::location) of `remote_key`, if it has one.
+pub fn locate(key: &str, spec: &Json, remote_key: &str) -> Option<String> {
+    store(key)?.locate(spec, remote_key)
+}
+
 /// The built-in generator of this kind.
 pub fn generator(kind: &str) -> Option<Arc<dyn Generator>> {
     generators().into_iter().map(|entry| entry.generator).find(|generator| generator.kind() == kind)

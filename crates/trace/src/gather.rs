@@ -1,8 +1,10 @@
 //! Gathers the evidence about named Secrets and ConfigMaps.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coffer_http::Proxies;
+use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
 use coffer_runtime::clock::SystemClock;
 use futures::future::BoxFuture;
@@ -15,7 +17,7 @@ use crate::consumers::{Evaluator, Holder};
 use crate::copies::follow::{self, Followed, Follower};
 use crate::copies::scan::Scan;
 use crate::copies::values::Needles;
-use crate::copies::{CopyKind, OtherCopy, manifests};
+use crate::copies::{CopyKind, OtherCopy, manifests, remote};
 use crate::facts::Facts;
 use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Match, Matches};
@@ -28,8 +30,8 @@ use crate::{
     judge, source, text,
 };
 
-/// The longest chain of mirrors that is followed to its source.
-const MAX_MIRRORS: usize = 8;
+/// The Secrets that are followed towards the source of a copy.
+const MAX_SUPPLIERS: usize = 32;
 /// The copies that are traced at once.
 const CONCURRENT: usize = 4;
 
@@ -115,7 +117,8 @@ pub fn report<'a>(
         let followed =
             copies.iter().flatten().filter_map(|it| it.subject.as_ref()).filter(|_| options.follow_copies);
         let wanted = subjects.iter().chain(followed).map(|it| it.key.clone()).collect();
-        let matches = holders::search(client, namespace, table, &wanted).await;
+        let values = Vec::from_iter(subjects.iter().map(|it| &it.key).zip(&needles));
+        let matches = holders::search(client, namespace, table, &wanted, &values).await;
         let tracer = Tracer { client, options, inventory: &inventory, matches: &matches, scan: &scan };
         let mut traces = Vec::new();
         for (index, (subject, copies)) in subjects.iter().zip(copies).enumerate() {
@@ -242,6 +245,15 @@ impl Subject {
     }
 }
 
+/// A Secret from which another one takes values.
+struct Supplier {
+    key: ObjectKey,
+    /// The way in words.
+    through: String,
+    /// The values of the other one, if they have to be equal.
+    mirror: Option<SecretMap>,
+}
+
 #[derive(Clone, Copy)]
 struct Tracer<'a> {
     client: &'a Client,
@@ -272,7 +284,7 @@ impl Tracer<'_> {
                 None => at_rest(client, key).await,
             };
         }
-        facts.origin = self.origin(secret).await;
+        facts.origin = self.origin(subject, &mut facts.not_checked).await;
         facts.matches = self.matches_of(subject);
         facts.acknowledged = Acknowledged::new(options, &key.namespace, secret);
         let mut holders: Vec<Match> = unchecked::among(&facts.referrers)
@@ -372,19 +384,22 @@ impl Tracer<'_> {
         }
     }
 
-    /// Compares a mirror with the Secret that it names as its source, and that with its own source.
-    async fn origin(&self, secret: Option<&Secret>) -> Option<(Verdict, String)> {
-        let mut previous: Option<Secret> = None;
-        for _ in 0..MAX_MIRRORS {
-            let mirror = previous.as_ref().or(secret)?;
-            let (controller, source) = self.options.reference_table.mirrored_from(mirror)?;
-            let found = |verdict, result: &str| {
-                Some((verdict, format!("{controller} copies {} from {source}, {result}", mirror.key())))
-            };
-            if source.namespace.is_empty() {
+    /// Follows mirrors and the `kubernetes` provider to the Secrets that `root` comes from, and compares each with its
+    /// own source. Returns the first that is not current.
+    async fn origin(&self, root: &Subject, gaps: &mut Vec<String>) -> Option<(Verdict, String)> {
+        let (mut pending, mut seen) = (self.suppliers(root), BTreeSet::from([root.key.clone()]));
+        while let Some(Supplier { key, through, mirror }) = pending.pop() {
+            let found = |verdict, result: &str| Some((verdict, format!("{through} from {key}, {result}")));
+            if key.namespace.is_empty() {
                 return found(Verdict::Unknown, "whose namespace it does not state");
             }
-            let subject = match Subject::read(self.client, source.clone()).await {
+            if MAX_SUPPLIERS < seen.len() {
+                return Some((
+                    Verdict::Unknown,
+                    format!("more than {MAX_SUPPLIERS} Secrets precede this one"),
+                ));
+            }
+            let subject = match Subject::read(self.client, key.clone()).await {
                 Ok(subject) => subject,
                 Err(error) => {
                     return found(
@@ -393,12 +408,22 @@ impl Tracer<'_> {
                     );
                 }
             };
-            let Some(Secret { data, .. }) = &subject.secret else {
-                return found(Verdict::Unknown, "which does not exist");
-            };
-            let keys = Vec::from_iter(follow::differing(data, data.keys(), Some(&mirror.data)).cloned());
-            if !keys.is_empty() {
-                return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
+            match (&mirror, &subject.secret) {
+                (Some(_), None) => return found(Verdict::Unknown, "which does not exist"),
+                (Some(mirror), Some(Secret { data, .. })) => {
+                    let keys = Vec::from_iter(follow::differing(data, data.keys(), Some(mirror)).cloned());
+                    if !keys.is_empty() {
+                        return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
+                    }
+                }
+                (None, Some(_)) if key != root.key => {}
+                (None, _) => {
+                    gaps.push(format!("the source of {key} in another cluster"));
+                    continue;
+                }
+            }
+            if !seen.insert(key.clone()) {
+                continue;
             }
             let life = self.life(&subject, &Inventory::default(), Acknowledged::default()).await;
             match life.obstacle() {
@@ -406,10 +431,26 @@ impl Tracer<'_> {
                 None if life.not_checked.iter().any(|it| it == judge::SOURCE_VALUE) => {
                     return found(Verdict::Unknown, "whose store was not read");
                 }
-                None => previous = subject.secret,
+                None => pending.extend(self.suppliers(&subject)),
             }
         }
-        Some((Verdict::Unknown, format!("more than {MAX_MIRRORS} mirrors precede the Secret")))
+        None
+    }
+
+    fn suppliers(&self, Subject { key, secret, .. }: &Subject) -> Vec<Supplier> {
+        let pulled =
+            remote::upstream(self.inventory, key).into_iter().filter(|_| self.options.source.is_some());
+        let through = format!("the kubernetes provider fills {key}");
+        let pulled = pulled.map(|source| Supplier { key: source, through: through.clone(), mirror: None });
+        let mirrored = secret.as_ref().and_then(|secret| {
+            let (controller, source) = self.options.reference_table.mirrored_from(secret)?;
+            Some(Supplier {
+                key: source,
+                through: format!("{controller} copies {key}"),
+                mirror: Some(secret.data.clone()),
+            })
+        });
+        pulled.chain(mirrored).collect()
     }
 
     /// The report on another Secret's source, and on the consumers that `local` has.
@@ -437,7 +478,7 @@ impl Tracer<'_> {
         let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
         let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::default() };
         if options.follow_copies {
-            let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
+            let resources = [kinds::WORKLOADS, kinds::HEALTH, &[kinds::JOBS, kinds::CRON_JOBS]].concat();
             local = local.fill(client, &*options.clock, &subject.key.namespace, &resources).await;
         }
         let is_unused = local.users_of(subject.kind, &subject.key).iter().all(|pod| pod.finished)

@@ -62,7 +62,7 @@ pub fn listing<'a>(
             (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))
         });
         let matches =
-            holders::search(client, namespace, &options.reference_table, &own.keys().cloned().collect())
+            holders::search(client, namespace, &options.reference_table, &own.keys().cloned().collect(), &[])
                 .await;
         for listed in &mut rows {
             let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);

@@ -48,6 +48,8 @@ pub(crate) struct Store {
     pub(crate) backend: u64,
     /// The namespace whose Secrets it reads and writes, if it has the `kubernetes` provider.
     pub(crate) secrets_of: Option<String>,
+    /// The provider's name and settings.
+    provider: (String, Json),
 }
 
 impl Store {
@@ -68,7 +70,13 @@ impl Store {
             backend: BuildHasherDefault::<DefaultHasher>::default().hash_one((provider, location, own)),
             secrets_of: (provider == "kubernetes")
                 .then(|| filled(&settings["remoteNamespace"]).unwrap_or("default").to_owned()),
+            provider: (provider.to_owned(), settings.clone()),
         }
+    }
+
+    /// See [`registry::locate`].
+    pub(crate) fn locate(&self, key: &str) -> Option<String> {
+        registry::locate(&self.provider.0, &self.provider.1, key)
     }
 }
 

@@ -43,6 +43,12 @@ pub trait StoreBackend: Send + Sync + 'static {
         None
     }
 
+    /// A name of the secret at `key` that is the same for every spelling of the store and the key. It is only
+    /// compared, and is needed only where there are several spellings.
+    fn location(_spec: &Self::Spec, _key: &str) -> Option<String> {
+        None
+    }
+
     /// Creates the clients. Resolve every credential here at least once: what was resolved decides
     /// which namespaces share the clients and which Secrets invalidate them.
     async fn build(spec: Self::Spec, context: &ProviderContext) -> Result<Clients>;
@@ -123,6 +129,10 @@ impl<B: StoreBackend> Provider for B {
 
     fn address(&self, spec: &Json) -> Option<String> {
         B::endpoint(&parse_spec::<B>(spec).ok()?).map(|address| coffer_http::redact_url(&address))
+    }
+
+    fn locate(&self, spec: &Json, key: &str) -> Option<String> {
+        B::location(&parse_spec::<B>(spec).ok()?, key)
     }
 
     fn has_server(&self) -> bool {

@@ -56,6 +56,11 @@ pub trait Provider: Send + Sync {
         None
     }
 
+    /// See [`super::StoreBackend::location`].
+    fn locate(&self, _spec: &Json, _key: &str) -> Option<String> {
+        None
+    }
+
     /// See [`super::StoreBackend::HAS_SERVER`].
     fn has_server(&self) -> bool {
         true

@@ -97,13 +97,19 @@ impl Link {
         let views = LazyCell::new(|| data.map(Views::of).unwrap_or_default());
         // Only a refresh since the change shows that the copy is meant to have another key's value there.
         let is_swapped = |key: &String| {
-            let own = data.and_then(|data| data.get(key)).filter(|_| self.otherwise == Verdict::Stale);
+            let own = data
+                .and_then(|data| data.get(key))
+                .filter(|_| self.otherwise == Verdict::Stale || self.kind == CopyKind::SameValue);
             own.is_some_and(|own| source.values().any(|it| it == own))
         };
         let may_move = |at: usize| self.kind != CopyKind::Mirror && at < MAX_MOVED;
+        // Any other empty key would stand for an emptied value.
+        let is_kept =
+            |key: &String| source[key].is_empty() && data.is_some_and(|data| data.contains_key(key));
         let lacked = differing(source, &self.keys, data).enumerate();
-        let lacked = lacked
-            .filter(|(at, key)| !may_move(*at) || is_swapped(key) || !values::has(&views, &source[*key]));
+        let lacked = lacked.filter(|(at, key)| {
+            !may_move(*at) || is_swapped(key) || is_kept(key) || !values::has(&views, &source[*key])
+        });
         lacked.map(|(_, key)| key.clone()).collect()
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod follow;
 pub(crate) mod locate;
 pub(crate) mod manifests;
 pub(crate) mod memory;
-mod remote;
+pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod values;
 

@@ -1,6 +1,8 @@
 //! The Secrets that receive a value through a store: from the same remote key, from this cluster's API through the
 //! `kubernetes` provider, or after a PushSecret has pushed it. Pure.
 
+use std::collections::BTreeSet;
+
 use coffer_lang::regex::Pattern;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
@@ -54,11 +56,36 @@ pub(super) fn secrets_of<'a>(inventory: &'a Inventory, store: &ObjectRef) -> Opt
 pub(super) fn after_push<'a>(inventory: &'a Inventory, destination: &Destination) -> Vec<Reader<'a>> {
     let Destination { store, key, property, .. } = destination;
     let remote = if property.is_empty() { key.clone() } else { format!("{key}#{property}") };
-    let pushed = Entry { path: key.clone(), remote, ..Entry::default() };
-    readers(inventory, |entry| {
-        entry.origin.as_ref().is_some_and(|origin| is_same_backend(inventory, store, origin))
-            && common_value(&pushed, entry).is_some()
-    })
+    let pushed = Entry { origin: Some(store.clone()), path: key.clone(), remote, ..Entry::default() };
+    readers(inventory, |entry| shared_value(inventory, &pushed, entry).is_some())
+}
+
+/// The Secrets that `key` receives values from through the `kubernetes` provider, if those stores are for this cluster.
+pub(crate) fn upstream(inventory: &Inventory, key: &ObjectKey) -> BTreeSet<ObjectKey> {
+    let entries =
+        inventory.writers(key).iter().flat_map(|it| &it.source.entries).filter(|it| !it.path.is_empty());
+    entries
+        .filter_map(|it| Some(ObjectKey::new(secrets_of(inventory, it.origin.as_ref()?)?, &it.path)))
+        .collect()
+}
+
+/// The name of a remote value that two entries with a store both read.
+fn shared_value<'a>(inventory: &Inventory, ours: &'a Entry, theirs: &'a Entry) -> Option<&'a str> {
+    let location = |it: &Entry| inventory.stores.get(it.origin.as_ref()?)?.locate(&it.path);
+    let name = |it: &'a Entry| it.path.rsplit('/').find(|segment| !segment.is_empty());
+    let is_same_secret = || {
+        name(ours).is_some_and(|it| Some(it) == name(theirs))
+            && location(ours).is_some_and(|it| Some(it) == location(theirs))
+    };
+    let is_same_store = is_same_backend(inventory, ours.origin.as_ref()?, theirs.origin.as_ref()?);
+    let common = common_value(ours, theirs).filter(|_| is_same_store);
+    common.or_else(|| (overlap(ours, theirs) && is_same_secret()).then_some(&*theirs.remote))
+}
+
+/// Whether two entries for one remote secret can read the same property.
+fn overlap(ours: &Entry, theirs: &Entry) -> bool {
+    let [one, other] = [ours, theirs].map(property);
+    one == other || one.is_empty() || other.is_empty()
 }
 
 fn is_same_backend(inventory: &Inventory, one: &ObjectRef, other: &ObjectRef) -> bool {
@@ -75,12 +102,9 @@ pub(super) fn siblings(inventory: &Inventory, key: &ObjectKey) -> Vec<(ObjectKey
     let shared = |other: &ObjectKey| {
         let mut pairs =
             entries(other).into_iter().flat_map(|theirs| own.iter().map(move |ours| (*ours, theirs)));
-        let name = pairs.find_map(|(ours, theirs)| {
-            let same = match (&ours.origin, &theirs.origin) {
-                (Some(one), Some(two)) => is_same_backend(inventory, one, two),
-                (one, two) => one == two && key.namespace == other.namespace,
-            };
-            if same { common_value(ours, theirs) } else { None }
+        let name = pairs.find_map(|(ours, theirs)| match (&ours.origin, &theirs.origin) {
+            (None, None) => common_value(ours, theirs).filter(|_| key.namespace == other.namespace),
+            _ => shared_value(inventory, ours, theirs),
         })?;
         Some((other.clone(), name.to_owned()))
     };
@@ -94,10 +118,9 @@ fn common_value<'a>(ours: &'a Entry, theirs: &'a Entry) -> Option<&'a str> {
         (Some(find), None) => finds(find, &theirs.path).then_some(&*theirs.remote),
         (None, Some(find)) => finds(find, &ours.path).then_some(&*ours.remote),
         (None, None) => {
-            let [one, other] = [ours, theirs].map(|it| it.remote.strip_prefix(&it.path).unwrap_or_default());
             let same_key =
                 !ours.path.is_empty() && ours.path.trim_matches('/') == theirs.path.trim_matches('/');
-            (same_key && (one == other || one.is_empty() || other.is_empty())).then_some(&*theirs.remote)
+            (same_key && overlap(ours, theirs)).then_some(&*theirs.remote)
         }
     }
 }
@@ -140,5 +163,34 @@ mod tests {
         };
         assert_eq!(names("db"), ["found-by-name", "found-by-path", "whole"]);
         assert_eq!(names("found-by-path"), ["db", "other-property", "whole"]);
+    }
+
+    #[test]
+    fn every_spelling_of_a_vault_key_is_a_sibling() {
+        let vault = |settings: serde_json::Value| {
+            let mut spec = json!({"server": "https://vault.test"});
+            spec.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+            spec
+        };
+        let mut inventory = Inventory::default();
+        for (name, provider, settings, key) in [
+            ("db", "vault", json!({"path": "kv"}), "db"),
+            ("bao", "openBao", json!({"path": "kv"}), "db"),
+            ("no-path", "vault", json!({}), "kv/data/db"),
+            ("other-mount", "vault", json!({"path": "team"}), "db"),
+            ("other-namespace", "vault", json!({"path": "kv", "namespace": "team"}), "db"),
+            ("other-server", "vault", json!({"path": "kv", "server": "https://other.test"}), "db"),
+            ("prefixed", "vault", json!({"path": "kv"}), "kv/db"),
+            ("slash", "vault", json!({"path": "kv", "server": "https://vault.test/"}), "db"),
+        ] {
+            let metadata = json!({"name": name, "namespace": "ns"});
+            let store = json!({"metadata": metadata, "spec": {"provider": {provider: vault(settings)}}});
+            inventory.add(&coffer_resolver::SECRET_STORES, &serde_json::from_value(store).unwrap());
+            let object = json!({"metadata": metadata,
+                "spec": {"secretStoreRef": {"name": name}, "dataFrom": [{"extract": {"key": key}}]}});
+            inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(object).unwrap());
+        }
+        let found = siblings(&inventory, &ObjectKey::new("ns", "db")).into_iter().map(|it| it.0.name);
+        assert_eq!(Vec::from_iter(found), ["bao", "no-path", "prefixed", "slash"]);
     }
 }

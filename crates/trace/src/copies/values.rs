@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::manifests;
 use crate::ReferenceTable;
 use crate::gather::Subject;
+use crate::holders::table::names_credential;
 
 /// A shorter value occurs by chance.
 pub(super) const MIN_BYTES: usize = 8;
@@ -77,12 +78,12 @@ impl Value {
         Self::new(SecretBytes::new(bytes).expose()).ok()
     }
 
-    /// The password of a URL or of a text with `password=`, or a value without its quotes, if it is distinctive.
+    /// The password of a URL, of `USER:PASSWORD@HOST` or of a text with `password=`, or a value without its quotes, if it is distinctive.
     fn password(&self) -> Option<Self> {
         let text = self.0.expose();
         let after = |start: usize, ends: &[u8]| text[start..].split(|byte| ends.contains(byte)).next();
         let in_url = || {
-            let authority = after(memmem::find(text, b"://")? + 3, b"/ \n")?;
+            let authority = after(memmem::find(text, b"://").map_or(0, |at| at + 3), b"/ \n")?;
             let login = &authority[..memchr::memrchr(b'@', authority)?];
             Some(Vec::from_iter(percent_encoding::percent_decode(&login[memchr::memchr(b':', login)? + 1..])))
         };
@@ -98,7 +99,14 @@ impl Value {
             };
             in_quotes(rest).or_else(word).map(<[u8]>::to_vec)
         };
-        Self::distinctive(&in_url().or_else(assigned).or_else(|| self.unquoted().map(<[u8]>::to_vec))?.into())
+        Self::distinctive(
+            &assigned()
+                .filter(|_| memmem::find(text, b"://").is_none())
+                .or_else(in_url)
+                .or_else(assigned)
+                .or_else(|| self.unquoted().map(<[u8]>::to_vec))?
+                .into(),
+        )
     }
 
     /// PowerShell's redirection writes this encoding.
@@ -346,6 +354,11 @@ impl Needles {
         !self.old.is_empty()
     }
 
+    /// Whether `text` has an old value.
+    pub(crate) fn finds_old(&self, text: &[u8]) -> bool {
+        self.knows_old_value() && !self.search(&[("", Views::new(text))]).old.is_empty()
+    }
+
     /// `entries` are those of one object.
     pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
         let has = |value: &Value| entries.iter().any(|(_, views)| value.is_in(views));
@@ -364,9 +377,16 @@ impl Needles {
                 let extension = || self.current.values().find(|it| it.extends(value));
                 value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
             };
-            if self.old.iter().any(is_old) {
+            // A template can have put this credential into a longer value of the Secret.
+            let part =
+                names_credential(name).then(|| Value::distinctive(&views.plain.to_vec().into())).flatten();
+            let encloses = |whole: &Value| {
+                part.as_ref().is_some_and(|it| it != whole && it.is_in_bytes(whole.0.expose()))
+            };
+            let is_current = self.current.values().any(|value| value.is_in(views) || encloses(value));
+            if self.old.iter().any(|old| is_old(old) || (!is_current && encloses(&old.1))) {
                 found.old.push((*name).to_owned());
-            } else if self.current.values().any(|value| value.is_in(views)) {
+            } else if is_current {
                 found.current.push((*name).to_owned());
             }
         }
@@ -462,7 +482,12 @@ mod tests {
 
     #[test]
     fn the_password_inside_a_value_is_searched_for_too() {
-        for text in ["pg://app:p%40ssw0rd@h/a@b", "Server=h;Password=p@ssw0rd;", "'p@ssw0rd'"] {
+        for text in [
+            "pg://app:p%40ssw0rd@h/a@b",
+            "Server=h;Password=p@ssw0rd;",
+            "app:p@ssw0rd@tcp(h:1)/a",
+            "'p@ssw0rd'",
+        ] {
             assert!(Value::from_file(text.as_bytes()).unwrap().contains(&value("p@ssw0rd")), "{text}");
         }
         assert!(

@@ -62,9 +62,8 @@ pub(super) fn candidates<'a>(
     wanted: &Wanted,
 ) -> Vec<Candidate<'a>> {
     let metadata = &object["metadata"];
-    let kind = format!("{}.{}", resource.kind, resource.group);
-    let reference = ObjectRef::new(kind, string(&metadata["namespace"]), string(&metadata["name"]));
-    let mut walk = Walk { object: reference, rules, wanted, steps: Vec::new(), found: Vec::new() };
+    let mut walk =
+        Walk { object: reference(resource, object), rules, wanted, steps: Vec::new(), found: Vec::new() };
     for (field, value) in
         members(object).filter(|(field, _)| !matches!(field.as_str(), "apiVersion" | "kind" | "metadata"))
     {
@@ -258,6 +257,11 @@ impl Candidate<'_> {
         let key = is_reference.then(|| &nodes[nodes.len() - 2]["properties"]["key"]);
         nodes[first..].iter().copied().chain(key).filter_map(|node| filled(&node["description"])).collect()
     }
+}
+
+pub(super) fn reference(resource: &Resource, object: &Json) -> ObjectRef {
+    let (kind, metadata) = (format!("{}.{}", resource.kind, resource.group), &object["metadata"]);
+    ObjectRef::new(kind, string(&metadata["namespace"]), string(&metadata["name"]))
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_types::SecretBytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResourceList};
@@ -14,10 +15,11 @@ use serde_json::Value as Json;
 
 use super::rbac::Grants;
 use super::table::ReferenceTable;
-use super::{Match, Matches, Wanted, arguments, fields};
+use super::{Confidence, Match, Matches, Wanted, arguments, fields};
 use crate::Search;
-use crate::cluster::object::{Object, items};
+use crate::cluster::object::{Object, items, members};
 use crate::cluster::{kinds, list};
+use crate::copies::values::Needles;
 
 /// Requests that run at once.
 const CONCURRENT: usize = 8;
@@ -33,12 +35,13 @@ const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-re
 const DEFINITIONS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
 
-/// Searches all namespaces for references to `wanted`. What may not be listed there is listed in `namespace`.
+/// Searches all namespaces for references to `wanted`, and custom resources for the old `values` of each Secret. What may not be listed there is listed in `namespace`.
 pub(crate) fn search<'a>(
     client: &'a Client,
     namespace: &'a str,
     table: &'a ReferenceTable,
     wanted: &'a Wanted,
+    values: &'a [(&'a ObjectKey, &'a Needles)],
 ) -> BoxFuture<'a, Matches> {
     Box::pin(async move {
         let searcher = Searcher {
@@ -46,6 +49,7 @@ pub(crate) fn search<'a>(
             namespace,
             table,
             wanted,
+            values,
             matches: Mutex::default(),
             grants: Mutex::default(),
         };
@@ -102,6 +106,7 @@ struct Searcher<'a> {
     namespace: &'a str,
     table: &'a ReferenceTable,
     wanted: &'a Wanted,
+    values: &'a [(&'a ObjectKey, &'a Needles)],
     matches: Mutex<Matches>,
     grants: Mutex<Grants>,
 }
@@ -159,8 +164,10 @@ impl Searcher<'_> {
         let (name, rules) =
             (intern(&format!("{}.{}", resource.plural, resource.group)), self.table.fields_of(&resource));
         let mut found = Vec::new();
-        let mut visit =
-            |object: Json| found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
+        let mut visit = |object: Json| {
+            found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
+            self.old_values(&resource, &object);
+        };
         let mut searches =
             list::everywhere(self.client, name, &resource, self.namespace, "", &mut visit).await;
         let mut definition = Json::Null;
@@ -178,6 +185,19 @@ impl Searcher<'_> {
             }
         }
         searches
+    }
+
+    fn old_values(&self, resource: &Resource, object: &Json) {
+        let fields = members(object).filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status"));
+        for (field, content) in fields.filter(|_| self.values.iter().any(|(_, it)| it.knows_old_value())) {
+            let text = SecretBytes::from(content.to_string());
+            for (key, _) in self.values.iter().filter(|(_, it)| it.finds_old(text.expose())) {
+                let (object, usage) =
+                    (fields::reference(resource, object), format!("an old value is in its {field}"));
+                let found = Match { object, usage, confidence: Confidence::Certain, holds: true };
+                self.matches.lock().add(self.wanted, &key.namespace, &key.name, found);
+            }
+        }
     }
 
     async fn programs(&self, resource: Resource) -> Vec<Search> {

@@ -247,6 +247,14 @@ impl ReferenceTable {
     }
 }
 
+/// Whether the last word of a key says that its value is a credential and nothing more.
+pub(crate) fn names_credential(key: &str) -> bool {
+    words::split(key).last().is_some_and(|word| {
+        word.starts_with("pass")
+            || ["password", "pwd", "secret", "token", "key"].iter().any(|it| word.ends_with(it))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -309,8 +309,7 @@ impl Command<'_> {
         for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
             let mut evaluator = Evaluator::of(input.kind, inventory, self.options, key, timeline.as_ref());
             evaluator.unreadable = *unreadable;
-            let referrers =
-                if input.kind == InputKind::Secret { inventory.references(key, None) } else { Vec::new() };
+            let referrers = inventory.references_to(input.kind, key, None);
             if secret.is_none() && !evaluator.is_dispensable(&referrers) {
                 let why = if *unreadable { "cannot be read" } else { "does not exist" };
                 problems.push(format!("{} {key} {why}", input.kind.lowercase()));

@@ -44,6 +44,10 @@ fn copies_are_found_and_followed_to_their_consumers() {
         with_swapped_keys,
         with_an_emptied_value,
         in_quotes,
+        behind_a_template,
+        behind_the_kubernetes_provider,
+        with_a_cron_job_that_lacks_its_key,
+        inside_a_custom_resource,
     ];
     std::thread::scope(|scope| {
         for scenario in scenarios {
@@ -355,4 +359,59 @@ fn behind_a_pinned_version(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let warning = "warning ExternalSecret/pinned pins version 1 of pinned#a, so a newer one does not arrive";
     assert_eq!(rows(&report["findings"], &["severity", "message"]), [warning]);
     assert!(report["summary"].to_string().contains("newer versions of pinned values"), "{report}");
+}
+
+fn behind_a_template(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let bare = |value: &str| {
+        spoke.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bare"},
+            "stringData": {"REDIS_PASSWORD": value, "a": "requirepass"}}))
+    };
+    write(hub, "rendered", "requirepass template-001", json!({}));
+    bare("template-001");
+    spoke.pod(json!({"name": "bare"}), &variable(&["bare"], "REDIS_PASSWORD"));
+    next_second();
+    write(hub, "rendered", "requirepass template-002", json!({}));
+    assert_eq!(copies(hub, "rendered"), ["spoke Secret/bare oldValue stale"]);
+    bare("template-002");
+    let waiting = hub.wait("rendered", "pod bare (environment c) holds an older value");
+    spoke.kubectl("delete pod bare --force");
+    waiting.passes();
+}
+
+fn behind_the_kubernetes_provider(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    store(hub, "further", json!({"fake": {"data": [{"key": "k", "value": r#"{"a": "2"}"#}]}}));
+    synced(hub, "relay", "further", "k", "1");
+    synced(spoke, "relayed", "hub", "relay", "1");
+    spoke.expect("trace relayed", 1, &["from hub/relay, where ExternalSecret/relay"]);
+}
+
+fn with_a_cron_job_that_lacks_its_key(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "renamed", "1", json!({}));
+    write(spoke, "renamed", "1", json!({format!("{REFLECTOR}/reflects"): "hub/renamed"}));
+    let mut pod = variable(&["renamed"], "earlier");
+    pod["restartPolicy"] = "Never".into();
+    spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"},
+        "spec": {"schedule": "@yearly", "jobTemplate": {"spec": {"template": {"spec": pod}}}}}));
+    let waiting = hub.wait("renamed", "CronJob/nightly");
+    spoke.kubectl("delete cronjob nightly");
+    waiting.passes();
+}
+
+fn inside_a_custom_resource(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    hub.apply(&json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "apps.example.com"},
+        "spec": {"group": "example.com", "scope": "Namespaced", "names": {"kind": "App", "plural": "apps"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
+    hub.kubectl("wait --for=condition=Established crd/apps.example.com");
+    let app = |value: &str| {
+        spoke.apply(&json!({"apiVersion": "example.com/v1", "kind": "App", "metadata": {"name": "shop"},
+            "spec": {"login": [value]}}))
+    };
+    write(hub, "inlined", "custom\"001", json!({}));
+    app("custom\"001");
+    write(hub, "inlined", "custom\"002", json!({}));
+    let waiting = hub.wait("inlined", "App.example.com/shop");
+    app("custom\"002");
+    waiting.passes();
 }

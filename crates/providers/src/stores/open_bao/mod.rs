@@ -37,6 +37,11 @@ impl StoreBackend for OpenBao {
         Some(spec.server.clone())
     }
 
+    fn location(spec: &Spec, key: &str) -> Option<String> {
+        let spec = spec.to_vault().ok()?;
+        Mount::of(&spec).with_literal_keys().location(&spec, key)
+    }
+
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         let spec = spec.to_vault()?;
         let (mount, server) = (Mount::of(&spec).with_literal_keys(), coffer_http::redact_url(&spec.server));

@@ -64,6 +64,10 @@ impl StoreBackend for Vault {
         Some(spec.server.clone())
     }
 
+    fn location(spec: &Spec, key: &str) -> Option<String> {
+        Mount::of(spec).location(spec, key)
+    }
+
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         let mount = Mount::of(&spec);
         let api = Api::connect(METRIC_LABEL, spec, Leases::of(&mount), context).await?;

@@ -37,6 +37,13 @@ impl Mount {
         }
     }
 
+    /// The server, the namespace and the path of a secret's value.
+    pub(crate) fn location(&self, spec: &Spec, key: &str) -> Option<String> {
+        let path =
+            clean(&format!("{}/{}", spec.namespace.as_deref().unwrap_or_default(), self.data(key).ok()?));
+        Some(format!("{}/{}", coffer_http::redact_url(&spec.server).trim_end_matches('/'), path.ok()?))
+    }
+
     /// The path at which ESO lists, and reads and writes metadata. It never strips the mount path from `key`.
     pub(super) fn metadata(&self, key: &str) -> Result<String> {
         if !self.path.is_empty() || !self.versioned {

@@ -168,11 +168,7 @@ impl Engine {
             }
             Stage::Rolling(ref state, Some(pod)) => {
                 let proof = check(Method::Eviction).await?;
-                let evicted = async {
-                    self.renew(member, attempt).await?;
-                    self.evict(&proof, pod).await
-                };
-                let evicted = evicted.await;
+                let evicted = self.replace(&proof, member, attempt, pod).await;
                 evicted.map(|()| Status::Rolling(format!("{state}; pod {} was evicted", pod.name), true))
             }
             _ => return Err(stage.clone()),
@@ -216,15 +212,24 @@ impl Engine {
         }
     }
 
-    /// Records an eviction that comes so late that its successor would miss the deadline.
-    async fn renew(&self, member: &Member<'_>, attempt: Option<&Attempt>) -> Result<(), ApiError> {
+    /// An eviction that comes so late that its successor would miss the deadline is recorded first.
+    async fn replace(
+        &self,
+        proof: &Startable<'_>,
+        member: &Member<'_>,
+        attempt: Option<&Attempt>,
+        pod: &Pod,
+    ) -> Result<(), ApiError> {
         let controller = member.controller;
-        let Some(attempt) = attempt.filter(|it| controller.deadline / 4 < progress::idle_time(member, it))
-        else {
-            return Ok(());
-        };
-        let attempt = Attempt { resumed: (member.now - attempt.started).try_into().ok(), ..attempt.clone() };
-        self.write(controller, lanes::record(&self.rules, member, Some(&attempt), None), json!({})).await
+        if let Some(attempt) = attempt.filter(|it| controller.deadline / 4 < progress::idle_time(member, it))
+        {
+            self.evict(proof, pod, true).await?;
+            let attempt =
+                Attempt { resumed: (member.now - attempt.started).try_into().ok(), ..attempt.clone() };
+            self.write(controller, lanes::record(&self.rules, member, Some(&attempt), None), json!({}))
+                .await?;
+        }
+        self.evict(proof, pod, false).await
     }
 
     /// The restart and its record are one write.
@@ -257,11 +262,11 @@ impl Engine {
         }
     }
 
-    async fn evict(&self, _: &Startable<'_>, pod: &Pod) -> Result<(), ApiError> {
+    async fn evict(&self, _: &Startable<'_>, pod: &Pod, dry_run: bool) -> Result<(), ApiError> {
         let key = ObjectKey::new(&pod.namespace, &pod.name);
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction",
             "metadata": {"namespace": pod.namespace, "name": pod.name},
-            "deleteOptions": {"preconditions": {"uid": pod.uid}}});
+            "deleteOptions": {"preconditions": {"uid": pod.uid}, "dryRun": dry_run.then_some(["All"])}});
         let result = self.api.create::<IgnoredAny>(&PODS, &key, "eviction", &eviction, FIELD_MANAGER).await;
         result.map(drop).map_err(|error| ApiError { message: format!("pod {}: {error}", pod.name), ..error })
     }

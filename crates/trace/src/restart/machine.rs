@@ -6,7 +6,7 @@
 //! | The workload is | and one of its lanes | Order |
 //! |---|---|---|
 //! | due, or has a pod to evict | has a failure that no newer value or later restart has replaced | halt |
-//! | due, but no repair | has an unfinished workload in a lower wave | wait |
+//! | due, but no repair | has a repair that is due, or an unfinished workload in a lower wave | wait |
 //! | due | has `max_parallel` workloads that roll or are being repaired | wait |
 //! | due and not deferred | | start |
 //! | rolling, with a pod to evict | | evict |
@@ -83,6 +83,9 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                 .extend(matches!(seat.stage, Stage::Rolling(..)).then_some(&*seat.name));
         }
     }
+    let repairs = seats.iter().filter(|seat| seat.is_repair());
+    let repairs: BTreeMap<_, _> =
+        repairs.flat_map(|it| it.carries.iter().map(|lane| (*lane, &*it.name))).collect();
     let mut queue = Vec::from_iter(seats.iter().enumerate());
     queue.sort_by_key(|(_, seat)| (!seat.is_repair(), seat.wave, seat.restarted));
     let mut orders = vec![Order::None; seats.len()];
@@ -98,7 +101,9 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     .lanes()
                     .filter_map(|lane| busy.get(&lane))
                     .find(|it| (1..=it.len()).contains(&max_parallel));
-                match earlier.filter(|_| !is_repair).map(|it| &*it.name).or(full.map(|it| it[0])) {
+                let first =
+                    seat.lanes().find_map(|lane| repairs.get(&lane).copied()).or(earlier.map(|it| &*it.name));
+                match first.filter(|_| !is_repair).or(full.map(|it| it[0])) {
                     Some(first) => Order::Wait(first.to_owned()),
                     None if deferral.is_some() && !is_repair => Order::None,
                     None => {

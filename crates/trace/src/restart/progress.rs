@@ -58,15 +58,16 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
     let mut state =
         format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
     state.extend(symptom.iter().map(|symptom| format!("; {symptom}")));
+    // A StatefulSet lacks the pods that come after one that does not work.
     let is_quiet = symptom.is_none()
-        && controller.wanted <= member.pods.len()
+        && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)
         && member.pods.iter().all(|pod| !pod.terminating);
-    // A StatefulSet creates no later pod until the first one that does not work has been replaced.
     let is_broken = |pod: &Pod| pod.created < started && pod.health.trouble(now, Duration::ZERO).is_some();
     let broken = member.live().filter(|pod| is_quiet && is_broken(pod)).min_by_key(|pod| ordinal(pod));
     if attempt.method == Method::Eviction {
+        let is_complete = is_available && controller.wanted <= member.pods.len();
         // As a StatefulSet's controller does, start at the last pod.
-        let healthy = member.live().filter(|pod| is_quiet && is_available && is_behind(pod));
+        let healthy = member.live().filter(|pod| is_quiet && is_complete && is_behind(pod));
         if let Some(pod) = broken.or(healthy.max_by_key(|pod| ordinal(pod))) {
             return Progress::Rolling(state, Some(pod));
         }

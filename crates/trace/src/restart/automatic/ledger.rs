@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use kube::api::DynamicObject;
 
-use crate::Input;
 use crate::cluster::object::{members, string};
+use crate::{Input, InputKind};
 
 /// Seconds for which a deleted object is compared with its successor.
 const MEMORY: i64 = 86_400;
@@ -52,7 +52,7 @@ type Key = (String, Input);
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    seen: HashMap<Key, Seen>,
+    seen: BTreeMap<Key, Seen>,
     /// With the time of the deletion.
     deleted: HashMap<Key, (i64, Arc<Fingerprint>)>,
 }
@@ -60,6 +60,12 @@ pub(super) struct Ledger {
 impl Ledger {
     pub(super) fn seen(&self, key: &Key) -> Seen {
         self.seen.get(key).cloned().unwrap_or_default()
+    }
+
+    /// The inputs of a namespace that have changed.
+    pub(super) fn inputs<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Input> {
+        let first = (namespace.to_owned(), Input::new(InputKind::Secret, ""));
+        self.seen.range(first..).map_while(move |((own, input), _)| (own == namespace).then_some(input))
     }
 
     /// Returns whether a key has changed.
@@ -107,7 +113,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{InputKind, text};
+    use crate::text;
 
     fn version(written: i64, data: &Value) -> Arc<Fingerprint> {
         let object = json!({"metadata": {"managedFields": [{"time": text::time(written)}]}, "data": data});

@@ -176,9 +176,11 @@ struct State {
     /// Those that can be restarted or have a record, by namespace and UID.
     workloads: HashMap<String, BTreeMap<String, Arc<Controller>>>,
     ledger: Ledger,
-    /// The inputs to examine, by namespace, each with the end of its delay.
-    open: HashMap<String, BTreeMap<Input, Duration>>,
+    open: Open,
 }
+
+/// The inputs to examine, by namespace, each with the end of its delay.
+type Open = HashMap<String, BTreeMap<Input, Duration>>;
 
 impl Restarter {
     fn kinds(&self) -> &'static [InputKind] {

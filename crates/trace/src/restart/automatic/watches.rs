@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::Fingerprint;
-use super::{Restarter, State};
+use super::{Open, Restarter, State};
 use crate::cluster::kinds;
 use crate::cluster::object::Object;
 use crate::cluster::watch::{self, Phase, Watch};
@@ -79,18 +79,22 @@ impl Restarter {
                 return;
             }
             let has_record = old.iter().chain(&new).any(|it| !self.engine.record(it).is_empty());
-            let mut state = self.state.lock();
-            let workloads = state.workloads.entry(key.namespace.clone()).or_default();
-            if let Some(old) = old {
-                workloads.remove(&old.uid);
-                if new.as_ref().is_none_or(|new| new.uid != old.uid) {
-                    self.engine.forget(&old.uid);
-                }
+            let State { workloads: all, ledger, open } = &mut *self.state.lock();
+            let workloads = all.entry(key.namespace.clone()).or_default();
+            let was_known = old.as_ref().is_some_and(|old| workloads.remove(&old.uid).is_some());
+            if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid != old.uid)) {
+                self.engine.forget(&old.uid);
             }
             let matters = |it: &Controller| self.settings.unannotated || has_record || it.policy.is_stated();
-            workloads.extend(new.filter(|it| matters(it)).map(|it| (it.uid.clone(), it)));
-            if workloads.is_empty() {
-                state.workloads.remove(&key.namespace);
+            if let Some(new) = new.filter(|it| matters(it)) {
+                // A change can arrive before the workload that it concerns.
+                let missed = (!was_known).then(|| ledger.inputs(&key.namespace)).into_iter().flatten();
+                for input in missed.filter(|it| self.choice(&new, it) != Choice::Excluded) {
+                    self.schedule(open, &key.namespace, input.clone());
+                }
+                workloads.insert(new.uid.clone(), new);
+            } else if workloads.is_empty() {
+                all.remove(&key.namespace);
             }
             if has_record && listed.is_cancelled() {
                 self.queue.add_after(key.namespace.clone(), (), WAKE);
@@ -155,13 +159,17 @@ impl Restarter {
             None => return ledger.delete(entry, old.filter(|_| is_wanted()), now),
         };
         if is_news && is_wanted() {
-            // A later change does not postpone one that is waiting.
-            let (now, delay) = (clock.monotonic(), self.settings.delay);
-            let due = open.entry(key.namespace.clone()).or_default().entry(input).or_default();
-            if *due <= now {
-                *due = now + delay;
-            }
-            self.queue.add_after(key.namespace.clone(), (), due.saturating_sub(now));
+            self.schedule(open, &key.namespace, input);
         }
+    }
+
+    /// A later change does not postpone one that is waiting.
+    fn schedule(&self, open: &mut Open, namespace: &str, input: Input) {
+        let now = self.options.clock.monotonic();
+        let due = open.entry(namespace.to_owned()).or_default().entry(input).or_default();
+        if *due <= now {
+            *due = now + self.settings.delay;
+        }
+        self.queue.add_after(namespace.to_owned(), (), due.saturating_sub(now));
     }
 }

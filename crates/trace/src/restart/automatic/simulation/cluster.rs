@@ -8,7 +8,7 @@ use crate::restart::RESTARTED_AT;
 use crate::restart::record::ANNOTATION;
 use crate::text::time;
 
-pub(super) const SECRETS: [&str; 2] = ["api", "db"];
+pub(super) const SECRETS: [&str; 3] = ["api", "db", "tls"];
 pub(super) const REPLICAS: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,6 +159,7 @@ impl Cluster {
         let fault = self.fault.take();
         let code = match segments[..] {
             _ if fault == Some(false) => 500,
+            ["pods", _, "eviction"] if body["deleteOptions"]["dryRun"].is_array() => 201,
             ["pods", pod, "eviction"] => self.evict(pod),
             [_, name] => self.patch(name, body),
             _ => 404,

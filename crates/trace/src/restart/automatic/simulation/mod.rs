@@ -70,7 +70,7 @@ impl Run {
             let workload = Workload {
                 strategy: [Strategy::Rolling, Strategy::Recreate, Strategy::OnDelete]
                     [random.below(3) as usize],
-                uses: [&SECRETS[..1], &SECRETS[1..], &SECRETS][random.below(3) as usize].to_vec(),
+                uses: Vec::from_iter(SECRETS.into_iter().filter(|_| random.one_in(2))),
                 wave: random.below(2),
                 record: Value::Null,
                 restarted_at: Value::Null,
@@ -110,10 +110,10 @@ impl Run {
     }
 
     fn disturb(&mut self) {
-        let (name, now) = (SECRETS[self.random.below(2) as usize], self.cluster.lock().now);
+        let (name, now) = (SECRETS[self.random.below(3) as usize], self.cluster.lock().now);
         match self.random.below(90) {
-            0 | 1 => self.write(name, false),
-            2 => self.write(name, true),
+            0 | 1 | 15 | 16 => self.write(name, false),
+            2 | 17 => self.write(name, true),
             3 | 4 => drop(self.cluster.lock().touched.insert(name, now + 1)),
             5..=9 => self.cluster.lock().fault = Some(self.random.one_in(2)),
             10..=13 => {
@@ -215,7 +215,10 @@ impl Run {
         let cluster = cluster.lock();
         let workload = &cluster.workloads[name];
         // A workload that is broken already has nothing to lose.
-        let is_healthy = workload.pods.iter().all(|it| it.is_ready());
+        let is_healthy = match write {
+            Write::Restart(_) => workload.pods.len().max(REPLICAS) == workload.ready(),
+            Write::Eviction { was_ready, .. } => *was_ready,
+        };
         for secret in workload.uses.iter().filter(|it| is_healthy && cluster.secrets[*it].is_bad) {
             let exposed = self.exposed.entry((secret, cluster.secrets[secret].written)).or_default();
             exposed.insert(name.clone());

@@ -1,6 +1,6 @@
 //! Gathers the evidence about named Secrets and ConfigMaps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coffer_http::Proxies;
@@ -16,7 +16,7 @@ use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::{Evaluator, Holder};
 use crate::copies::follow::{self, Followed, Follower};
 use crate::copies::scan::Scan;
-use crate::copies::values::Needles;
+use crate::copies::values::{self, Needles};
 use crate::copies::{CopyKind, OtherCopy, manifests, remote};
 use crate::facts::Facts;
 use crate::holders::unchecked::{self, Acknowledged};
@@ -250,8 +250,10 @@ struct Supplier {
     key: ObjectKey,
     /// The way in words.
     through: String,
-    /// The values of the other one, if they have to be equal.
-    mirror: Option<SecretMap>,
+    /// Those of the other one.
+    values: SecretMap,
+    /// Whether they have to be equal.
+    is_mirror: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -297,6 +299,13 @@ impl Tracer<'_> {
                 .filter(|it| !facts.acknowledged.ignores(&it.copy.object))
                 .flat_map(|it| self.holders_of(it)),
         );
+        if options.follow_copies && needles.is_some() {
+            let followed = || copies.iter().filter_map(|it| it.subject.as_ref());
+            holders.extend(
+                scan.orphans(inventory, |other| other == key || followed().any(|it| it.key == *other)),
+            );
+            facts.not_checked.push("pods of copies that were changed before the wait".to_owned());
+        }
         facts.unchecked = facts.acknowledged.holders(holders);
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
@@ -388,7 +397,7 @@ impl Tracer<'_> {
     /// own source. Returns the first that is not current.
     async fn origin(&self, root: &Subject, gaps: &mut Vec<String>) -> Option<(Verdict, String)> {
         let (mut pending, mut seen) = (self.suppliers(root), BTreeSet::from([root.key.clone()]));
-        while let Some(Supplier { key, through, mirror }) = pending.pop() {
+        while let Some(Supplier { key, through, values, is_mirror }) = pending.pop() {
             let found = |verdict, result: &str| Some((verdict, format!("{through} from {key}, {result}")));
             if key.namespace.is_empty() {
                 return found(Verdict::Unknown, "whose namespace it does not state");
@@ -399,29 +408,30 @@ impl Tracer<'_> {
                     format!("more than {MAX_SUPPLIERS} Secrets precede this one"),
                 ));
             }
-            let subject = match Subject::read(self.client, key.clone()).await {
-                Ok(subject) => subject,
+            let read = Subject::read(self.client, key.clone()).await;
+            let data = read.as_ref().ok().and_then(|it| Some(&it.secret.as_ref()?.data));
+            // The store may be for another cluster, so only a common value shows that this is the same Secret.
+            let is_shared = |data: &SecretMap| key != root.key && values::has_any(&values, data);
+            if !is_mirror && !data.is_some_and(is_shared) {
+                gaps.push(format!("the source of {key}"));
+                continue;
+            }
+            let differing =
+                data.filter(|_| is_mirror).map(|it| follow::differing(it, it.keys(), Some(&values)));
+            let keys = Vec::from_iter(differing.into_iter().flatten().cloned());
+            let subject = match read {
                 Err(error) => {
                     return found(
                         Verdict::Unknown,
                         &format!("which cannot be read: {}", ApiError::from(error).message),
                     );
                 }
+                Ok(Subject { secret: None, .. }) => return found(Verdict::Unknown, "which does not exist"),
+                Ok(_) if !keys.is_empty() => {
+                    return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
+                }
+                Ok(subject) => subject,
             };
-            match (&mirror, &subject.secret) {
-                (Some(_), None) => return found(Verdict::Unknown, "which does not exist"),
-                (Some(mirror), Some(Secret { data, .. })) => {
-                    let keys = Vec::from_iter(follow::differing(data, data.keys(), Some(mirror)).cloned());
-                    if !keys.is_empty() {
-                        return found(Verdict::Stale, &format!("which differs in {}", text::keys(&keys)));
-                    }
-                }
-                (None, Some(_)) if key != root.key => {}
-                (None, _) => {
-                    gaps.push(format!("the source of {key} in another cluster"));
-                    continue;
-                }
-            }
             if !seen.insert(key.clone()) {
                 continue;
             }
@@ -438,25 +448,28 @@ impl Tracer<'_> {
     }
 
     fn suppliers(&self, Subject { key, secret, .. }: &Subject) -> Vec<Supplier> {
+        let Some(secret) = secret else { return Vec::new() };
+        let supplier =
+            |key, through, is_mirror| Supplier { key, through, values: secret.data.clone(), is_mirror };
         let pulled =
             remote::upstream(self.inventory, key).into_iter().filter(|_| self.options.source.is_some());
-        let through = format!("the kubernetes provider fills {key}");
-        let pulled = pulled.map(|source| Supplier { key: source, through: through.clone(), mirror: None });
-        let mirrored = secret.as_ref().and_then(|secret| {
-            let (controller, source) = self.options.reference_table.mirrored_from(secret)?;
-            Some(Supplier {
-                key: source,
-                through: format!("{controller} copies {key}"),
-                mirror: Some(secret.data.clone()),
-            })
-        });
-        pulled.chain(mirrored).collect()
+        let pulled =
+            pulled.map(|source| supplier(source, format!("the kubernetes provider fills {key}"), false));
+        let mirrored = self.options.reference_table.mirrored_from(secret);
+        pulled
+            .chain(
+                mirrored
+                    .map(|(controller, source)| supplier(source, format!("{controller} copies {key}"), true)),
+            )
+            .collect()
     }
 
     /// The report on another Secret's source, and on the consumers that `local` has.
     async fn life(&self, subject: &Subject, local: &Inventory, acknowledged: Acknowledged) -> Life {
         let facts = Facts { acknowledged, ..self.delivery(subject, local).await };
-        let conclusion = Judge { subject, inventory: local, options: self.options }.conclude(&facts);
+        // The stored copies are those of the traced Secrets, which can have the same names.
+        let options = &Options { at_rest: BTreeMap::new(), ..self.options.clone() };
+        let conclusion = Judge { subject, inventory: local, options }.conclude(&facts);
         Trace::new(subject, facts, conclusion).life
     }
 
@@ -511,6 +524,9 @@ fn unsearched_values(needles: Option<&Needles>, scan: &Scan) -> Vec<String> {
     let mut gaps =
         Vec::from_iter(is_incomplete.then(|| "copies in objects that could not be listed".to_owned()));
     gaps.extend((!needles.knows_old_value()).then(|| "copies of earlier values".to_owned()));
+    gaps.extend(
+        needles.has_private_key().then(|| "keystores and other formats of the private key".to_owned()),
+    );
     let ignored = Vec::from_iter(needles.ignored.iter().map(String::as_str));
     gaps.extend(match ignored.len() {
         0 => None,

@@ -39,11 +39,7 @@ fn property(entry: &Entry) -> &str {
 pub(super) fn through_api<'a>(inventory: &'a Inventory, secret: &ObjectKey) -> Vec<Reader<'a>> {
     readers(inventory, |entry| {
         entry.origin.as_ref().and_then(|store| secrets_of(inventory, store)) == Some(&secret.namespace)
-            && (entry.path == secret.name
-                || entry
-                    .find
-                    .as_ref()
-                    .is_some_and(|(_, pattern)| finds(&(String::new(), pattern.clone()), &secret.name)))
+            && reads(entry, &secret.name)
     })
 }
 
@@ -62,11 +58,24 @@ pub(super) fn after_push<'a>(inventory: &'a Inventory, destination: &Destination
 
 /// The Secrets that `key` receives values from through the `kubernetes` provider, if those stores are for this cluster.
 pub(crate) fn upstream(inventory: &Inventory, key: &ObjectKey) -> BTreeSet<ObjectKey> {
-    let entries =
-        inventory.writers(key).iter().flat_map(|it| &it.source.entries).filter(|it| !it.path.is_empty());
-    entries
-        .filter_map(|it| Some(ObjectKey::new(secrets_of(inventory, it.origin.as_ref()?)?, &it.path)))
-        .collect()
+    let mut found = BTreeSet::new();
+    for entry in inventory.writers(key).iter().flat_map(|it| &it.source.entries) {
+        let Some(namespace) = entry.origin.as_ref().and_then(|store| secrets_of(inventory, store)) else {
+            continue;
+        };
+        // Of the Secrets that a search finds, only those with an ExternalSecret have a store.
+        let named = Some(ObjectKey::new(namespace, &entry.path)).filter(|it| !it.name.is_empty());
+        let written =
+            inventory.externals.keys().filter(|it| entry.find.is_some() && it.namespace == *namespace);
+        found.extend(written.filter(|it| reads(entry, &it.name)).cloned().chain(named));
+    }
+    found
+}
+
+/// Whether an entry of the `kubernetes` provider names or finds the Secret `name`.
+fn reads(entry: &Entry, name: &str) -> bool {
+    entry.path == name
+        || entry.find.as_ref().is_some_and(|(_, pattern)| finds(&(String::new(), pattern.clone()), name))
 }
 
 /// The name of a remote value that two entries with a store both read.

@@ -12,12 +12,13 @@ use kube::Client;
 use serde_json::Value as Json;
 
 use super::values::{Contained, MAX_UNPACKED, Needles, Views};
-use crate::cluster::object::{Object, items, string};
-use crate::cluster::{kinds, list};
-use crate::consumers::pod::Pod;
+use crate::cluster::object::{Object, items, members, string};
+use crate::cluster::{Inventory, kinds, list};
+use crate::consumers::pod::{Pod, Run};
+use crate::consumers::uses::Use;
 use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
-use crate::{ReferenceTable, Search, SearchResult};
+use crate::{ReferenceTable, Search, SearchResult, UseKind};
 
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
@@ -48,7 +49,9 @@ pub(super) async fn each(
                 cron_jobs.insert(workload.clone(), cron_job);
             }
             if let Some(spec) = object.live_pod_spec(&resource) {
+                let mut annotations = &object.template()["metadata"]["annotations"];
                 if resource == kinds::PODS {
+                    annotations = &object.metadata.annotations;
                     let Pod { deployment, workload: controller, .. } = Pod::new(&object, &[]);
                     workload =
                         deployment.or_else(|| cron_jobs.get(&controller).cloned()).unwrap_or(controller);
@@ -58,7 +61,7 @@ pub(super) async fn each(
                     &kind,
                     &Secret::of(
                         ObjectMeta { namespace, name: Some(name), ..ObjectMeta::default() },
-                        literals(spec),
+                        literals(spec, annotations),
                     ),
                 );
             }
@@ -69,16 +72,22 @@ pub(super) async fn each(
     searched
 }
 
-/// The variables and arguments that a pod spec states literally, under `CONTAINER/VARIABLE` and `CONTAINER/args`.
-fn literals(pod_spec: &Json) -> SecretMap {
-    let mut data = SecretMap::new();
+/// The text that a pod states literally, under `CONTAINER/VARIABLE`, `CONTAINER/FIELD` and `annotations`.
+fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
+    const ACTIONS: [&str; 4] = ["livenessProbe", "readinessProbe", "startupProbe", "lifecycle"];
+    let texts = Vec::from_iter(members(annotations).map(|(_, text)| string(text)));
+    let mut data = SecretMap::from_iter(
+        (!texts.is_empty()).then(|| ("annotations".to_owned(), texts.join("\n").into())),
+    );
     for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
         let line =
             Vec::from_iter(items(&container["command"]).iter().chain(items(&container["args"])).map(string))
                 .join(" ");
         let variables =
             items(&container["env"]).iter().map(|it| (string(&it["name"]), string(&it["value"]).to_owned()));
-        let filled = variables.chain([("args", line)]).filter(|(_, text)| !text.is_empty());
+        let actions =
+            ACTIONS.into_iter().filter_map(|field| Some((field, container.get(field)?.to_string())));
+        let filled = variables.chain([("args", line)]).chain(actions).filter(|(_, text)| !text.is_empty());
         data.extend(
             filled.map(|(name, text)| (format!("{}/{name}", string(&container["name"])), text.into())),
         );
@@ -95,6 +104,8 @@ pub(crate) struct Scan {
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     /// The objects whose gzipped values are too large to search in full.
     cut: BTreeSet<ObjectRef>,
+    /// The names of the Secrets in the traced namespace.
+    secrets: BTreeSet<String>,
     pub(crate) searched: Vec<Search>,
 }
 
@@ -108,6 +119,9 @@ impl Scan {
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let mut visit = |kind: &str, object: &Secret| {
+            if kind == SECRETS.kind && object.metadata.namespace.as_deref() == Some(namespace) {
+                scan.secrets.extend(object.metadata.name.clone());
+            }
             if object.secret_type == HELM_RELEASE {
                 return;
             }
@@ -140,6 +154,37 @@ impl Scan {
             confidence: Confidence::Possible,
             holds: true,
         })
+    }
+
+    /// The workloads of the traced namespace that still run with the values of a Secret that has been deleted, unless
+    /// that one `is_known`. It may have been a copy, as after a rotation to a new name.
+    pub(crate) fn orphans(
+        &self,
+        inventory: &Inventory,
+        is_known: impl Fn(&ObjectKey) -> bool,
+    ) -> BTreeSet<Match> {
+        let mut lists = self.searched.iter().filter(|it| it.resource == SECRETS.plural);
+        let is_complete = lists.any(|it| it.result == SearchResult::Searched);
+        let runs =
+            |pod: &&Pod| is_complete && pod.containers.iter().any(|(_, run)| matches!(run, Run::Running(_)));
+        let uses =
+            inventory.pods.iter().filter(runs).flat_map(|pod| pod.uses.iter().map(move |it| (pod, it)));
+        let lost = uses.filter(|(pod, it)| {
+            it.kind != UseKind::PullCredential
+                && it.required().is_some()
+                && !self.secrets.contains(&it.secret)
+                && !is_known(&ObjectKey::new(&pod.namespace, &it.secret))
+        });
+        let holder = |(pod, usage): (&Pod, &Use)| Match {
+            object: pod.workload.clone(),
+            usage: format!(
+                "it has the values of the deleted Secret {}, which may have been a copy",
+                usage.secret
+            ),
+            confidence: Confidence::Possible,
+            holds: true,
+        };
+        lost.map(holder).collect()
     }
 
     /// Whether the Secrets of all namespaces were read.

@@ -24,6 +24,10 @@ pub(super) const MIN_BYTES: usize = 8;
 const MIN_WORD_BYTES: usize = 16;
 /// The bytes that are unpacked from all gzipped values of one object.
 pub(super) const MAX_UNPACKED: u64 = 16 << 20;
+/// Follows a key to name the password inside its value. No key has a space.
+const PASSWORD_OF: &str = " (password)";
+/// How forms, YAML, SQL and variable expansions write a byte. Undoing these in a text would be ambiguous.
+const ESCAPES: [(u8, &[u8]); 4] = [(b' ', b"+"), (b'\'', b"''"), (b'"', b"\"\""), (b'$', b"$$")];
 const QUOTES: [u8; 2] = *b"\"'";
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
@@ -78,7 +82,8 @@ impl Value {
         Self::new(SecretBytes::new(bytes).expose()).ok()
     }
 
-    /// The password of a URL, of `USER:PASSWORD@HOST` or of a text with `password=`, or a value without its quotes, if it is distinctive.
+    /// The password of a URL, of `USER:PASSWORD@HOST` or of a text with `password=`, or a value without its quotes.
+    /// It has to be distinctive.
     fn password(&self) -> Option<Self> {
         let text = self.0.expose();
         let after = |start: usize, ends: &[u8]| text[start..].split(|byte| ends.contains(byte)).next();
@@ -99,14 +104,14 @@ impl Value {
             };
             in_quotes(rest).or_else(word).map(<[u8]>::to_vec)
         };
-        Self::distinctive(
-            &assigned()
-                .filter(|_| memmem::find(text, b"://").is_none())
-                .or_else(in_url)
-                .or_else(assigned)
-                .or_else(|| self.unquoted().map(<[u8]>::to_vec))?
-                .into(),
-        )
+        let found = if memmem::find(text, b"://").is_some() {
+            [in_url(), assigned()]
+        } else {
+            [assigned(), in_url()]
+        };
+        let found =
+            found.into_iter().flatten().chain(self.unquoted().map(<[u8]>::to_vec)).map(SecretBytes::new);
+        Vec::from_iter(found).iter().find_map(Self::distinctive)
     }
 
     /// PowerShell's redirection writes this encoding.
@@ -130,12 +135,28 @@ impl Value {
     }
 
     pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
-        views.all().any(|view| self.is_in_bytes(view))
+        let bytes = self.0.expose();
+        let escaped = ESCAPES
+            .iter()
+            .filter(|(byte, _)| bytes.contains(byte))
+            .map(|(byte, escape)| Self(Vec::from_iter(bytes.split(|it| it == byte)).join(*escape).into()));
+        let escaped = Vec::from_iter(escaped);
+        views.all().any(|view| [self].into_iter().chain(&escaped).any(|it| it.is_in_bytes(view)))
     }
 
     /// Whether it is `other` with a few more bytes, which are too few to make it a URL or a file.
     fn extends(&self, other: &Self) -> bool {
         self.0.expose().strip_prefix(other.0.expose()).is_some_and(|rest| (1..=4).contains(&rest.len()))
+    }
+
+    /// Whether `whole` has it between separators, and so not as the start of a longer password.
+    fn is_a_word_of(&self, Self(whole): &Self) -> bool {
+        let (part, whole) = (self.0.expose(), whole.expose());
+        let separates = |byte: Option<&u8>| {
+            byte.is_none_or(|it| it.is_ascii_whitespace() || br#""'`:@=;,&/\<>()[]{}"#.contains(it))
+        };
+        memmem::find_iter(whole, part)
+            .any(|at| separates(whole[..at].last()) && separates(whole.get(at + part.len())))
     }
 
     fn is_in_bytes(&self, bytes: &[u8]) -> bool {
@@ -281,6 +302,12 @@ pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     }
 }
 
+/// Whether `copy` [`has`] a value of `source`.
+pub(crate) fn has_any(copy: &SecretMap, source: &SecretMap) -> bool {
+    let views = Views::of(copy);
+    source.values().any(|value| has(&views, value))
+}
+
 /// The settings and the memory of the search by value.
 ///
 /// It keeps every value that it has seen of a traced Secret until it is dropped, so that a wait still knows the old
@@ -316,7 +343,7 @@ impl ValueSearch {
                     needles.ignored.insert(key.clone());
                     continue;
                 };
-                let password = value.password().map(|it| (format!("{key} (password)"), it));
+                let password = value.password().map(|it| (format!("{key}{PASSWORD_OF}"), it));
                 for pair in password.into_iter().chain([(key.clone(), value)]) {
                     needles.current.extend(is_current.then(|| pair.clone()));
                     if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
@@ -354,6 +381,11 @@ impl Needles {
         !self.old.is_empty()
     }
 
+    pub(crate) fn has_private_key(&self) -> bool {
+        let mut values = self.current.values().chain(self.old.iter().map(|(_, value)| value));
+        values.any(|it| memmem::find(it.0.expose(), b"PRIVATE KEY-----").is_some())
+    }
+
     /// Whether `text` has an old value.
     pub(crate) fn finds_old(&self, text: &[u8]) -> bool {
         self.knows_old_value() && !self.search(&[("", Views::new(text))]).old.is_empty()
@@ -372,7 +404,7 @@ impl Needles {
                     |new: &Value| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
                 let has_moved = || {
                     successor.is_some_and(|it| it.is_none_or(has_new))
-                        && self.current.values().any(|it| it == value)
+                        && self.current.iter().any(|(key, it)| it == value && !key.ends_with(PASSWORD_OF))
                 };
                 let extension = || self.current.values().find(|it| it.extends(value));
                 value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
@@ -380,9 +412,8 @@ impl Needles {
             // A template can have put this credential into a longer value of the Secret.
             let part =
                 names_credential(name).then(|| Value::distinctive(&views.plain.to_vec().into())).flatten();
-            let encloses = |whole: &Value| {
-                part.as_ref().is_some_and(|it| it != whole && it.is_in_bytes(whole.0.expose()))
-            };
+            let encloses =
+                |whole: &Value| part.as_ref().is_some_and(|it| it != whole && it.is_a_word_of(whole));
             let is_current = self.current.values().any(|value| value.is_in(views) || encloses(value));
             if self.old.iter().any(|old| is_old(old) || (!is_current && encloses(&old.1))) {
                 found.old.push((*name).to_owned());
@@ -422,6 +453,13 @@ mod tests {
         }
         for text in ["p@ss&\"w0r", "\\", "\\u12", "%", ""] {
             assert!(!password.is_in(&Views::new(text.as_bytes())), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_found_in_forms_and_with_doubled_characters() {
+        for text in ["?password=it%27s+%24ecret", "p: 'it''s $ecret'", "P=it's $$ecret"] {
+            assert!(value("it's $ecret").is_in(&Views::new(text.as_bytes())), "{text}");
         }
     }
 
@@ -473,6 +511,7 @@ mod tests {
             ("Password='s3cret; 001';Server=h", "s3cret; 001"),
             ("DSN=\"host=h password=s3cret-001\"", "s3cret-001"),
             ("\"s3cret-001\"", "s3cret-001"),
+            ("\"ab:cd@efgh1234\"", "ab:cd@efgh1234"),
             ("password=s3cret'001", "s3cret'001"),
             ("password='s3cret-001", "'s3cret-001"),
         ] {

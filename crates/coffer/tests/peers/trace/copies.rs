@@ -45,6 +45,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
         with_an_emptied_value,
         in_quotes,
         behind_a_template,
+        under_another_key_of_the_secret,
+        inside_a_probe,
         behind_the_kubernetes_provider,
         with_a_cron_job_that_lacks_its_key,
         inside_a_custom_resource,
@@ -55,7 +57,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
             scope.spawn(move || scenario(hub, spoke));
         }
     });
-    // Last, because it blocks every wait.
+    // Last, because they block every wait.
+    deleted_before_a_wait(&hub);
     beyond_the_limit_of_gzip(&hub, &spoke);
 }
 
@@ -370,9 +373,9 @@ fn behind_a_template(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     bare("template-001");
     spoke.pod(json!({"name": "bare"}), &variable(&["bare"], "REDIS_PASSWORD"));
     next_second();
-    write(hub, "rendered", "requirepass template-002", json!({}));
+    write(hub, "rendered", "requirepass template-001!", json!({}));
     assert_eq!(copies(hub, "rendered"), ["spoke Secret/bare oldValue stale"]);
-    bare("template-002");
+    bare("template-001!");
     let waiting = hub.wait("rendered", "pod bare (environment c) holds an older value");
     spoke.kubectl("delete pod bare --force");
     waiting.passes();
@@ -413,5 +416,36 @@ fn inside_a_custom_resource(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     write(hub, "inlined", "custom\"002", json!({}));
     let waiting = hub.wait("inlined", "App.example.com/shop");
     app("custom\"002");
+    waiting.passes();
+}
+
+fn under_another_key_of_the_secret(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    hub.kubectl(
+        "create secret generic twice --from-literal=a=twice-001 --from-literal=url=pg://u:twice-001@h",
+    );
+    hub.kubectl(r#"patch secret twice -p {"stringData":{"a":"twice-002"}}"#);
+    assert_eq!(copies(hub, "twice"), ["hub Secret/twice oldValue stale"]);
+}
+
+fn inside_a_probe(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "probed", "probe-001", json!({}));
+    let mut spec = variable(&[], "");
+    spoke.pod(json!({"name": "annotated", "annotations": {"check": "password: probe-001"}}), &spec);
+    spec["containers"][0]["livenessProbe"] = json!({"exec": {"command": ["ping", "-pprobe-001"]}});
+    spoke.pod(json!({"name": "probed"}), &spec);
+    write(hub, "probed", "probe-002", json!({}));
+    assert_eq!(
+        copies(hub, "probed"),
+        ["spoke Pod/annotated oldValue stale", "spoke Pod/probed oldValue stale"]
+    );
+}
+
+fn deleted_before_a_wait(hub: &Namespace<'_>) {
+    write(hub, "named-v1", "named-001", json!({}));
+    write(hub, "named-v2", "named-002", json!({}));
+    hub.pod(json!({"name": "left"}), &variable(&["named-v1"], "a"));
+    hub.kubectl("delete secret named-v1");
+    let waiting = hub.wait("named-v2", "Pod/left");
+    hub.kubectl("delete pod left --force");
     waiting.passes();
 }

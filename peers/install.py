@@ -143,7 +143,7 @@ BY_NAME = {
     "templates",
     *("schema", "codec", "rules", "kinds"),
     *("etcdutl", "load", "e2e.test", "ginkgo"),
-    *("kube-controller-manager", "kube-scheduler", "kubelet", "agnhost"),
+    *("kube-scheduler", "kubelet", "agnhost"),
     *CONDA,
     *RELEASES,
     *CRATES,

@@ -21,6 +21,8 @@ const WAITING: Selection = &[
     ("coffer/peers", "kms::field_case_k43_"),
     // The page polls, and waits for outages to end.
     ("coffer/peers", "console::"),
+    // A crashing pod has 30 seconds to recover.
+    ("coffer/peers", "restart::"),
     // etcd's leases expire in real time.
     ("store/peers", "promises::leases_end_their_keys_when_their_time_is_over"),
     ("store/peers", "registry_store::write::create_with_ttl"),

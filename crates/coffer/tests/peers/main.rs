@@ -39,6 +39,7 @@ mod readiness;
 mod release;
 mod reload;
 mod requests;
+mod restart;
 mod rotation;
 mod shutdown;
 mod storage_flags;

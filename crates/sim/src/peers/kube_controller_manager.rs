@@ -18,6 +18,14 @@ impl KubeControllerManager {
     /// # Panics
     /// When it is not installed or does not start.
     pub fn start(server: &KubeApiserver) -> Self {
+        Self::start_with(server, &[])
+    }
+
+    /// Like [`Self::start`], with more flags. They must leave the controller of service accounts enabled.
+    ///
+    /// # Panics
+    /// When it is not installed or does not start.
+    pub fn start_with(server: &KubeApiserver, flags: &[&str]) -> Self {
         let (directory, pki) = (tempfile::tempdir().expect("a directory"), server.pki());
         pki.certificate("controllers", "system:kube-controller-manager", &[], &[]);
         let mut command = Command::new(kubernetes_program("kube-controller-manager"));
@@ -26,7 +34,7 @@ impl KubeControllerManager {
         command.arg("--service-account-private-key-file").arg(pki.path("sa.key"));
         command.arg("--root-ca-file").arg(pki.path("ca.crt"));
         // The default is a system directory, which it would create.
-        command.arg("--flex-volume-plugin-dir").arg(directory.path().join("plugins"));
+        command.arg("--flex-volume-plugin-dir").arg(directory.path().join("plugins")).args(flags);
         let mut process = Process::start("kube-controller-manager", &mut command, directory.path());
         let kubectl = server.kubectl();
         process.wait_until(|| {

@@ -8,7 +8,6 @@ mod holders;
 mod monitor;
 mod projects;
 mod references;
-mod restarts;
 mod sources;
 
 use std::path::PathBuf;
@@ -40,7 +39,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     };
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(shared.operator("--install-crds"));
-    let scenarios: [(&str, Scenario); 18] = [
+    let scenarios: [(&str, Scenario); 16] = [
         ("rotation", consumers::a_rotation_is_traced_per_key),
         ("hostile", consumers::cluster_text_injects_nothing),
         ("crashing", health::crashing_pods_are_not_current_and_are_not_restarted),
@@ -57,8 +56,6 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         ("operator", sources::a_stopped_operator_and_other_owners_are_reported),
         ("record", sources::the_operator_records_when_each_key_changed),
         ("siblings", sources::waiting_covers_secrets_with_the_same_remote_key),
-        ("restart", restarts::only_stale_workloads_are_rolled),
-        ("automatic", restarts::the_operator_rolls_annotated_workloads),
     ];
     std::thread::scope(|scope| {
         for (name, scenario) in scenarios {
@@ -70,7 +67,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     });
     let all = rows(&shared.json("trace -A", 1)["secrets"], &["namespace", "name", "verdict"]);
     assert!(
-        ["restart db stale", "references db current"].iter().all(|row| all.iter().any(|it| it == row)),
+        ["rotation db stale", "references db current"].iter().all(|row| all.iter().any(|it| it == row)),
         "{all:?}"
     );
     // Last, because it makes lists of Secrets fail.

@@ -1,0 +1,297 @@
+//! `coffer operator --enable-restarts`.
+
+use coffer_sim::peers::until;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::cluster::items;
+use super::command::PERMISSIONS;
+use super::kubelet::{BAD, UNREADY};
+use super::namespace::{Moment, NEW, Namespace, OLD, SENTINEL, content, mount, next_second};
+use super::programs::{Operator, auto};
+
+const DB: &[&str] = &["secrets/db/a"];
+
+/// Creates the Secret `db`, annotated Deployments that use it, and the sentinel.
+fn deploy(ns: &Namespace<'_>, names: &[&str]) -> Moment {
+    ns.input("secrets/db");
+    for name in names {
+        let mut body = auto();
+        body["spec"]["strategy"]["type"] = "Recreate".into();
+        ns.workload(&format!("deployments/{name}"), DB, body);
+    }
+    ns.sentinel();
+    ns.settle()
+}
+
+/// Waits until the Deployment `a` has halted the change, and returns the message of its event.
+fn halt(ns: &Namespace<'_>) -> String {
+    until("the halt", || {
+        let restarted = ns.restarted();
+        assert!(restarted.iter().all(|it| it == "a"), "the bad value has reached {restarted:?}");
+        ns.event("a", "RestartHalted")
+    })
+}
+
+fn wait_for_halts(operator: &Operator<'_>, count: usize) -> Vec<String> {
+    until("the metric", || Some(operator.metric("coffer_restart_halted")).filter(|it| it.len() == count))
+}
+
+fn annotated(name: &str, value: &str) -> Value {
+    let mut body = auto();
+    body["metadata"]["annotations"][name] = value.into();
+    body
+}
+
+pub(super) fn a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change(ns: &Namespace<'_>) {
+    const FLEET: [&str; 4] = ["a", "b", "c", "d"];
+    let (start, operator) = (deploy(ns, &FLEET), ns.operator(""));
+    ns.rotate(BAD);
+    let message = halt(ns);
+    assert!(message.contains("CrashLoopBackOff"), "{message}");
+    let others = until("the event of another workload", || ns.event("d", "RestartHalted"));
+    assert!(others.contains("because Deployment/a failed"), "{others}");
+    assert_eq!(wait_for_halts(&operator, 1), [r#"{namespace="fleet",input="secret/db"} 1"#]);
+    operator.catch_up();
+    assert_eq!(FLEET.map(|it| ns.fewest_ready(it, start)), [0, 1, 1, 1]);
+
+    ns.rotate(NEW);
+    ns.wait_for(&FLEET, NEW);
+    assert_eq!(ns.turns(start), FLEET);
+    wait_for_halts(&operator, 0);
+    until("the records to be removed", || {
+        let all = ns.get("deployments");
+        items(&all["items"])
+            .all(|it| it["metadata"]["annotations"]["coffer.dev/restart"].is_null())
+            .then_some(())
+    });
+}
+
+pub(super) fn a_halt_outlasts_the_failed_workload_the_operator_and_the_history(ns: &Namespace<'_>) {
+    let (start, operator) = (deploy(ns, &["a", "b", "c"]), ns.operator(""));
+    ns.rotate(BAD);
+    halt(ns);
+    operator.catch_up();
+    ns.delete("deployments/a");
+    operator.catch_up();
+    drop(operator);
+    ns.cluster.compact();
+
+    let operator = ns.operator("");
+    wait_for_halts(&operator, 1);
+    assert_eq!(ns.restarted(), [""; 0]);
+    assert_eq!(["b", "c"].map(|it| ns.fewest_ready(it, start)), [1, 1]);
+    ns.rotate(NEW);
+    ns.wait_for(&["b", "c"], NEW);
+}
+
+pub(super) fn the_command_resumes_a_halted_change(ns: &Namespace<'_>) {
+    deploy(ns, &["a"]);
+    for object in ["deployments/b", "deployments/c"] {
+        ns.workload(object, &["secrets/db/b"], auto());
+    }
+    let (start, _operator) = (ns.settle(), ns.operator(""));
+    ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
+    halt(ns);
+    assert_eq!(
+        ns.actions("secret/db", 1),
+        ["Deployment/a failed", "Deployment/b blocked", "Deployment/c blocked"]
+    );
+    ns.restart("secret/db --exclude=deployment/a --wait", 0);
+    ns.wait_for(&["b", "c"], NEW);
+    assert_eq!(ns.turns(start), ["a", "b", "c"]);
+}
+
+pub(super) fn a_halted_change_delays_no_other(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"]);
+    ns.input("secrets/api");
+    ns.workload("deployments/both", &["secrets/db/b", "secrets/api/a"], auto());
+    ns.workload("deployments/other", &["secrets/api/a"], auto());
+    ns.settle();
+    let operator = ns.operator("");
+    ns.rotate(BAD);
+    halt(ns);
+    ns.change("secrets/api", &[("a", NEW)]);
+    ns.wait_for(&["other"], NEW);
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["a", "other"], "a restart would give `both` the halted Secret");
+}
+
+pub(super) fn secrets_that_change_together_cause_one_restart(ns: &Namespace<'_>) {
+    ["secrets/db", "secrets/smtp"].iter().for_each(|it| ns.input(it));
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/smtp/a"], auto());
+    ns.sentinel();
+    ns.settle();
+    let operator = ns.operator("--restart-delay=10s");
+    ns.rotate(NEW);
+    ns.change("secrets/smtp", &[("a", NEW)]);
+    ns.wait_for(&["a"], NEW);
+    operator.catch_up();
+    assert_eq!(items(&ns.get("replicasets?labelSelector=app=a")["items"]).count(), 2);
+}
+
+pub(super) fn a_reverted_restart_is_reported_and_not_repeated(ns: &Namespace<'_>) {
+    deploy(ns, &[]);
+    ns.workload("deployments/a", DB, auto());
+    ns.settle();
+    let operator = ns.operator("");
+    // The old pod stays, however late the owner acts.
+    ns.rotate(UNREADY);
+    until("the restart", || ns.restarted().pop());
+    // This owner removes Coffer's record too.
+    let revert = json!({"metadata": {"annotations": {"coffer.dev/restart": null}},
+        "spec": {"template": {"metadata": {"annotations": null}}}});
+    ns.patch("deployments/a", &revert);
+    ns.patch("secrets/db", &json!({"metadata": {"labels": {"touched": "yes"}}}));
+    until("the event", || {
+        assert_eq!(ns.restarted(), [""; 0], "the restart was repeated");
+        ns.event("a", "RestartReverted")
+    });
+    operator.catch_up();
+    assert_eq!(ns.restarted(), [""; 0]);
+    assert!(operator.log().contains("RestartReverted"));
+    ns.rotate(NEW);
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_write_without_a_different_value_restarts_nothing(ns: &Namespace<'_>) {
+    for name in ["labelled", "recreated"] {
+        ns.input(&format!("secrets/{name}"));
+        ns.workload(&format!("deployments/{name}"), &[&format!("secrets/{name}/a")], auto());
+    }
+    let pattern = json!({"secret.reloader.stakater.com/reload": ".*",
+        "secrets.exclude.reloader.stakater.com/reload": format!("{SENTINEL},labelled,recreated")});
+    ns.workload("deployments/pattern", &[], json!({"metadata": {"annotations": pattern}}));
+    ns.sentinel();
+    ns.settle();
+    let write = |version: &str| {
+        next_second();
+        // The manager of the values adds the label, as Helm does, so that their time moves.
+        let mut body = content("secrets/labelled", &[("a", OLD), ("b", OLD)]);
+        body["metadata"] = json!({"name": "labelled", "labels": {"chart": version}});
+        ns.cluster.send(Method::PUT, &format!("/api/v1/namespaces/{}/secrets/labelled", ns.name), &body);
+        ns.delete("secrets/recreated");
+        ns.input("secrets/recreated");
+        ns.input(&format!("secrets/sh.helm.release.v1.other.{version}"));
+        ns.cluster.compact();
+    };
+    write("v1");
+    // The delay lets the compaction come first.
+    let operator = ns.operator("--restart-delay=8s");
+    let at_its_start = ns.restarted();
+    write("v2");
+    operator.catch_up();
+    assert_eq!([at_its_start, ns.restarted()], [[""; 0]; 2]);
+    ns.change("secrets/sh.helm.release.v1.other.v2", &[("a", NEW)]);
+    assert_eq!(until("a real change", || ns.restarted().pop()), "pattern");
+}
+
+pub(super) fn a_closed_window_holds_its_workload_and_the_higher_waves(ns: &Namespace<'_>) {
+    const WINDOW: &str = "coffer.dev/restart-window";
+    deploy(ns, &[]);
+    for (name, wave) in [("a", "2"), ("b", "1"), ("c", "0")] {
+        ns.workload(&format!("deployments/{name}"), DB, annotated("coffer.dev/restart-wave", wave));
+    }
+    let hour = jiff::Timestamp::now().as_second() / 3600;
+    let window = |offset: i64| annotated(WINDOW, &format!("0 {} * * * 3h", (hour + offset) % 24));
+    ns.patch("deployments/b", &window(12));
+    let (start, operator) = (ns.settle(), ns.operator(""));
+    ns.rotate(NEW);
+    ns.wait_for(&["c"], NEW);
+    let message = until("the event", || ns.event("b", "RestartPostponed"));
+    assert!(message.contains(&format!("T{:02}:00:00Z", (hour + 12) % 24)), "{message}");
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["c"]);
+    ns.patch("deployments/b", &window(-1));
+    ns.wait_for(&["a", "b"], NEW);
+    assert_eq!(ns.turns(start), ["c", "b", "a"]);
+}
+
+pub(super) fn config_maps_cause_restarts_only_with_their_flag(ns: &Namespace<'_>) {
+    ns.input("configmaps/app");
+    ns.workload("deployments/a", &["configmaps/app/a"], auto());
+    deploy(ns, &[]);
+    let operator = ns.operator("");
+    ns.change("configmaps/app", &[("a", "ignored")]);
+    operator.catch_up();
+    assert_eq!(ns.restarted(), [""; 0]);
+    drop(operator);
+
+    let operator = ns.operator("--restart-config-maps");
+    let watch = r#"coffer_restart_watch_current{resource="configmaps"}"#;
+    until("the watch", || (operator.metric(watch) == [" 1"]).then_some(()));
+    ns.change("configmaps/app", &[("a", NEW)]);
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn only_selected_namespaces_and_secrets_cause_restarts(ns: &Namespace<'_>) {
+    let [unlabelled, ignored] =
+        ["selectors-unlabelled", "selectors-ignored"].map(|it| Namespace::create(ns.cluster, it));
+    let (all, label) = ([&unlabelled, &ignored, ns], json!({"metadata": {"labels": {"restarts": "on"}}}));
+    for it in all {
+        it.input("secrets/db");
+        it.patch("secrets/db", &label);
+        it.workload("deployments/a", DB, auto());
+    }
+    for it in [&ignored, ns] {
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
+    }
+    ns.input("secrets/unlabelled");
+    ns.workload("deployments/b", &["secrets/unlabelled/a"], auto());
+    ns.sentinel();
+    ns.patch(&format!("secrets/{SENTINEL}"), &label);
+    let _ = all.map(Namespace::settle);
+    let operator = ns.operator(
+        "--restart-namespace-selector=restarts=on --restart-ignore-namespaces=selectors-ignored \
+         --restart-resource-selector=restarts=on",
+    );
+    ns.change("secrets/unlabelled", &[("a", NEW)]);
+    all.iter().for_each(|it| it.rotate(NEW));
+    ns.wait_for(&["a"], NEW);
+    operator.catch_up();
+    assert_eq!(all.map(Namespace::restarted), [vec![], vec![], vec!["a"]]);
+}
+
+pub(super) fn only_annotated_workloads_with_a_changed_key_are_restarted(ns: &Namespace<'_>) {
+    deploy(ns, &[]);
+    let named = json!({"metadata": {"annotations": {"secret.reloader.stakater.com/reload": "d."}}});
+    ns.workload("deployments/files", &[], mount(auto()));
+    ns.workload("deployments/named", &[], named);
+    ns.workload("deployments/opted-out", DB, annotated("reloader.stakater.com/auto", "false"));
+    ns.workload("deployments/other-key", &["secrets/db/b"], auto());
+    ns.workload("deployments/plain", DB, json!({}));
+    ns.settle();
+    let operator = ns.operator("--restart-max-parallel=0");
+    ns.rotate("first");
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["files", "named"]);
+    drop(operator);
+
+    let operator = ns.operator("--restart-max-parallel=0 --restart-unannotated");
+    ns.rotate(NEW);
+    ns.wait_for(&["plain"], NEW);
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["files", "named", "plain"]);
+}
+
+pub(super) fn the_operator_evicts_within_the_budget_with_the_documented_permissions(ns: &Namespace<'_>) {
+    deploy(ns, &[]);
+    ns.quorum(auto());
+    let automatic = [
+        ("list watch", "secrets deployments statefulsets daemonsets rollouts"),
+        ("create patch", "events"),
+        // For the operator's other controllers.
+        ("list watch", "externalsecrets secretstores pushsecrets generatorstates"),
+    ];
+    let (start, user) = (ns.settle(), ns.restricted(&[&PERMISSIONS[..], &automatic].concat()));
+    let operator = user.operator("");
+    ns.rotate(NEW);
+    let message = until("the event", || ns.event("quorum", "RestartSkipped"));
+    assert!(message.contains("OnDelete"), "{message}");
+    drop(operator);
+    assert_eq!(ns.fewest_ready("quorum", start), 3);
+
+    let _operator = user.operator("--restart-evict");
+    ns.wait_for(&["quorum"], NEW);
+    assert_eq!(ns.fewest_ready("quorum", start), 2);
+}

@@ -1,0 +1,247 @@
+//! `coffer restart`.
+
+use coffer_sim::peers::until;
+use serde_json::{Value, json};
+
+use super::cluster::{items, text};
+use super::kubelet::{BAD, UNREADY};
+use super::namespace::{Moment, NEW, Namespace, OLD, mount};
+use super::programs::actions;
+
+/// The rows "the command" and "evictions" of the permissions in docs/restarts.md.
+pub(super) const PERMISSIONS: [(&str, &str); 4] = [
+    ("get", "secrets configmaps"),
+    ("list", "pods replicasets"),
+    ("list patch", "deployments statefulsets daemonsets rollouts"),
+    ("create", "pods/eviction"),
+];
+const DB: &[&str] = &["secrets/db/a"];
+
+/// Creates the Secret `db` and Deployments that use it.
+fn deploy(ns: &Namespace<'_>, names: &[&str], body: &Value) -> Moment {
+    ns.input("secrets/db");
+    for name in names {
+        ns.workload(&format!("deployments/{name}"), DB, body.clone());
+    }
+    ns.settle()
+}
+
+pub(super) fn the_command_stops_at_the_first_failure_and_repairs_that_workload_first(ns: &Namespace<'_>) {
+    let start = deploy(ns, &["a", "b", "c"], &json!({"spec": {"replicas": 2}}));
+    ns.rotate(BAD);
+    let report = ns.restart("secret/db --wait", 1);
+    assert_eq!(actions(&report), ["Deployment/a failed", "Deployment/b blocked", "Deployment/c blocked"]);
+    assert!(text(&report["workloads"][0]["message"]).contains("CrashLoopBackOff"), "{report}");
+    assert_eq!(ns.actions("secret/db", 1), actions(&report), "a second run must not pass the failure");
+    assert_eq!(ns.restarted(), ["a"]);
+
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    ns.wait_for(&["a", "b", "c"], NEW);
+    assert_eq!(ns.turns(start), ["a", "b", "c"]);
+    assert_eq!(["a", "b", "c"].map(|it| ns.fewest_ready(it, start)), [2; 3]);
+}
+
+pub(super) fn pasted_advice_keeps_a_disruption_budget_and_lets_a_job_finish(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.quorum(json!({}));
+    let job = json!({"spec": {"backoffLimit": 0, "template": {"spec": {"restartPolicy": "Never"}}}});
+    ns.workload("jobs/migration", DB, job);
+    ns.wait_for(&["migration"], OLD);
+    let start = ns.settle();
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db", 1);
+    for fix in items(&report["workloads"]).map(|it| text(&it["fix"])).filter(|it| !it.is_empty()) {
+        let output = ns.paste(fix);
+        assert_eq!(output.code, 0, "{fix}: {output:?}");
+    }
+    ns.wait_for(&["quorum"], NEW);
+    assert_eq!(["quorum", "migration"].map(|it| ns.fewest_ready(it, start)), [2, 1], "{report}");
+    assert_eq!(actions(&report), ["Job/migration inProgress", "StatefulSet/quorum manual"]);
+}
+
+pub(super) fn a_workload_that_lacks_another_secret_is_not_restarted(ns: &Namespace<'_>) {
+    ["secrets/db", "secrets/smtp", "secrets/api", "configmaps/app"].iter().for_each(|it| ns.input(it));
+    let recreate = json!({"spec": {"replicas": 2, "strategy": {"type": "Recreate"}}});
+    for (name, other) in [("a", "secrets/smtp/a"), ("b", "secrets/api/b"), ("c", "configmaps/app/a")] {
+        ns.workload(&format!("deployments/{name}"), &["secrets/db/a", other], recreate.clone());
+    }
+    ns.workload("deployments/d", DB, json!({}));
+    let start = ns.settle();
+    ns.delete("secrets/smtp");
+    ns.patch("secrets/api", &json!({"data": {"b": null}}));
+    ns.delete("configmaps/app");
+    ns.rotate(NEW);
+    assert_eq!(
+        ns.actions("secret/db", 1),
+        ["Deployment/a blocked", "Deployment/b blocked", "Deployment/c blocked", "Deployment/d restarted"]
+    );
+    ns.wait_for(&["d"], NEW);
+    assert_eq!(ns.restarted(), ["d"]);
+    assert_eq!(["a", "b", "c"].map(|it| ns.fewest_ready(it, start)), [2; 3]);
+}
+
+pub(super) fn a_rollout_past_its_progress_deadline_has_failed(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    ns.rotate(UNREADY);
+    assert_eq!(ns.actions("secret/db", 0), ["Deployment/a restarted"]);
+    assert_eq!(ns.actions("secret/db", 0), ["Deployment/a inProgress"]);
+    ns.patch("deployments/a", &json!({"spec": {"progressDeadlineSeconds": 5}}));
+    until("the deadline", || {
+        let deployment = ns.get("deployments/a");
+        let mut conditions = items(&deployment["status"]["conditions"]);
+        conditions.any(|it| it["reason"] == "ProgressDeadlineExceeded").then_some(())
+    });
+    assert_eq!(ns.actions("secret/db", 1), ["Deployment/a failed"]);
+}
+
+pub(super) fn no_pod_is_evicted_until_its_disruption_budget_allows_it(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    let partitioned = json!({"spec": {"replicas": 3, "updateStrategy": {"rollingUpdate": {"partition": 2}}}});
+    ns.workload("statefulsets/canary", DB, partitioned);
+    let budget = json!({"spec": {"minAvailable": 3, "selector": {"matchLabels": {"app": "canary"}}}});
+    ns.add("poddisruptionbudgets/canary", budget);
+    let (start, user) = (ns.settle(), ns.restricted(&PERMISSIONS));
+    ns.rotate(NEW);
+    assert_eq!(user.actions("secret/db", 1), ["StatefulSet/canary manual"]);
+    // On a busy machine, the time can run out before the first eviction.
+    until("a refused eviction", || {
+        let report = user.restart("secret/db --evict --wait --timeout=8s", 1);
+        text(&report["workloads"][0]["message"]).contains("disruption budget").then_some(())
+    });
+    assert_eq!(ns.fewest_ready("canary", start), 3);
+
+    ns.patch("poddisruptionbudgets/canary", &json!({"spec": {"minAvailable": 1}}));
+    user.restart("secret/db --evict --wait", 0);
+    ns.wait_for(&["canary"], NEW);
+    assert_eq!(ns.fewest_ready("canary", start), 2, "one at a time, although the budget allows two");
+}
+
+pub(super) fn each_kind_is_restarted_in_its_wave_with_the_documented_permissions(ns: &Namespace<'_>) {
+    ["secrets/db", "configmaps/app"].iter().for_each(|it| ns.input(it));
+    for (object, wave) in [("daemonsets/agent", "10"), ("deployments/web", "2"), ("statefulsets/queue", "-1")]
+    {
+        let body = json!({"metadata": {"annotations": {"coffer.dev/restart-wave": wave}}});
+        ns.workload(object, &["secrets/db/a", "configmaps/app/a"], body);
+    }
+    let (start, user) = (ns.settle(), ns.restricted(&PERMISSIONS));
+    ns.change("configmaps/app", &[("a", NEW)]);
+    ns.rotate(NEW);
+    assert_eq!(
+        user.actions("secret/db configmap/app --wait", 0),
+        ["DaemonSet/agent restarted", "Deployment/web restarted", "StatefulSet/queue restarted"]
+    );
+    ns.wait_for(&["agent", "web", "queue"], NEW);
+    assert_eq!(ns.turns(start), ["queue", "web", "agent"]);
+}
+
+pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", DB, json!({}));
+    ns.workload("deployments/b", &["secrets/db/b"], json!({}));
+    ns.workload("deployments/files", &[], mount(json!({})));
+    ns.settle();
+    // It may not patch, so that any write would be reported.
+    let reader = ns.restricted(&[
+        ("get list", "secrets configmaps"),
+        ("list", "pods replicasets deployments statefulsets daemonsets rollouts"),
+    ]);
+    let _history = ns.cluster.history.read_recursive();
+    ns.rotate(NEW);
+    for user in [ns, &reader] {
+        assert_eq!(
+            user.actions("secret/db --dry-run --files-read-once", 0),
+            ["Deployment/a wouldRestart", "Deployment/b notNeeded", "Deployment/files wouldRestart"]
+        );
+    }
+    assert_eq!(reader.actions("secret/db", 1)[0], "Deployment/a failed");
+    // A new annotation would raise the generation too.
+    assert!(items(&ns.get("deployments")["items"]).all(|it| it["metadata"]["generation"] == 1));
+    assert_eq!(
+        ns.actions("secret/db", 0),
+        ["Deployment/a restarted", "Deployment/b notNeeded", "Deployment/files notNeeded"]
+    );
+    assert_eq!(ns.restarted(), ["a"]);
+}
+
+pub(super) fn a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_nothing(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b", "c"], &json!({"metadata": {"labels": {"tier": "web"}}}));
+    ns.patch("deployments/a", &json!({"metadata": {"labels": {"tier": "data"}}}));
+    ns.rotate(NEW);
+    for (typo, problem) in
+        [("--exclude=deployment/bb", "does not exist"), ("-l tier=wbe", "matches no workload")]
+    {
+        let report = ns.restart(&format!("secret/db {typo}"), 1);
+        assert!(text(&report["problems"][0]).contains(problem), "{report}");
+        assert!(ns.restarted().is_empty());
+    }
+    let advice = ns.restart("-l tier=web --exclude=deployment/b --dry-run", 0);
+    assert_eq!(actions(&advice), ["Deployment/c wouldRestart"]);
+    let output = ns.paste(text(&advice["workloads"][0]["fix"]));
+    assert_eq!(output.code, 0, "{advice}: {output:?}");
+    ns.wait_for(&["c"], NEW);
+    assert_eq!(ns.restarted(), ["c"]);
+}
+
+pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
+    let other = Namespace::create(ns.cluster, "everywhere-else");
+    for it in [ns, &other] {
+        it.input("secrets/shared");
+        it.workload("deployments/a", &["secrets/shared/a"], json!({}));
+    }
+    let rotate = |word| [ns, &other].map(|it| it.change("secrets/shared", &[("a", word)]));
+    ns.settle();
+    other.settle();
+    rotate(UNREADY);
+    ns.restart("-A secret/shared --timeout=5s", 1);
+    assert_eq!([ns.restarted(), other.restarted()], [vec!["a"], vec![]]);
+    rotate(NEW);
+    let reports = ns.restart("-A secret/shared --wait", 0);
+    assert_eq!(Vec::from_iter(items(&reports["items"]).flat_map(actions)), ["Deployment/a restarted"; 2]);
+    ns.wait_for(&["a"], NEW);
+    other.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_rollout_keeps_to_its_parallelism_and_its_timeout(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b", "c", "d"], &json!({}));
+    ns.rotate(UNREADY);
+    let report = ns.restart("secret/db --max-parallel=2 --wait --timeout=5s", 1);
+    assert_eq!(
+        actions(&report),
+        [
+            "Deployment/a inProgress",
+            "Deployment/b inProgress",
+            "Deployment/c blocked",
+            "Deployment/d blocked"
+        ]
+    );
+    assert!(text(&report["problems"][0]).contains("the time ran out"), "{report}");
+    assert_eq!(ns.restarted(), ["a", "b"]);
+    ns.restart("secret/db --max-parallel=0", 0);
+    assert_eq!(ns.restarted(), ["a", "b", "c", "d"]);
+}
+
+pub(super) fn an_argo_rollout_is_restarted_through_its_own_field(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    let kind = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout", "spec": {"replicas": 1}});
+    let rollout = ns.workload("rollouts/web", DB, kind);
+    // Argo's controller would write the status and the ReplicaSet.
+    let status =
+        json!({"observedGeneration": "1", "replicas": 1, "updatedReplicas": 1, "availableReplicas": 1});
+    ns.patch("rollouts/web/status", &json!({"status": status}));
+    let owner = json!({"apiVersion": rollout["apiVersion"], "kind": "Rollout", "name": "web",
+        "uid": rollout["metadata"]["uid"], "controller": true});
+    ns.add("replicasets/web-1", json!({"metadata": {"ownerReferences": [owner]}, "spec": rollout["spec"]}));
+    ns.wait_for(&["web"], OLD);
+    ns.rotate(NEW);
+    assert_eq!(ns.actions("secret/db", 0), ["Rollout.argoproj.io/web restarted"]);
+    let spec = &ns.get("rollouts/web")["spec"];
+    assert!(text(&spec["restartAt"]).parse::<jiff::Timestamp>().is_ok(), "{spec}");
+    assert_eq!(spec["template"], rollout["spec"]["template"]);
+    assert_eq!(ns.actions("secret/db", 0), ["Rollout.argoproj.io/web inProgress"]);
+
+    ns.delete("pods");
+    ns.restart("secret/db --wait", 0);
+    ns.wait_for(&["web"], NEW);
+    assert_eq!(ns.get("rollouts/web")["spec"], *spec);
+}

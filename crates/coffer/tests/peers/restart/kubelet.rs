@@ -1,0 +1,143 @@
+//! A stand-in for the scheduler and the kubelet. It starts each container once, and never tries again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use futures::StreamExt as _;
+use http::Method;
+use k8s_openapi::api::core::v1::Pod;
+use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::{Api, Client};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use super::cluster::{items, request, text};
+
+pub(super) const NODE: &str = "n";
+/// A container with a value that ends in this crashes.
+pub(super) const BAD: &str = "bad";
+/// One with a value that ends in this runs, but never becomes ready.
+pub(super) const UNREADY: &str = "unready";
+/// Long enough for rollouts to overlap if nothing orders them.
+const START: Duration = Duration::from_millis(500);
+
+/// One version of a pod.
+#[derive(Clone)]
+pub(super) struct Sighting {
+    pub(super) namespace: String,
+    /// Its label `app`.
+    pub(super) workload: String,
+    pub(super) uid: String,
+    pub(super) is_live: bool,
+    pub(super) is_ready: bool,
+}
+
+pub(super) struct Kubelet {
+    client: Client,
+    /// Every version of every pod, in the API server's order.
+    pub(super) journal: Mutex<Vec<Sighting>>,
+    /// The values that each pod started with, by UID.
+    pub(super) given: Mutex<HashMap<String, Vec<String>>>,
+}
+
+impl Kubelet {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, journal: Mutex::default(), given: Mutex::default() }
+    }
+
+    pub(super) async fn run(self: Arc<Self>) {
+        let pods = watcher(Api::<Pod>::all(self.client.clone()), watcher::Config::default());
+        let mut events = pods.default_backoff().boxed();
+        while let Some(event) = events.next().await {
+            let (pod, exists) = match event {
+                Ok(watcher::Event::Apply(pod) | watcher::Event::InitApply(pod)) => (json!(pod), true),
+                Ok(watcher::Event::Delete(pod)) => (json!(pod), false),
+                _ => continue,
+            };
+            let metadata = &pod["metadata"];
+            let is_live = exists && metadata["deletionTimestamp"].is_null();
+            self.journal.lock().push(Sighting {
+                namespace: text(&metadata["namespace"]).to_owned(),
+                workload: text(&metadata["labels"]["app"]).to_owned(),
+                uid: text(&metadata["uid"]).to_owned(),
+                is_live,
+                is_ready: is_live && pod["status"]["containerStatuses"][0]["ready"] == true,
+            });
+            if exists {
+                tokio::spawn(self.clone().tend(pod));
+            }
+        }
+    }
+
+    /// After a conflict or a deletion, a later event follows.
+    async fn tend(self: Arc<Self>, pod: Value) {
+        while let Err(error) = self.step(&pod).await {
+            if matches!(error, kube::Error::Api(status) if [404, 409].contains(&status.code)) {
+                return;
+            }
+            tokio::time::sleep(START).await;
+        }
+    }
+
+    async fn step(&self, pod: &Value) -> kube::Result<()> {
+        let metadata = &pod["metadata"];
+        let path =
+            format!("/api/v1/namespaces/{}/pods/{}", text(&metadata["namespace"]), text(&metadata["name"]));
+        let (method, subresource, body) = if !metadata["deletionTimestamp"].is_null() {
+            (Method::DELETE, "", json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}}))
+        } else if pod["spec"]["nodeName"].is_null() {
+            (
+                Method::POST,
+                "/binding",
+                json!({"metadata": {"name": metadata["name"]}, "target": {"name": NODE}}),
+            )
+        } else if pod["status"]["containerStatuses"].is_null() {
+            tokio::time::sleep(START).await;
+            let version = json!({"resourceVersion": metadata["resourceVersion"]});
+            (Method::PATCH, "/status", json!({"metadata": version, "status": self.start(pod).await?}))
+        } else {
+            return Ok(());
+        };
+        request(&self.client, method, &format!("{path}{subresource}"), &body).await.map(drop)
+    }
+
+    /// Returns the pod's status.
+    async fn start(&self, pod: &Value) -> kube::Result<Value> {
+        let (values, now) = (self.values(pod).await?, format!("{:.0}", jiff::Timestamp::now()));
+        let has = |end: &str| values.iter().flatten().any(|value| value.ends_with(end));
+        let state = match &values {
+            None => json!({"waiting": {"reason": "CreateContainerConfigError"}}),
+            Some(_) if has(BAD) => json!({"waiting": {"reason": "CrashLoopBackOff"}}),
+            Some(_) => json!({"running": {"startedAt": now}}),
+        };
+        let is_ready = state["running"].is_object() && !has(UNREADY);
+        self.given.lock().insert(text(&pod["metadata"]["uid"]).to_owned(), values.unwrap_or_default());
+        Ok(json!({"phase": "Running", "startTime": now,
+            "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": now}],
+            "containerStatuses": [{"name": "c", "ready": is_ready, "state": state}]}))
+    }
+
+    /// Those of the container's variables, or `None` if one does not exist.
+    async fn values(&self, pod: &Value) -> kube::Result<Option<Vec<String>>> {
+        let (namespace, mut values) = (text(&pod["metadata"]["namespace"]), Vec::new());
+        for source in items(&pod["spec"]["containers"][0]["env"]).map(|variable| &variable["valueFrom"]) {
+            let (plural, reference) = match &source["secretKeyRef"] {
+                Value::Null => ("configmaps", &source["configMapKeyRef"]),
+                reference => ("secrets", reference),
+            };
+            let path = format!("/api/v1/namespaces/{namespace}/{plural}/{}", text(&reference["name"]));
+            let object = match request(&self.client, Method::GET, &path, &Value::Null).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => Value::Null,
+                result => result?,
+            };
+            let Some(value) = object["data"][text(&reference["key"])].as_str() else { return Ok(None) };
+            values.push(match plural {
+                "secrets" => String::from_utf8(BASE64_STANDARD.decode(value).expect("base64")).expect("text"),
+                _ => value.to_owned(),
+            });
+        }
+        Ok(Some(values))
+    }
+}

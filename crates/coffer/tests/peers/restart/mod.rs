@@ -1,0 +1,67 @@
+//! `coffer restart` and the operator's restarts, on kube-apiserver with upstream's workload controllers.
+//! `kubelet` runs the pods here; `cargo xtask conformance restart` uses a real one.
+
+mod automatic;
+mod cluster;
+mod command;
+mod kubelet;
+mod namespace;
+mod programs;
+
+use cluster::Cluster;
+use namespace::Namespace;
+
+type Scenario = fn(&Namespace<'_>);
+
+/// The longest come first.
+const SCENARIOS: &[(&str, Scenario)] = &[
+    ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
+    ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
+    ("resumed", automatic::the_command_resumes_a_halted_change),
+    ("independent", automatic::a_halted_change_delays_no_other),
+    ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),
+    ("together", automatic::secrets_that_change_together_cause_one_restart),
+    ("reverted", automatic::a_reverted_restart_is_reported_and_not_repeated),
+    ("same", automatic::a_write_without_a_different_value_restarts_nothing),
+    ("windows", automatic::a_closed_window_holds_its_workload_and_the_higher_waves),
+    ("config-maps", automatic::config_maps_cause_restarts_only_with_their_flag),
+    ("selectors", automatic::only_selected_namespaces_and_secrets_cause_restarts),
+    ("annotations", automatic::only_annotated_workloads_with_a_changed_key_are_restarted),
+    ("operator-role", automatic::the_operator_evicts_within_the_budget_with_the_documented_permissions),
+    ("advice", command::pasted_advice_keeps_a_disruption_budget_and_lets_a_job_finish),
+    ("missing", command::a_workload_that_lacks_another_secret_is_not_restarted),
+    ("deadline", command::a_rollout_past_its_progress_deadline_has_failed),
+    ("budget", command::no_pod_is_evicted_until_its_disruption_budget_allows_it),
+    ("waves", command::each_kind_is_restarted_in_its_wave_with_the_documented_permissions),
+    ("dry-run", command::only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing),
+    ("chosen", command::a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_nothing),
+    ("everywhere", command::all_namespaces_are_one_rollout),
+    ("limits", command::a_rollout_keeps_to_its_parallelism_and_its_timeout),
+    ("argo", command::an_argo_rollout_is_restarted_through_its_own_field),
+];
+
+/// The scenarios share one server and run at once, each in its own namespace.
+#[test]
+fn restarts_cause_no_outage_under_upstreams_controllers() {
+    let cluster = Cluster::start();
+    let failed = std::thread::scope(|scope| {
+        let threads = Vec::from_iter(SCENARIOS.iter().map(|(name, scenario)| {
+            let namespace = Namespace::create(&cluster, name);
+            let run = move || {
+                scenario(&namespace);
+                namespace.assert_no_value_is_stored_elsewhere();
+            };
+            (
+                name,
+                std::thread::Builder::new()
+                    .name((*name).to_owned())
+                    .spawn_scoped(scope, run)
+                    .expect("a thread"),
+            )
+        }));
+        Vec::from_iter(
+            threads.into_iter().filter_map(|(name, thread)| thread.join().is_err().then_some(name)),
+        )
+    });
+    assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
+}

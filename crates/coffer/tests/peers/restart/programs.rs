@@ -1,0 +1,157 @@
+//! Runs Coffer in a namespace, and checks that it prints no value.
+
+use std::cell::Cell;
+use std::process::Command;
+
+use coffer_sim::peers::{Output, Process, free_port, program, request, run, until};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::cluster::{Cluster, items, text};
+use super::namespace::{Namespace, SENTINEL, assert_no_value};
+
+impl Namespace<'_> {
+    /// Runs `coffer restart`, checks its exit code, and returns its JSON.
+    #[track_caller]
+    pub(super) fn restart(&self, arguments: &str, code: i32) -> Value {
+        let mut command = crate::quiet();
+        command.args(["restart", "-o", "json", "-vvv"]).args(arguments.split(' '));
+        command.args((!arguments.contains("-A")).then(|| format!("--namespace={}", self.name)));
+        let output = self.run(&mut command);
+        let talk = Vec::from_iter(output.stderr.lines().rev().take(5));
+        assert_eq!(output.code, code, "restart {arguments}: {}{talk:#?}", output.stdout);
+        serde_json::from_str(&output.stdout).expect("JSON")
+    }
+
+    /// `KIND/NAME ACTION` for each workload of [`Self::restart`].
+    #[track_caller]
+    pub(super) fn actions(&self, arguments: &str, code: i32) -> Vec<String> {
+        actions(&self.restart(arguments, code))
+    }
+
+    /// Runs a printed command in a shell that has `coffer` and `kubectl`.
+    pub(super) fn paste(&self, line: &str) -> Output {
+        let home = tempfile::tempdir().expect("a directory");
+        for (name, target) in
+            [("coffer", crate::quiet().get_program().into()), ("kubectl", program("kubectl"))]
+        {
+            std::os::unix::fs::symlink(target, home.path().join(name)).expect("a link");
+        }
+        self.run(Command::new("/bin/sh").args(["-c", line]).env("PATH", home.path()).env("HOME", home.path()))
+    }
+
+    fn run(&self, command: &mut Command) -> Output {
+        let output = run(command.env("KUBECONFIG", &self.kubeconfig));
+        assert_no_value("the output", &format!("{}{}", output.stdout, output.stderr));
+        output
+    }
+
+    /// The namespace as seen by a user who may only use these verbs on these resources, and recognize a Standby.
+    pub(super) fn restricted(&self, permissions: &[(&str, &str)]) -> Self {
+        let rule = |(verbs, resources): &(&str, &str)| {
+            let [verbs, resources] = [verbs, resources].map(|it| Vec::from_iter(it.split(' ')));
+            json!({"apiGroups": ["*"], "verbs": verbs, "resources": resources})
+        };
+        let mut standby = rule(&("get", "configmaps"));
+        standby["resourceNames"] = json!(["etcd-sync"]);
+        let (user, server) = (self.name, &self.cluster.server);
+        let own: Value = permissions.iter().map(rule).collect();
+        for (name, rules) in [(self.name, own), ("kube-public", json!([standby]))] {
+            let namespace = Self { name, ..self.clone() };
+            namespace.add(&format!("roles/{user}"), json!({"rules": rules}));
+            let binding = json!({"roleRef": {"kind": "Role", "name": user}, "subjects": [{"kind": "User", "name": user}]});
+            namespace.add(&format!("rolebindings/{user}"), binding);
+            let question = ["auth", "can-i", "get", "configmaps/etcd-sync", "-n", name, "--as", user];
+            until("the role", || (server.kubectl().run(&question).code == 0).then_some(()));
+        }
+        server.pki().certificate(user, user, &[], &[]);
+        Self { kubeconfig: server.pki().kubeconfig(user, server.url()), ..self.clone() }
+    }
+
+    /// Creates the Deployment and the Secret for [`Operator::catch_up`].
+    pub(super) fn sentinel(&self) {
+        self.input(&format!("secrets/{SENTINEL}"));
+        self.workload(&format!("deployments/{SENTINEL}"), &[&format!("secrets/{SENTINEL}/a")], auto());
+    }
+
+    /// Starts an operator that restarts without pauses, for this namespace unless `flags` select namespaces.
+    /// It needs the [`Self::sentinel`].
+    pub(super) fn operator(&self, flags: &str) -> Operator<'_> {
+        let (mut command, port) = (crate::quiet(), free_port());
+        command.args(["operator", "-v", "--live-addr=0", &format!("--metrics-addr=127.0.0.1:{port}")]);
+        command.args(["--enable-restarts", "--restart-interval=0s", "--restart-cooldown=0s"]);
+        command.args((!flags.contains("--restart-delay")).then_some("--restart-delay=1s"));
+        command.args(
+            (!flags.contains("--restart-namespace-selector")).then(|| format!("--namespace={}", self.name)),
+        );
+        command.args(flags.split_whitespace()).env("KUBECONFIG", &self.kubeconfig);
+        let directory = tempfile::tempdir().expect("a directory");
+        let process = Process::start("operator", &mut command, directory.path());
+        let operator =
+            Operator { namespace: self, process, port, changes: Cell::new(0), _directory: directory };
+        // Until its watch runs, only the history proves the sentinel's change.
+        let _history = self.cluster.history.read_recursive();
+        operator.catch_up();
+        operator
+    }
+}
+
+/// Dropping it kills it, as a crash would.
+pub(super) struct Operator<'a> {
+    namespace: &'a Namespace<'a>,
+    process: Process,
+    port: u16,
+    changes: Cell<u32>,
+    _directory: TempDir,
+}
+
+impl Operator<'_> {
+    /// Changes the sentinel's Secret and waits for its new pod. By then, the operator has seen all earlier writes.
+    pub(super) fn catch_up(&self) {
+        let word = format!("{}-{}", self.process.id(), self.changes.replace(self.changes.get() + 1));
+        self.namespace.change(&format!("secrets/{SENTINEL}"), &[("a", &word)]);
+        self.namespace.wait_for(&[SENTINEL], &word);
+    }
+
+    /// The samples of a metric, without its name.
+    pub(super) fn metric(&self, name: &str) -> Vec<String> {
+        let page = request(&format!("http://127.0.0.1:{}", self.port), "GET", "/metrics", &[], "");
+        let page = page.expect("metrics").body;
+        assert_no_value("the metrics", &page);
+        page.lines().filter_map(|line| line.strip_prefix(name)).map(str::to_owned).collect()
+    }
+
+    pub(super) fn log(&self) -> String {
+        self.process.log()
+    }
+}
+
+impl Drop for Operator<'_> {
+    #[expect(clippy::print_stderr, reason = "a failed scenario shows what its operator did")]
+    fn drop(&mut self) {
+        self.process.kill();
+        let log = self.log();
+        if !std::thread::panicking() {
+            return assert_no_value("the operator's log", &log);
+        }
+        eprintln!("The operator of {}:\n{log}", self.namespace.name);
+    }
+}
+
+/// Installs the CRDs that the operator watches.
+pub(super) fn install_crds(cluster: &Cluster) {
+    let (mut command, directory) = (crate::quiet(), tempfile::tempdir().expect("a directory"));
+    command.args(["operator", "--install-crds", "--live-addr=0", "--metrics-addr=0"]);
+    let process =
+        Process::start("operator", command.env("KUBECONFIG", cluster.server.kubeconfig()), directory.path());
+    until("the CRDs", || process.log().contains("until Ctrl-C").then_some(()));
+}
+
+pub(super) fn actions(report: &Value) -> Vec<String> {
+    items(&report["workloads"]).map(|it| format!("{} {}", text(&it["name"]), text(&it["action"]))).collect()
+}
+
+/// The body of a workload that asks for automatic restarts.
+pub(super) fn auto() -> Value {
+    json!({"metadata": {"annotations": {"reloader.stakater.com/auto": "true"}}})
+}

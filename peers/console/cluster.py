@@ -14,6 +14,8 @@ from urllib.parse import urlsplit
 
 Json = dict[str, Any]
 
+# Generous, because the tests share their cores.
+TIMEOUT_SECONDS = 120
 GROUPS = {
     "customresourcedefinitions": ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
     "safes": ("example.com/v1", "Safe"),
@@ -100,6 +102,18 @@ class Cluster:
     def replace(self, namespace: str, old: str, new: str) -> None:
         self.replica(namespace, new)
         self.send("DELETE", namespace, f"pods/{old}", {"gracePeriodSeconds": 0})
+
+    def await_restart(self, namespace: str, name: str) -> None:
+        deadline, path = time.monotonic() + TIMEOUT_SECONDS, f"deployments/{name}"
+        while "annotations" not in self.send("GET", namespace, path, {})["spec"]["template"]["metadata"]:
+            assert time.monotonic() < deadline, f"{name} was not restarted"
+            time.sleep(0.2)
+
+    def finish_rollout(self, namespace: str, name: str) -> None:
+        generation = self.send("GET", namespace, f"deployments/{name}", {})["metadata"]["generation"]
+        counts = dict.fromkeys(["replicas", "updatedReplicas", "readyReplicas", "availableReplicas"], 1)
+        status = counts | {"observedGeneration": generation}
+        self.send("PATCH", namespace, f"deployments/{name}/status", {"status": status})
 
     def kubeconfig(self, user: str, namespace: str = "default", url: str = "") -> Path:
         cluster = {"server": url or self.url, "certificate-authority": str(self.pki / "ca.crt")}

@@ -12,8 +12,9 @@ import health
 import pages
 import rotation
 import scale
+from cluster import TIMEOUT_SECONDS
 from playwright.sync_api import expect, sync_playwright
-from stage import TIMEOUT_SECONDS, Stage
+from stage import Stage
 
 OFFLINE = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-proxy-server"]
 

@@ -187,7 +187,9 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         page.goto(demo.link())
         expect(stage.badge("pod web")).to_have_text("stale")
         stage.shot("demo")
-        stage.shell(stage.copy("kubectl replace"))
+        stage.shows("no controller would replace this pod")
+        other = Path(demo.printed(r"(?<=KUBECONFIG=)\S+"))
+        stage.shell("kubectl get pod web -o json | kubectl replace --force -f -", other)
         expect(stage.badge("workload Pod/web")).to_have_text("current")
         page.get_by_role("link", name="Keys").click()
         stage.shell(stage.copy("coffer keys rotate"))
@@ -196,7 +198,6 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         expect(page.locator("#peer h2")).to_contain_text("not paired")
         expect(page.locator("#audit tr", has_text="key_1").first).to_contain_text("good")
         stage.shot("keys")
-        other = Path(demo.printed(r"(?<=KUBECONFIG=)\S+"))
         with stage.coffer(f"ui --peer-kubeconfig={other}", stage.admin) as console:
             page.goto(console.link().replace("#/", "#/keys"))
             expect(page.locator("#peer h2")).to_contain_text("Other site: Active")

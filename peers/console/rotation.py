@@ -70,12 +70,13 @@ def follow(stage: Stage) -> None:
     expect(stage.badge("workload Deployment/reports")).to_have_text("presumed current")
     report = json.loads(stage.shell("coffer trace -n shop secret/db --kubelet-sync-period=1s -o json; test $? = 1"))
     fixes = [finding["fix"] for finding in report["findings"]]
-    assert fixes == [f"kubectl rollout restart -n shop deployment/{name}" for name in ["checkout", "orders"]], fixes
+    assert fixes == ["coffer restart -n shop secret/db --wait"] * 2, fixes
     expect(page.locator("#findings code")).to_have_text(fixes)
 
     next_second()
     replacements = list(PODS.items())
-    stage.shell(stage.copy("deployment/checkout"))
+    restart = stage.start(stage.copy("coffer restart"))
+    cluster.await_restart("shop", "checkout")
     for old, new in replacements[:2]:
         cluster.replace("shop", old, new)
     stage.shows("3 of 6 pods up to date")
@@ -90,9 +91,13 @@ def follow(stage: Stage) -> None:
     expect(page.locator(".behind .line")).to_have_text("staleDeployment/checkout, Deployment/orders")
     stage.shot("rotation", until="#path")
 
-    stage.shell(stage.copy("deployment/orders"))
-    for old, new in replacements[2:]:
+    cluster.replace("shop", *replacements[2])
+    cluster.finish_rollout("shop", "checkout")
+    cluster.await_restart("shop", "orders")
+    for old, new in replacements[3:]:
         cluster.replace("shop", old, new)
+    cluster.finish_rollout("shop", "orders")
+    assert restart.result().count("restarted") == 2
     expect(verdict).to_have_text("current")
     page.get_by_role("link", name="Show 6 current pods").click()
     expect(page.locator(".pod .badge")).to_have_text([re.compile("current$")] * 6)

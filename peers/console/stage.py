@@ -9,16 +9,15 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Literal
 
-from cluster import Cluster
+from cluster import TIMEOUT_SECONDS, Cluster
 from playwright.sync_api import Error, Locator, Page, Request, expect
 
 # Every Secret value contains this.
 CANARY = "canary0value0of0the0console"
-# Generous, because the tests share their cores.
-TIMEOUT_SECONDS = 120
 
 
 def canary_forms() -> list[str]:
@@ -89,13 +88,18 @@ class Stage:
 
     def shell(self, line: str, kubeconfig: Path | None = None) -> str:
         environment = self.environment(kubeconfig or self.admin)
-        result = subprocess.run(["sh", "-c", line], env=environment, capture_output=True, text=True, check=False)
+        command = ["timeout", str(3 * TIMEOUT_SECONDS), "sh", "-c", line]
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
         assert result.returncode == 0, (line, result.stdout, result.stderr)
         return result.stdout
 
+    def start(self, line: str) -> Future[str]:
+        """Runs `shell` in the background."""
+        return ThreadPoolExecutor(1).submit(self.shell, line)
+
     def copy(self, text: str) -> str:
         """Copies the command that contains `text` with its button."""
-        self.page.locator(".command", has_text=text).get_by_role("button").click()
+        self.page.locator(".command", has_text=text).first.get_by_role("button").click()
         expect(self.page.locator("#toast")).to_have_text("Copied")
         copied: str = self.page.evaluate("navigator.clipboard.readText()")
         assert text in copied, copied

@@ -170,7 +170,8 @@ fn a_stale_sub_path_and_a_silent_node_are_told() {
     assert_eq!(told.code, 1);
     assert!(told.stdout.contains(&format!("pod far has volume v at {root}/")), "{}", told.stdout);
     assert!(
-        told.stdout.contains("pod web (subPath app v/password) holds an older value: restart it"),
+        told.stdout.contains("pod web (subPath app v/password) holds an older value")
+            && told.stdout.contains("no controller would replace this pod"),
         "{}",
         told.stdout
     );

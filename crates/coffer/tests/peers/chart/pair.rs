@@ -83,6 +83,8 @@ fn the_operator_and_restarts_idle_on_a_standby() {
     let server = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
     let kubectl = server.kubectl();
     kubectl.ok(&["create", "secret", "generic", "db", "-n=default", "--from-literal=a=b"]);
+    kubectl.ok(&["create", "deployment", "web", "-n=default", "--image=app"]);
+    kubectl.ok(&["annotate", "deployment/web", "-n=default", "secret.reloader.stakater.com/reload=db"]);
     kubectl.ok(&["create", "configmap", "etcd-sync", "-n=kube-public"]);
     let coffer = |line: &str| {
         let mut command = quiet();

@@ -75,7 +75,7 @@ pub(super) fn cluster_text_injects_nothing(ns: &Namespace<'_>) {
         }
     }
     let fix = rows(&ns.json("trace db", 1)["workloads"], &["fix"]).remove(0);
-    let script = format!("kubectl() {{ printf '%s|' \"$@\"; }}; {fix}");
+    let script = format!("coffer() {{ printf '%s|' \"$@\"; }}; {fix}");
     let words = run(std::process::Command::new("sh").args(["-c", &script])).stdout;
-    assert_eq!(words, format!("rollout|restart|-n|hostile|statefulset/{SHELL} |"));
+    assert_eq!(words, "restart|-n|hostile|secret/db|--wait|");
 }

@@ -7,22 +7,19 @@ measures `coffer monitor` once.
 """
 
 import argparse
-import http.client
 import json
 import os
-import ssl
 import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
-from urllib.parse import urljoin
 
 import monitor
 import operators
+from api import connect
 
 PER_NAMESPACE = 100
 RUNS = 3
@@ -51,23 +48,6 @@ def pod(name: str, node: str) -> dict[str, Any]:
     }
     volumes = [{"name": "credentials", "secret": {"secretName": name}}]
     return {"metadata": {"name": name}, "spec": {"nodeName": node, "containers": [container], "volumes": volumes}}
-
-
-def connect(pki: str, port: int) -> Callable[..., Any]:
-    """Returns a function that sends one request. A relative path is in the core group."""
-    context = ssl.create_default_context(cafile=f"{pki}/ca.crt")
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    context.load_cert_chain(f"{pki}/admin.crt", f"{pki}/admin.key")
-    connection = http.client.HTTPSConnection("127.0.0.1", port, context=context)
-
-    def send(path: str, body: dict[str, Any], method: str = "POST") -> Any:
-        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        connection.request(method, urljoin("/api/v1/", path), json.dumps(body).encode(), {"Content-Type": kind})
-        response = connection.getresponse()
-        assert response.status < 300, response.read()
-        return json.load(response)
-
-    return send
 
 
 def fill(pki: str, port: int, numbers: range) -> None:

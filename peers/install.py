@@ -137,6 +137,7 @@ PROGRAMS = {
     "external-secrets": ("go/external-secrets", EXTERNAL_SECRETS, "-s -w"),
     "external-secrets.test": ("go/external-secrets", f"{EXTERNAL_SECRETS}/pkg/controllers/externalsecret", "-s -w"),
     "ginkgo": ("go/kubernetes", "github.com/onsi/ginkgo/v2/ginkgo", "-s -w"),
+    "reloader": ("go/reloader", "github.com/stakater/Reloader", "-s -w"),
 }
 # Only for benchmarks, for `cargo xtask generate` and for `cargo xtask conformance`: installed when named.
 BY_NAME = {
@@ -149,7 +150,7 @@ BY_NAME = {
     *CRATES,
     "slapd",
     *("etcd-3.4", "etcd-3.5", "etcd-3.6", "containerd", "docker-registry"),
-    *("external-secrets", "external-secrets.test"),
+    *("external-secrets", "external-secrets.test", "reloader"),
     *SDKS,
     *("goiardi", "dvls-sdk", "ovh-sdk", "onepassword-sdk"),
     *("beyondtrust-sdk", "secretserver-sdk"),
@@ -395,8 +396,9 @@ def go_version(go):
 
 
 def wanted_go():
-    """The newest that a module asks for."""
-    lines = (line for path in HERE.glob("go/**/go.mod") for line in path.read_text().splitlines())
+    """The newest that a module asks for, except Reloader's: GO_WHEEL is too old for it, and no test needs it."""
+    modules = (path for path in HERE.glob("go/**/go.mod") if path.parent.name != "reloader")
+    lines = (line for path in modules for line in path.read_text().splitlines())
     return max(numbers(line) for line in lines if line.startswith(("go ", "toolchain ")))
 
 

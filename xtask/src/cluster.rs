@@ -289,10 +289,14 @@ fn debs() -> anyhow::Result<PathBuf> {
 }
 
 /// The process that holds the network and mount namespaces.
-struct Holder(std::process::Child);
+pub(crate) struct Holder(std::process::Child);
 
 impl Holder {
-    fn start() -> anyhow::Result<Self> {
+    pub(crate) fn id(&self) -> u32 {
+        self.0.id()
+    }
+
+    pub(crate) fn start() -> anyhow::Result<Self> {
         let child = Command::new("unshare")
             .args(["--net", "--mount", "sleep", "infinity"])
             .stdin(Stdio::null())

@@ -25,6 +25,7 @@ mod peers;
 mod pki;
 // A link to the file in coffer-sim: a dependency on that crate would build the store before any task could start.
 mod port;
+mod restart;
 mod tasks;
 mod templates;
 mod test;

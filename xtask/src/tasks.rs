@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::cluster::Maker;
 use crate::{
     api, arrows, bench, chart, citations, cluster, conformance, crds, deny, dist, fuzz, generate, keys,
-    kubernetes, lint, node, peers, templates, test, trace,
+    kubernetes, lint, node, peers, restart, templates, test, trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -149,6 +149,11 @@ pub(crate) enum Conformance {
     },
     /// Compare trace's verdicts with what containers hold on the upstream kubelet (needs root)
     Trace,
+    /// Roll a wrong and a right password on the upstream kubelet, and compare with Reloader (needs root)
+    Restart {
+        /// Run only this part
+        part: Option<restart::Part>,
+    },
     /// Run the unmodified External Secrets Operator and its controller suite on Coffer
     Operator,
     /// Record the golden templates, regular expressions and gjson paths again, and test them
@@ -238,6 +243,11 @@ pub(crate) enum Bench {
         /// Numbers of Secrets and pods; defaults to 1000 and 10000
         sizes: Vec<NonZeroU32>,
     },
+    /// Compare the cost of automatic restarts with Reloader's (needs root)
+    Restart {
+        /// Numbers of Secrets, with as many ConfigMaps and a fifth as many workloads; defaults to 1000 and 10000
+        sizes: Vec<NonZeroU32>,
+    },
     /// Compare CEL compilation and evaluation with upstream; measure hostile rules
     Cel,
     /// Compare writes under 50 policies and 64 match conditions with kube-apiserver
@@ -314,6 +324,7 @@ impl Conformance {
             Self::Keys(choice) => keys::rotation(&choice),
             Self::Clients { changes } => conformance::clients(changes),
             Self::Trace => trace::conformance(),
+            Self::Restart { part } => restart::conformance(part),
             Self::Operator => conformance::operator(),
             Self::Templates => templates::conformance(),
             Self::Providers { names } => conformance::providers(&borrow(&names)),
@@ -342,6 +353,7 @@ impl Bench {
             Self::Transform => bench::transform(),
             Self::Template => templates::bench(),
             Self::Trace { sizes } => trace::bench(&sizes),
+            Self::Restart { sizes } => restart::bench(&sizes),
             Self::Cel => bench::cel(),
             Self::Admission => bench::admission(),
             Self::Operator { sizes } => bench::operator(&sizes),

@@ -7,6 +7,7 @@ the idle work until the program is quiet again and, for Coffer, watching the res
 
 import argparse
 import os
+import re
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +19,7 @@ from restarters import Restarter, coffer, install_crds, reloader
 from workloads import Workload, administrator, content, pod_spec
 
 PER_NAMESPACE, OBJECTS_PER_WORKLOAD = 100, 5
-UNUSED_CHANGES, USED_CHANGES = 100, 10
+UNUSED_CHANGES, USED_CHANGES = 100, 20
 # Seconds without a request after which a program has finished its work.
 QUIET = 5
 TIMEOUT = 600
@@ -26,6 +27,7 @@ MEMORY_MIB = 100
 # The factor by which the cost of a change may grow from the smallest size to the largest.
 CONSTANT = 1.25
 PLURALS = ["secrets", "configmaps"]
+RESTART = re.compile(rb'/deployments/[^"]+","verb":"patch"')
 RESTARTS, MEMORY = "restarts at start-up", "peak memory (MiB)"
 
 
@@ -59,17 +61,24 @@ class Meter:
         self.audit = Path(os.environ["CLUSTER"], "audit.log")
         self.nanoseconds, self.offset = 0, self.audit.stat().st_size
 
+    def new(self) -> bytes:
+        with self.audit.open("rb") as file:
+            file.seek(self.offset)
+            return file.read()
+
     def read(self, restarter: Restarter) -> tuple[float, int]:
         """Waits until the program is quiet. Returns the milliseconds of CPU and the requests since the last call."""
 
         def is_quiet() -> bool:
             assert restarter.process.poll() is None, restarter.log()
+            # Coffer would watch such a restart until its deadline.
+            assert not RESTART.search(self.new()[unread:]), "a workload was restarted without a change"
             return QUIET < time.time() - max(called, self.audit.stat().st_mtime)
 
-        called = time.time()
+        called, unread = time.time(), len(self.new())
         wait("the end of the requests", is_quiet)
         before, self.nanoseconds = self.nanoseconds, cpu_nanoseconds(restarter.process.pid)
-        requests = self.audit.read_bytes()[self.offset :]
+        requests = self.new()
         self.offset += len(requests)
         return (self.nanoseconds - before) / 1e6, requests.count(b"\n")
 
@@ -88,6 +97,8 @@ def change(send: Callable[..., object], namespace: str, name: str, turn: int) ->
 def restart(workload: Workload, turn: int) -> None:
     send = administrator()
     change(send, workload.namespace, workload.name, turn)
+    # A pod from the second of a change may hold the older value, so Coffer would restart it at its next start.
+    time.sleep(1)
     wait("the restart", partial(workload.is_restarted, send))
     workload.roll(send, send(workload.path, None, "GET"))
     wait("its end", lambda: "coffer.dev/restart" not in send(workload.path, None, "GET")["metadata"]["annotations"])
@@ -141,7 +152,9 @@ def main() -> None:
         results.append(ours)
     for what in (it for it in results[0] if "change" in it and len(sizes) > 1):
         first, last = results[0][what], results[-1][what]
-        print(f"Coffer, {what}: {first:.2f} to {last:.2f}  <= {CONSTANT}x {verdict(last <= CONSTANT * first)}")
+        # A periodic request can fall among the changes that need none.
+        holds = round(last, 1) <= CONSTANT * first
+        print(f"Coffer, {what}: {first:.2f} to {last:.2f}  <= {CONSTANT}x {verdict(holds)}")
     raise SystemExit("Coffer restarted a workload at start-up" if any(it[RESTARTS] for it in results) else 0)
 
 

@@ -122,6 +122,8 @@ struct Tally {
     started: BTreeMap<ObjectRef, String>,
     /// Those of the latest round.
     statuses: BTreeMap<ObjectRef, Status>,
+    /// Whether a workload that was in trouble has been reverted, deleted or scaled down.
+    is_stopped: bool,
 }
 
 impl Command<'_> {
@@ -184,8 +186,13 @@ impl Command<'_> {
             return Ok(vec![Report::new(&it.namespace, Vec::new(), vec![problem])]);
         }
         let asked_at = evidence.iter().map(|it| it.inventory.now.as_second()).min().or(Some(0));
-        let rules =
-            Rules { asked_at, evict: request.evict, max_parallel: request.max_parallel, ..Rules::default() };
+        let rules = Rules {
+            asked_at,
+            spans_namespaces: request.namespace.is_empty(),
+            evict: request.evict,
+            max_parallel: request.max_parallel,
+            ..Rules::default()
+        };
         let engine = Engine::new(Api::new(self.client.clone()), clock.clone(), rules);
         let (mut tally, mut shown, mut unhindered) = (Tally::default(), BTreeMap::new(), begun);
         let (mut error, mut round_began) = (None, begun);
@@ -279,6 +286,13 @@ impl Command<'_> {
             engine.advance(&members).await
         };
         tally.statuses.clear();
+        if let Some(halt) =
+            round.stopped.filter(|_| !round.statuses.iter().any(|it| matches!(it, Status::Failed(_))))
+        {
+            let problem = format!("the restart of {} ended before it had worked: {}", halt.by, halt.reason);
+            tally.problems.values_mut().take(1).for_each(|problems| problems.push(problem.clone()));
+            tally.is_stopped = true;
+        }
         for (member, status) in members.iter().zip(round.statuses) {
             let object = &member.controller.object;
             if matches!(status, Status::Started(_)) {
@@ -421,7 +435,8 @@ impl Tally {
                 Status::Started(true) | Status::Rolling(_, true) | Status::Retrying(_) | Status::Deferred(_)
             )
         });
-        !any(|it| matches!(it, Status::Failed(_)))
+        !self.is_stopped
+            && !any(|it| matches!(it, Status::Failed(_)))
             && (has_work || (is_rolling && (wait || any(|it| matches!(it, Status::Waiting(_))))))
     }
 }

@@ -128,6 +128,12 @@ impl Controller {
         ObjectKey::new(self.object.namespace.clone().unwrap_or_default(), &self.object.name)
     }
 
+    /// `KIND/NAME`, or `NAMESPACE:KIND/NAME`.
+    pub(super) fn name(&self, with_namespace: bool) -> String {
+        let namespace = self.object.namespace.as_ref().filter(|_| with_namespace);
+        format!("{}{}", namespace.map(|it| format!("{it}:")).unwrap_or_default(), self.object)
+    }
+
     /// The subject of its events.
     pub(super) fn reference(&self) -> events::Reference {
         let ObjectKey { namespace, name } = self.key();

@@ -43,7 +43,10 @@ pub(super) enum Status {
 pub(super) struct Round {
     /// One for each member.
     pub(super) statuses: Vec<Status>,
+    /// The final halts of automatic restarts.
     pub(super) halted: BTreeSet<Input>,
+    /// That of a command.
+    pub(super) stopped: Option<Halt>,
 }
 
 pub(super) struct Engine {
@@ -54,11 +57,20 @@ pub(super) struct Engine {
     written: Mutex<HashMap<String, Record>>,
     /// By the monotonic clock.
     last_start: Mutex<Option<Duration>>,
+    /// Of a command.
+    last_halt: Mutex<Option<Halt>>,
 }
 
 impl Engine {
     pub(super) fn new(api: Api, clock: Arc<dyn Clock>, rules: Rules) -> Self {
-        Self { api, clock, rules, written: Mutex::default(), last_start: Mutex::default() }
+        Self {
+            api,
+            clock,
+            rules,
+            written: Mutex::default(),
+            last_start: Mutex::default(),
+            last_halt: Mutex::default(),
+        }
     }
 
     /// Call this when a workload has been deleted.
@@ -77,7 +89,7 @@ impl Engine {
     /// What [`Self::advance`] would do if every restart succeeded.
     pub(super) async fn preview(&self, members: &[Member<'_>]) -> Round {
         let assessed = self.assess(members);
-        let seats = lanes::seats(&self.rules, members, &assessed);
+        let seats = lanes::seats(&self.rules, members, &assessed, None);
         let mut statuses = Vec::new();
         for ((member, seat), order) in members.iter().zip(&seats).zip(machine::decide(&seats, 0).orders) {
             statuses.push(match seat.stage {
@@ -91,12 +103,12 @@ impl Engine {
                 _ => status(member, &seat.stage, order, None),
             });
         }
-        Round { statuses, halted: BTreeSet::new() }
+        Round { statuses, halted: BTreeSet::new(), stopped: None }
     }
 
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
         let assessed = self.assess(members);
-        let mut seats = lanes::seats(&self.rules, members, &assessed);
+        let mut seats = lanes::seats(&self.rules, members, &assessed, self.last_halt.lock().as_ref());
         let mut acted = BTreeMap::new();
         // A workload that turns out to be stuck gives its place to the next.
         let plan = loop {
@@ -108,8 +120,8 @@ impl Engine {
             let (member, seat) = (&members[index], &mut seats[index]);
             match self.act(member, &seat.stage, assessed[index].1.as_ref()).await {
                 Ok(status) => {
-                    if matches!(seat.stage, Stage::Due { .. }) {
-                        seat.restarted = Some(member.now);
+                    if matches!(status, Status::Started(_)) {
+                        (seat.restarted, seat.doubt) = (Some(member.now), None);
                     }
                     seat.stage = Stage::Rolling(String::new(), None);
                     acted.insert(index, status);
@@ -127,8 +139,15 @@ impl Engine {
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
             );
         }
-        let input = |lane: Lane<'_>| if let Lane::Input(input) = lane { Some(input.clone()) } else { None };
-        Round { statuses, halted: plan.halts.into_keys().filter_map(input).collect() }
+        let mut round = Round { statuses, halted: BTreeSet::new(), stopped: None };
+        *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
+        for (lane, halt) in plan.halts.into_iter().filter(|(_, halt)| !halt.provisional) {
+            match lane {
+                Lane::Input(input) => drop(round.halted.insert(input.clone())),
+                Lane::Command => round.stopped = Some(halt),
+            }
+        }
+        round
     }
 
     fn assess<'a>(&self, members: &[Member<'a>]) -> Vec<(Stage<'a>, Option<Attempt>)> {

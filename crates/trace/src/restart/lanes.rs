@@ -2,17 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::halts::Recorded;
 use super::machine::{Lane, Seat};
 use super::member::Member;
+use super::progress;
 use super::record::{self, Attempt, Halt, Pending, Record};
 use super::stage::{Hindrance, Rules, Stage};
 use crate::Input;
 
-/// One seat for each member. `assessed` has their results of [`stage::of`](super::stage::of).
+/// One seat for each member. `assessed` has their results of [`stage::of`](super::stage::of). A command records no
+/// halt, so it passes that of its last round.
 pub(super) fn seats<'s>(
     rules: &Rules,
     members: &'s [Member<'_>],
     assessed: &'s [(Stage<'_>, Option<Attempt>)],
+    last_halt: Option<&Halt>,
 ) -> Vec<Seat<'s>> {
     let attempts = assessed.iter().filter_map(|(_, attempt)| attempt.as_ref());
     let open: BTreeSet<&Input> =
@@ -20,38 +24,69 @@ pub(super) fn seats<'s>(
     let seat = |(member, (stage, attempt)): (&'s Member<'_>, &'s (Stage<'_>, Option<Attempt>))| {
         let controller = member.controller;
         let mut seat = Seat {
-            name: controller.object.to_string(),
+            name: controller.name(rules.spans_namespaces),
             stage: stage.clone(),
             wave: controller.schedule.wave.unwrap_or_default(),
             restarted: attempt.as_ref().map(|it| it.started).or(controller.restarted_at),
-            wants: BTreeSet::from([Lane::Command]),
-            carries: BTreeSet::from([Lane::Command]),
-            changed: member.changes.iter().map(|(input, it)| (Lane::Input(input), it.changed)).collect(),
+            doubt: attempt.as_ref().and_then(|it| progress::doubt(member, it)),
+            wants: BTreeSet::new(),
+            carries: BTreeMap::new(),
+            proven: BTreeMap::new(),
+            changed: BTreeMap::new(),
             halts: BTreeMap::new(),
         };
-        let pending = controller.record.pending.iter();
-        let mut halts = pending.filter_map(|(input, it)| Some((input, &it.change, it.halt.as_ref()?)));
-        if rules.asked_at.is_some() {
-            // A command resumes only the changes that it names.
-            if let Some((input, _, halt)) = halts.find(|(input, ..)| !member.changes.contains_key(input))
-                && matches!(stage, Stage::Due { is_repair: false, .. })
-            {
-                let why =
-                    format!("a restart would also deliver {input}, which is halted since {} failed", halt.by);
-                seat.stage = Stage::Stuck(Hindrance::Blocked, why);
-            }
-            return seat;
+        match rules.asked_at {
+            Some(_) => in_command(&mut seat, member, last_halt),
+            None => in_changes(&mut seat, member, attempt.as_ref(), &open),
         }
-        let used =
-            member.uses().filter(|_| attempt.is_none()).filter_map(|it| open.get(&it.input()).copied());
-        seat.wants = member.stale.iter().chain(used).map(Lane::Input).collect();
-        seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(Lane::Input).collect();
-        let valid =
-            halts.filter(|(input, change, _)| member.changes.get(input).is_none_or(|it| it == *change));
-        seat.halts = valid.map(|(input, _, halt)| (Lane::Input(input), halt)).collect();
         seat
     };
     members.iter().zip(assessed).map(seat).collect()
+}
+
+fn halts<'s>(member: &'s Member<'_>) -> impl Iterator<Item = (&'s Input, &'s Halt)> {
+    member.controller.record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)))
+}
+
+fn in_command(seat: &mut Seat<'_>, member: &Member<'_>, last_halt: Option<&Halt>) {
+    let lane = Lane::Command;
+    seat.wants.insert(lane);
+    seat.carries.insert(lane, String::new());
+    seat.proven.extend(
+        member.changes.keys().filter_map(|input| member.proven(input)).min().map(|time| (lane, time)),
+    );
+    seat.changed.extend(member.changes.values().map(|it| it.changed).max().map(|time| (lane, time)));
+    seat.halts.extend(last_halt.map(|halt| (lane, Recorded { halt: halt.clone(), is_cured: false })));
+    // A command resumes only the changes that it names.
+    if let Some((input, halt)) = halts(member).find(|(input, _)| !member.changes.contains_key(input))
+        && matches!(seat.stage, Stage::Due { is_repair: false, .. })
+    {
+        let why = format!("a restart would also deliver {input}, with which {} has not worked", halt.by);
+        seat.stage = Stage::Stuck(Hindrance::Blocked, why);
+    }
+}
+
+/// `open` are the changes that are under way.
+fn in_changes<'s>(
+    seat: &mut Seat<'s>,
+    member: &'s Member<'_>,
+    attempt: Option<&'s Attempt>,
+    open: &BTreeSet<&'s Input>,
+) {
+    let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
+    let key = |input: &Input| member.changes.get(input).map(|it| it.key.clone()).unwrap_or_default();
+    let exposed = used.iter().copied().filter(|_| attempt.is_none());
+    seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
+    seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), key(it))).collect();
+    let concerns = used.into_iter().chain(member.changes.keys());
+    seat.proven = concerns.filter_map(|it| Some((Lane::Input(it), member.proven(it)?))).collect();
+    seat.changed = member.changes.iter().map(|(input, it)| (Lane::Input(input), it.changed)).collect();
+    for (input, halt) in halts(member) {
+        seat.halts.insert(
+            Lane::Input(input),
+            Recorded { halt: halt.clone(), is_cured: member.cured.contains(input) },
+        );
+    }
 }
 
 /// What the workload should have recorded. Without `halts`, the record is that of a new attempt.

@@ -10,7 +10,7 @@ use crate::cluster::Inventory;
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::{OtherKeys, Use};
-use crate::{Input, State, UseKind};
+use crate::{Input, State, UseKind, wait};
 
 pub(super) struct Member<'a> {
     pub(super) controller: &'a Controller,
@@ -20,6 +20,10 @@ pub(super) struct Member<'a> {
     pub(super) now: i64,
     /// The last change of each input that it is restarted for.
     pub(super) changes: BTreeMap<Input, KeyChange>,
+    /// The inputs that its annotations name, and that it may use without saying so.
+    pub(super) named: BTreeSet<Input>,
+    /// The inputs whose halt in its record is older than the last change of that halt's key.
+    pub(super) cured: BTreeSet<Input>,
     /// For a command, the last change of any key of those inputs. A later restart counts as part of the rollout.
     pub(super) last_write: Option<i64>,
     /// The inputs of which a pod holds an older value.
@@ -50,6 +54,8 @@ impl<'a> Member<'a> {
             pods: Vec::new(),
             now,
             changes: BTreeMap::new(),
+            named: BTreeSet::new(),
+            cured: BTreeSet::new(),
             last_write: None,
             stale: BTreeSet::new(),
             stale_pods: BTreeMap::new(),
@@ -66,6 +72,21 @@ impl<'a> Member<'a> {
     /// The pods that are not terminating.
     pub(super) fn live(&self) -> impl Iterator<Item = &'a Pod> {
         self.pods.iter().copied().filter(|pod| !pod.terminating)
+    }
+
+    /// The creation of its newest pod that works and has the changed key of `input`.
+    pub(super) fn proven(&self, input: &Input) -> Option<i64> {
+        let key = self.changes.get(input).map(|it| &*it.key);
+        let takes = |usage: &Use| {
+            usage.is_of(input.kind, &input.name)
+                && key
+                    .is_none_or(|key| usage.bindings(&[key], &OtherKeys::new()).values().any(|it| it == key))
+        };
+        let working = self.live().filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
+        working
+            .filter(|pod| self.named.contains(input) || pod.uses.iter().any(takes))
+            .map(|pod| pod.created)
+            .max()
     }
 
     /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.

@@ -1,13 +1,14 @@
 //! Restarts the workloads that hold a stale key, one at a time, and stops at the first failure.
 //!
 //! `command` and [`automatic`] gather the evidence and repeat rounds of `engine`, which does all the writes. Its
-//! decisions are pure: `progress` and `stage` assess one workload, and `lanes` and `machine` order them. A rollout's only state
+//! decisions are pure: `progress` and `stage` assess one workload, and `lanes`, `halts` and `machine` order them. A rollout's only state
 //! is the annotation of `record`. `plan` is the advice of a trace.
 
 pub mod automatic;
 mod command;
 mod controller;
 mod engine;
+mod halts;
 mod lanes;
 mod machine;
 mod member;

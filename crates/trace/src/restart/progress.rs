@@ -21,6 +21,8 @@ use crate::{Verdict, wait};
 
 /// Seconds for which a new pod may fail, as many do until a dependency or a sidecar is up.
 const GRACE: i64 = 30;
+/// Seconds after which a new pod that is not ready is in doubt.
+const SLOW: i64 = 10;
 
 pub(super) enum Progress<'a> {
     Complete,
@@ -83,6 +85,15 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
     }
     Progress::Rolling(state, None)
+}
+
+/// Describes a new pod that fails, or is slow to work. Whoever ends the attempt now may have seen that.
+pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
+    member.live().filter(|pod| attempt.started <= pod.created).find_map(|pod| {
+        let (verdict, symptom) = pod.health.trouble(member.now, Duration::ZERO)?;
+        (verdict == Verdict::Stale || pod.created + SLOW <= member.now)
+            .then(|| format!("pod {}: {symptom}", pod.name))
+    })
 }
 
 /// The seconds since the attempt has last moved.

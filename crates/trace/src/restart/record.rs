@@ -71,7 +71,12 @@ pub(super) struct Halt {
     /// The start of its attempt.
     #[serde(with = "time")]
     pub(super) started: i64,
+    /// The key that the attempt delivered.
+    pub(super) key: String,
     pub(super) reason: String,
+    /// Whether that workload can still succeed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) provisional: bool,
 }
 
 impl Record {
@@ -121,7 +126,7 @@ mod tests {
         let text = concat!(
             r#"{"attempt":{"started":"2026-01-01T00:00:10Z","method":"template","for":["secret/db"]},"#,
             r#""pending":{"configmap/app":{"changed":"2026-01-01T00:00:00Z","key":"a","#,
-            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","reason":"r"}}}}"#
+            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","key":"a","reason":"r"}}}}"#
         );
         assert_eq!(Record::parse(text).text().as_deref(), Some(text));
         let padded = text.to_owned() + &" ".repeat(MAX_BYTES);

@@ -26,6 +26,7 @@ const MAX_SKEW: i64 = 60;
 pub(super) struct Rules {
     /// The start of the command that asks for it. `None` for automatic restarts.
     pub(super) asked_at: Option<i64>,
+    pub(super) spans_namespaces: bool,
     pub(super) evict: bool,
     /// The workloads of one change that may roll at once, or 0 for all.
     pub(super) max_parallel: usize,
@@ -108,6 +109,8 @@ pub(super) fn of<'a>(
     }
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
     let stage = match progress {
+        // Somebody may have reverted it because of the value, so it is the first to try again.
+        Progress::Reverted if has_new_cause && rules.asked_at.is_some() => due(member, rules, None, true),
         Progress::Complete | Progress::Reverted if has_new_cause || member.stale.is_empty() => {
             return fresh();
         }

@@ -127,6 +127,7 @@ pub fn run_with(
             (&settings, &controls);
         let rules = Rules {
             asked_at: None,
+            spans_namespaces: false,
             evict: *evict,
             max_parallel: *max_parallel,
             cooldown: *cooldown,

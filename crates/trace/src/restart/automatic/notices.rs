@@ -113,6 +113,7 @@ impl Notices {
         let open = Vec::from_iter(members.iter().zip(&round.statuses).filter(|(_, it)| **it != Status::Idle));
         let (earlier, mut told) = (self.told.lock().remove(namespace).unwrap_or_default(), BTreeMap::new());
         let is_moving = open.iter().any(|(_, it)| !matches!(it, Status::Waiting(_) | Status::Stuck(..)));
+        let mut has_speaker = open.iter().any(|(_, it)| matches!(it, Status::Failed(_)));
         for (member, status) in &open {
             self.pending.add(&[namespace], 1.0);
             let (uid, news) = (&member.controller.uid, news(member, status, is_moving));
@@ -128,8 +129,8 @@ impl Notices {
             );
             let severity = if is_normal { Severity::Normal } else { Severity::Warning };
             self.recorder.record(&member.controller.reference(), severity, reason.name(), &message);
-            // The workload that failed speaks for those that it holds back.
-            if matches!(status, Status::Halted(_)) {
+            // One workload speaks for a halt: the one that failed, unless it has been reverted or deleted.
+            if matches!(status, Status::Halted(_)) && std::mem::replace(&mut has_speaker, true) {
                 continue;
             }
             match is_normal {

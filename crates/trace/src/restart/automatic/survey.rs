@@ -95,6 +95,10 @@ pub(super) fn of<'a>(
             Evaluator::of(input.kind, inventory, options, &subject.key, subject.timeline.as_ref())
         });
         for (member, record) in members.iter_mut().zip(&records) {
+            let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
+            if halt.is_some_and(|it| Some(&it.started) <= seen.changed.get(&it.key)) {
+                member.cured.insert(input.clone());
+            }
             let choice = choice(member.controller, input, subject.secret.as_ref(), unannotated);
             if choice == Choice::Excluded {
                 continue;
@@ -102,6 +106,7 @@ pub(super) fn of<'a>(
             let implicit =
                 |container: &str| (choice == Choice::Named).then(|| Use::implicit(input, container));
             let whole = implicit("");
+            member.named.extend(whole.iter().map(Use::input));
             let uses = member.uses().filter(|it| it.is_of(input.kind, &input.name)).chain(&whole);
             let none = BTreeMap::new();
             let last = uses.flat_map(|usage| {
@@ -109,7 +114,6 @@ pub(super) fn of<'a>(
                 [&seen.changed, created].into_iter().filter_map(|times| member::last_change(usage, times))
             });
             let recorded = record.pending.get(input).map(|it| it.change.clone());
-            // On a tie the record's key stays, so that its halt does too.
             let Some(last) = last.chain(recorded).max_by_key(|it| it.changed) else { continue };
             let evaluator = if choice == Choice::Unstated { &plain } else { &annotated };
             for pod in Vec::from_iter(member.live().filter(|pod| pod.created <= last.changed)) {

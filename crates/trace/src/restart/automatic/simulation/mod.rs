@@ -121,18 +121,19 @@ impl Run {
                 self.seen.retain(|_, changed| now < *changed + 30);
                 self.log.push(format!("{now}: a new leader"));
             }
-            14 => {
-                // An administrator gives up on a workload whose failure has been reported.
+            14 | 18..=20 => {
+                // An administrator gives up on a workload as soon as a round has seen it crash.
                 let workloads = &mut self.cluster.lock().workloads;
-                let is_named = |name: &str| {
-                    workloads
-                        .values()
-                        .filter(|it| {
-                            it.record.as_str().is_some_and(|it| it.contains(&format!("/{name}\",\"started")))
-                        })
-                        .count()
+                let crashes =
+                    |it: &Workload| it.pods.iter().any(|pod| pod.started.is_some() && !pod.is_ready());
+                let victim = workloads.iter().find(|(_, it)| crashes(it)).map(|(name, _)| name.clone());
+                let is_told = |name: &String| {
+                    let mut others = workloads.iter().filter(|(other, _)| *other != name);
+                    others.any(|(_, it)| {
+                        it.record.as_str().is_some_and(|it| it.contains(&format!("/{name}\",\"started")))
+                    })
                 };
-                if let Some(name) = workloads.keys().find(|name| 1 < is_named(name)).cloned() {
+                if let Some(name) = victim.filter(is_told) {
                     workloads.remove(&name);
                     self.log.push(format!("{now}: {name} is deleted"));
                 }

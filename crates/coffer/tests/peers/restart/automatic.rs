@@ -295,3 +295,25 @@ pub(super) fn the_operator_evicts_within_the_budget_with_the_documented_permissi
     ns.wait_for(&["quorum"], NEW);
     assert_eq!(ns.fewest_ready("quorum", start), 2);
 }
+
+pub(super) fn ending_a_failing_restart_early_or_changing_another_key_exposes_no_other(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    for name in ["a", "b"] {
+        ns.workload(&format!("deployments/{name}"), &["secrets/db/a", "secrets/db/b"], auto());
+    }
+    ns.sentinel();
+    ns.settle();
+    let operator = ns.operator("");
+    ns.rotate(BAD);
+    until("the first sign of trouble", || {
+        let record = ns.get("deployments/b")["metadata"]["annotations"]["coffer.dev/restart"].clone();
+        record.as_str()?.contains("halt").then_some(())
+    });
+    ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
+    until("the halt", || ns.event("b", "RestartHalted"));
+    ns.change("secrets/db", &[("b", NEW)]);
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["a"]);
+    ns.rotate(NEW);
+    ns.wait_for(&["b"], NEW);
+}

@@ -17,6 +17,7 @@ type Scenario = fn(&Namespace<'_>);
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
+    ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),
     ("resumed", automatic::the_command_resumes_a_halted_change),
     ("independent", automatic::a_halted_change_delays_no_other),
     ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),

@@ -4,6 +4,7 @@
 //! this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
 //! `memory` carries the copies from one attempt of a wait to the next.
 
+mod credentials;
 pub(crate) mod follow;
 pub(crate) mod locate;
 pub(crate) mod manifests;

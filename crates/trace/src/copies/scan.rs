@@ -20,6 +20,7 @@ use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
 use crate::{ReferenceTable, Search, SearchResult, UseKind};
 
+const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
@@ -40,31 +41,44 @@ pub(super) async fn each(
     searched.extend(
         list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
     );
-    // Jobs are listed before their pods.
-    let mut cron_jobs = HashMap::new();
-    for resource in kinds::PROGRAMS {
+    // Deployments are listed before their ReplicaSets, and Jobs before their pods.
+    let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
+    for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS]) {
+        if resource == kinds::REPLICA_SETS && paused.is_empty() {
+            break;
+        }
         let mut program = |object: Object| {
-            let mut workload = object.reference(resource.kind);
-            if let Some(cron_job) = object.controller().filter(|it| it.kind == kinds::CRON_JOBS.kind) {
-                cron_jobs.insert(workload.clone(), cron_job);
-            }
-            if let Some(spec) = object.live_pod_spec(&resource) {
-                let mut annotations = &object.template()["metadata"]["annotations"];
-                if resource == kinds::PODS {
-                    annotations = &object.metadata.annotations;
-                    let Pod { deployment, workload: controller, .. } = Pod::new(&object, &[]);
-                    workload =
-                        deployment.or_else(|| cron_jobs.get(&controller).cloned()).unwrap_or(controller);
+            let (own, revision) = (object.reference(resource.kind), &object.metadata.annotations[REVISION]);
+            let template = object.template();
+            let (mut spec, mut annotations) = (&template["spec"], &template["metadata"]["annotations"]);
+            let workload = match (resource.kind, object.controller()) {
+                _ if object.has_finished()
+                    || matches!(string(&object.status["phase"]), "Succeeded" | "Failed") =>
+                {
+                    return;
                 }
-                let ObjectRef { kind, namespace, name, .. } = workload;
-                visit(
-                    &kind,
-                    &Secret::of(
-                        ObjectMeta { namespace, name: Some(name), ..ObjectMeta::default() },
-                        literals(spec, annotations),
-                    ),
-                );
-            }
+                ("Pod", _) => {
+                    (spec, annotations) = (&object.spec, &object.metadata.annotations);
+                    let Pod { deployment, workload: controller, .. } = Pod::new(&object, &[]);
+                    deployment.or_else(|| cron_jobs.get(&controller).cloned()).unwrap_or(controller)
+                }
+                ("Job", Some(owner)) if owner.kind == kinds::CRON_JOBS.kind => {
+                    cron_jobs.entry(own).or_insert(owner).clone()
+                }
+                // A paused Deployment starts pods from the template of its last revision.
+                ("ReplicaSet", Some(owner)) if paused.get(&owner) == Some(revision) => owner,
+                ("ReplicaSet", _) => return,
+                _ => {
+                    paused.extend((object.spec["paused"] == true).then(|| (own.clone(), revision.clone())));
+                    own
+                }
+            };
+            let ObjectRef { kind, namespace, name, .. } = workload;
+            let data = literals(spec, annotations);
+            visit(
+                &kind,
+                &Secret::of(ObjectMeta { namespace, name: Some(name), ..ObjectMeta::default() }, data),
+            );
         };
         searched
             .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);

@@ -13,7 +13,7 @@ use flate2::read::GzDecoder;
 use memchr::memmem;
 use parking_lot::Mutex;
 
-use super::manifests;
+use super::{credentials, manifests};
 use crate::ReferenceTable;
 use crate::gather::Subject;
 use crate::holders::table::names_credential;
@@ -24,11 +24,10 @@ pub(super) const MIN_BYTES: usize = 8;
 const MIN_WORD_BYTES: usize = 16;
 /// The bytes that are unpacked from all gzipped values of one object.
 pub(super) const MAX_UNPACKED: u64 = 16 << 20;
-/// Follows a key to name the password inside its value. No key has a space.
-const PASSWORD_OF: &str = " (password)";
+/// Separates a key from the name of a credential inside its value. No key has it.
+const PART: char = ' ';
 /// How forms, YAML, SQL and variable expansions write a byte. Undoing these in a text would be ambiguous.
 const ESCAPES: [(u8, &[u8]); 4] = [(b' ', b"+"), (b'\'', b"''"), (b'"', b"\"\""), (b'$', b"$$")];
-const QUOTES: [u8; 2] = *b"\"'";
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 
@@ -66,7 +65,8 @@ impl Value {
         }
         forms.dedup();
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
-        Ok(forms.iter().filter_map(Self::password).chain(forms.iter().cloned()).collect())
+        let parts = forms.iter().flat_map(Self::parts).map(|(_, part)| part);
+        Ok(parts.chain(text.lines()).chain(forms.iter().cloned()).collect())
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -82,36 +82,29 @@ impl Value {
         Self::new(SecretBytes::new(bytes).expose()).ok()
     }
 
-    /// The password of a URL, of `USER:PASSWORD@HOST` or of a text with `password=`, or a value without its quotes.
-    /// It has to be distinctive.
-    fn password(&self) -> Option<Self> {
-        let text = self.0.expose();
-        let after = |start: usize, ends: &[u8]| text[start..].split(|byte| ends.contains(byte)).next();
-        let in_url = || {
-            let authority = after(memmem::find(text, b"://").map_or(0, |at| at + 3), b"/ \n")?;
-            let login = &authority[..memchr::memrchr(b'@', authority)?];
-            Some(Vec::from_iter(percent_encoding::percent_decode(&login[memchr::memchr(b':', login)? + 1..])))
-        };
-        let assigned = || {
-            let name = b"password=";
-            let at = text.windows(name.len()).position(|it| it.eq_ignore_ascii_case(name))?;
-            let (before, rest) = text.split_at(at + name.len());
-            let word = || {
-                // The quote of `DSN="host=db password=WORD"` is no part of the word.
-                let is_open = |quote: &u8| memchr::memchr_iter(*quote, before).count() % 2 == 1;
-                let ends = Vec::from_iter(QUOTES.into_iter().filter(is_open).chain(*b";& \n"));
-                after(before.len(), &ends)
-            };
-            in_quotes(rest).or_else(word).map(<[u8]>::to_vec)
-        };
-        let found = if memmem::find(text, b"://").is_some() {
-            [in_url(), assigned()]
-        } else {
-            [assigned(), in_url()]
-        };
-        let found =
-            found.into_iter().flatten().chain(self.unquoted().map(<[u8]>::to_vec)).map(SecretBytes::new);
-        Vec::from_iter(found).iter().find_map(Self::distinctive)
+    /// The distinctive credentials inside it, and itself without its quotes. Each has a name that a later version of
+    /// the text gives to its successor.
+    fn parts(&self) -> Vec<(String, Self)> {
+        let unquoted = self.unquoted().map(|inner| ("quoted".to_owned(), inner.to_vec().into()));
+        let mut counts = BTreeMap::<_, usize>::new();
+        let numbered =
+            credentials::within(self.0.expose()).into_iter().chain(unquoted).map(|(name, bytes)| {
+                let number = counts.entry(name.clone()).and_modify(|it| *it += 1).or_default();
+                (format!("{name} {number}"), bytes)
+            });
+        numbered.filter_map(|(name, bytes)| Some((name, Self::distinctive(&bytes)?))).collect()
+    }
+
+    /// Its lines, if it is only a list of values.
+    fn lines(&self) -> Vec<Self> {
+        let lines = Vec::from_iter(self.0.expose().split(|byte| *byte == b'\n'));
+        let is_list = 1 < lines.len() && !self.0.expose().iter().any(|byte| b" :".contains(byte));
+        let is_value = |line: &&[u8]| !line.windows(2).any(|pair| pair[0] == b'=' && pair[1] != b'=');
+        lines
+            .into_iter()
+            .filter(|line| is_list && is_value(line))
+            .filter_map(|line| Self::new(line).ok())
+            .collect()
     }
 
     /// PowerShell's redirection writes this encoding.
@@ -173,13 +166,6 @@ impl Value {
             number(other.expose()) * memmem::find_iter(view, other.expose()).count() < number(view)
         })
     }
-}
-
-/// The content of the quotes with which `text` starts.
-fn in_quotes(text: &[u8]) -> Option<&[u8]> {
-    let (quote, rest) = text.split_first().filter(|(first, _)| QUOTES.contains(first))?;
-    let end = memchr::memchr_iter(*quote, rest).find(|at| !rest[..*at].ends_with(b"\\"))?;
-    Some(&rest[..end])
 }
 
 impl fmt::Debug for Value {
@@ -268,7 +254,7 @@ fn unindented(text: &[u8]) -> SecretBytes {
 }
 
 /// Undoes the escapes of JSON and of YAML's double quotes.
-fn unescaped(mut rest: &[u8]) -> SecretBytes {
+pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
     let mut bytes = Vec::with_capacity(rest.len());
     loop {
         let code =
@@ -343,8 +329,8 @@ impl ValueSearch {
                     needles.ignored.insert(key.clone());
                     continue;
                 };
-                let password = value.password().map(|it| (format!("{key}{PASSWORD_OF}"), it));
-                for pair in password.into_iter().chain([(key.clone(), value)]) {
+                let parts = value.parts().into_iter().map(|(name, it)| (format!("{key}{PART}{name}"), it));
+                for pair in parts.chain([(key.clone(), value)]) {
                     needles.current.extend(is_current.then(|| pair.clone()));
                     if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
                         seen.push(pair);
@@ -404,7 +390,7 @@ impl Needles {
                     |new: &Value| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
                 let has_moved = || {
                     successor.is_some_and(|it| it.is_none_or(has_new))
-                        && self.current.iter().any(|(key, it)| it == value && !key.ends_with(PASSWORD_OF))
+                        && self.current.iter().any(|(key, it)| it == value && !key.contains(PART))
                 };
                 let extension = || self.current.values().find(|it| it.extends(value));
                 value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
@@ -505,17 +491,15 @@ mod tests {
     }
 
     #[test]
-    fn quotes_are_no_part_of_a_password() {
-        for (text, password) in [
-            ("DB_PASSWORD=\"s3cret-001\"\nA=\"b\"", "s3cret-001"),
-            ("Password='s3cret; 001';Server=h", "s3cret; 001"),
-            ("DSN=\"host=h password=s3cret-001\"", "s3cret-001"),
-            ("\"s3cret-001\"", "s3cret-001"),
-            ("\"ab:cd@efgh1234\"", "ab:cd@efgh1234"),
-            ("password=s3cret'001", "s3cret'001"),
-            ("password='s3cret-001", "'s3cret-001"),
-        ] {
-            assert_eq!(value(text).password(), Some(value(password)), "{text}");
+    fn a_file_can_have_quotes_or_several_values() {
+        for (file, part) in
+            [("\"ab:cd@efgh1234\"", "ab:cd@efgh1234"), ("s3cret-001\ns3cret-002\n", "s3cret-002")]
+        {
+            assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value(part)), "{file}");
+        }
+        let key = "-----BEGIN PRIVATE KEY-----\nabcdefgh1\n-----END PRIVATE KEY-----";
+        for file in [key, "LOG_LEVEL=info\nREGION=europe"] {
+            assert_eq!(Value::from_file(file.as_bytes()).unwrap(), [value(file)]);
         }
     }
 
@@ -532,7 +516,7 @@ mod tests {
         assert!(
             ["https://example.com:8443/a@b", "pg://app:postgres@h"]
                 .iter()
-                .all(|it| value(it).password().is_none())
+                .all(|it| value(it).parts().is_empty())
         );
     }
 

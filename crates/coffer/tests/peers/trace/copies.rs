@@ -47,6 +47,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
         behind_a_template,
         under_another_key_of_the_secret,
         inside_a_probe,
+        inside_a_file,
+        inside_templates_that_start_pods_later,
         behind_the_kubernetes_provider,
         with_a_cron_job_that_lacks_its_key,
         inside_a_custom_resource,
@@ -448,4 +450,45 @@ fn deleted_before_a_wait(hub: &Namespace<'_>) {
     let waiting = hub.wait("named-v2", "Pod/left");
     hub.kubectl("delete pod left --force");
     waiting.passes();
+}
+
+fn inside_a_file(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let file = |token: &str| format!("db:\n  password: kept-001\napi:\n  token: {token}\n");
+    write(hub, "file", &file("file-001"), json!({}));
+    write(spoke, "file-url", "https://api.test/?t=file-001", json!({}));
+    write(spoke, "file-kept", "kept-001", json!({}));
+    write(hub, "file", &file("file-002"), json!({}));
+    assert_eq!(
+        copies(hub, "file"),
+        ["spoke Secret/file-kept sameValue current", "spoke Secret/file-url oldValue stale"]
+    );
+}
+
+fn inside_templates_that_start_pods_later(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let template = |value: &str, policy: &str| {
+        json!({"metadata": {"labels": {"app": "later"}},
+            "spec": {"restartPolicy": policy, "containers": [{"name": "c", "image": "app", "args": [value]}]}})
+    };
+    let set = |kind: &str, name: &str, revision: &str, value: &str| {
+        json!({"apiVersion": "apps/v1", "kind": kind,
+            "metadata": {"name": name, "annotations": {"deployment.kubernetes.io/revision": revision}},
+            "spec": {"selector": {"matchLabels": {"app": "later"}}, "template": template(value, "Always")}})
+    };
+    write(hub, "later", "later-001", json!({}));
+    spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "Job",
+        "metadata": {"name": "queued", "ownerReferences": owned_by("batch/v1", "CronJob", "queue")},
+        "spec": {"suspend": true, "template": template("later-001", "Never")}}));
+    for (name, revision) in [("paused", "1"), ("rolled", "2")] {
+        let mut deployment = set("Deployment", name, revision, "none");
+        deployment["spec"]["paused"] = true.into();
+        spoke.apply(&deployment);
+        let mut first = set("ReplicaSet", name, "1", "later-001");
+        first["metadata"]["ownerReferences"] = owned_by("apps/v1", "Deployment", name);
+        spoke.apply(&first);
+    }
+    write(hub, "later", "later-002", json!({}));
+    assert_eq!(
+        copies(hub, "later"),
+        ["spoke CronJob/queue oldValue stale", "spoke Deployment/paused oldValue stale"]
+    );
 }

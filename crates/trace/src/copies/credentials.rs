@@ -1,0 +1,89 @@
+//! The credentials inside a longer text, such as a URL, a connection string or a configuration file. Pure.
+
+use coffer_types::SecretBytes;
+use memchr::memmem;
+
+use super::values::unescaped;
+use crate::holders::table::names_inner_credential;
+
+/// The logins and the assignments that are taken from one text.
+const MAX_EACH: usize = 32;
+const MAX_NAME_BYTES: usize = 64;
+const QUOTES: [u8; 2] = *b"\"'";
+
+/// Each with the name that it is assigned to, or "" for the password of a login.
+pub(super) fn within(text: &[u8]) -> Vec<(String, SecretBytes)> {
+    let starts = [0].into_iter().chain(memmem::find_iter(text, b"://").map(|at| at + 3));
+    let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (String::new(), it));
+    let assignments = memchr::memchr2_iter(b'=', b':', text).filter_map(|at| assignment(text, at));
+    logins.take(MAX_EACH).chain(assignments.take(MAX_EACH)).collect()
+}
+
+fn until<'a>(text: &'a [u8], ends: &[u8]) -> &'a [u8] {
+    text.split(|byte| ends.contains(byte)).next().unwrap_or_default()
+}
+
+/// The password of a text that starts with `USER:PASSWORD@`.
+fn login(text: &[u8]) -> Option<SecretBytes> {
+    let authority = until(text, b"/ \n\"");
+    let login = &authority[..memchr::memrchr(b'@', authority)?];
+    Some(Vec::from_iter(percent_encoding::percent_decode(&login[memchr::memchr(b':', login)? + 1..])).into())
+}
+
+/// The credential that the `=` or `:` at `at` assigns.
+fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
+    let (before, rest) = (&text[..at], &text[at + 1..]);
+    let name = before[at.saturating_sub(MAX_NAME_BYTES)..].trim_ascii_end();
+    let name = name.strip_suffix(b"\"").unwrap_or(name);
+    let name = name.rsplit(|byte| !(byte.is_ascii_alphanumeric() || b"_.-".contains(byte))).next()?;
+    let name = str::from_utf8(name).ok().filter(|name| names_inner_credential(name))?.to_owned();
+    let rest = &rest[rest.iter().take_while(|byte| b" \t".contains(byte)).count()..];
+    let value = match in_quotes(rest) {
+        Some(quoted) if rest[0] == b'"' => return Some((name, unescaped(quoted))),
+        Some(quoted) => quoted,
+        None if text[at] == b':' => until(rest, b" \n"),
+        None => {
+            // The quote of `DSN="host=db password=WORD"` is no part of the word.
+            let line = before.rsplit(|byte| *byte == b'\n').next()?;
+            let is_open = |quote: &u8| memchr::memchr_iter(*quote, line).count() % 2 == 1;
+            until(rest, &Vec::from_iter(QUOTES.into_iter().filter(is_open).chain(*b";& \n")))
+        }
+    };
+    // The place of a credential, or a template for it.
+    (!matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..])).then(|| (name, value.to_vec().into()))
+}
+
+/// The content of the quotes with which `text` starts.
+fn in_quotes(text: &[u8]) -> Option<&[u8]> {
+    let (quote, rest) = text.split_first().filter(|(first, _)| QUOTES.contains(first))?;
+    let end = memchr::memchr_iter(*quote, rest).find(|at| !rest[..*at].ends_with(b"\\"))?;
+    Some(&rest[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_taken_from_common_formats() {
+        for (text, expected) in [
+            ("pg://app:p%40ss@h/a@b redis://:two@h", "p@ss two"),
+            ("app:p@ss@tcp(h:1)/a", "p@ss"),
+            ("Server=h;Password=p@ss;", "p@ss"),
+            ("DB_PASSWORD=\"one\"\nA=\"b\"\nAPI_TOKEN=two\n", "one two"),
+            ("Password='a; b';Server=h", "a; b"),
+            ("DSN=\"host=h password=one\"", "one"),
+            ("password=it's", "it's"),
+            ("password='open", "'open"),
+            ("[default]\naws_secret_access_key = one\n", "one"),
+            ("db:\n  host: h\n  password: one # comment\n  apiKey: 'two'", "one two"),
+            (r#"{"auths":{"r":{"username":"u","password":"o\"ne","auth":"dTpvbmU="}}}"#, "o\"ne dTpvbmU="),
+            ("topologyKey: zone\nkey: name\nsecretName: db\ntoken: /run/token\npassword: ${DB}", ""),
+            ("=:", ""),
+        ] {
+            let found = within(text.as_bytes());
+            let found = Vec::from_iter(found.iter().map(|(_, it)| String::from_utf8_lossy(it.expose())));
+            assert_eq!(found.join(" "), expected, "{text}");
+        }
+    }
+}

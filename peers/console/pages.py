@@ -8,6 +8,8 @@ from cluster import Cable, owned_by, variable
 from playwright.sync_api import expect
 from stage import CANARY, Program, Stage
 
+# No part of the password in `rotation`, so that these Secrets are not its copies.
+UNRELATED = f"{CANARY}-unrelated"
 MARKUP = '<img id="injected" src="/x" onerror="alert(1)"><script>alert(1)</script>'
 LONG_AGO = "2020-01-01T00:00:00Z"
 
@@ -17,7 +19,7 @@ def install(stage: Stage) -> None:
     for namespace in ["billing", "platform"]:
         cluster.create("", "namespaces", namespace)
     for number in range(60):
-        cluster.create("platform", "secrets", f"service-{number:02}", stringData={"password": CANARY})
+        cluster.create("platform", "secrets", f"service-{number:02}", stringData={"password": UNRELATED})
     cluster.pod("platform", "gateway", variable("service-42"), started=LONG_AGO)
     cluster.pod("billing", "invoices", variable("smtp"))
 
@@ -25,7 +27,7 @@ def install(stage: Stage) -> None:
     cluster.status("", "nodes/lost", {"conditions": [{"type": "Ready", "status": "Unknown", "message": MARKUP}]})
     applied = json.dumps({"kind": "Secret", "stringData": {"password": f"{CANARY}-old"}})
     metadata = {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": applied, "note": CANARY}}
-    cluster.create("billing", "secrets", "ledger", metadata, type=MARKUP, stringData={"password": CANARY})
+    cluster.create("billing", "secrets", "ledger", metadata, type=MARKUP, stringData={"password": UNRELATED})
     cluster.pod("billing", "ledger-0", variable("ledger"), owned_by("StatefulSet", MARKUP), LONG_AGO)
     pod = cluster.create("billing", "pods", "ledger-1", spec=variable("ledger") | {"nodeName": "lost"})["metadata"]
     event = {"reason": "FailedMount", "message": f"{MARKUP} {CANARY}", "lastTimestamp": pod["creationTimestamp"]}

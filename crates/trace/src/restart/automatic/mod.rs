@@ -6,9 +6,9 @@
 
 mod ledger;
 mod notices;
-#[cfg(test)]
-mod simulation;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -128,7 +128,7 @@ def rotate(watch: Watch, replicas: Replicas, first: str) -> None:
     print(f"{first} goes first", flush=True)
     watch.reset()
     write(f"{first}-wrong")
-    until("the halt", lambda: [f'/{first}"' in it and '"halt"' in it for it in records()] == [True] * len(REPLICAS))
+    until("the halt", lambda: [f'/{first}"' in it and '"halt"' in it and "provisional" not in it for it in records()] == [True] * len(REPLICAS))
     replicas.kill_leader()
     replicas.leader().printed("RestartHalted")
     check("wrong password, under two leaders: workloads that were unavailable", watch.affected, {first})

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::engine::{Engine, Status};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
+use super::record::KeyChange;
 use super::stage::{Hindrance, Rules};
 use super::{Action, Report, Step};
 use crate::cluster::{Inventory, kinds};
@@ -338,7 +339,9 @@ impl Command<'_> {
             for (workload, member) in &mut members {
                 let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
-                let last = uses.into_iter().filter_map(|usage| member::last_change(usage, &times)).max();
+                let last = KeyChange::latest(
+                    uses.into_iter().filter_map(|usage| member::last_change(usage, &times)),
+                );
                 if let Some(change) = last {
                     member.changes.insert(input.clone(), change);
                     member.last_write = member.last_write.max(times.values().copied().max());

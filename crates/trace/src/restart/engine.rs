@@ -15,7 +15,7 @@ use super::member::Member;
 use super::record::{self, Attempt, Halt, Method, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, lanes, progress};
+use super::{Controller, RESTARTED_AT, halts, lanes, progress};
 use crate::cluster::kinds::PODS;
 use crate::consumers::pod::Pod;
 use crate::{Input, text};
@@ -129,11 +129,12 @@ impl Engine {
                 Err(stage) => seat.stage = stage,
             }
         };
-        let mut statuses = Vec::new();
+        let (mut statuses, mut witnesses) = (Vec::new(), BTreeMap::new());
         for (index, (member, order)) in members.iter().zip(plan.orders).enumerate() {
             let attempt = assessed[index].1.as_ref();
             if !acted.contains_key(&index) {
-                self.keep_record(member, attempt, &plan.halts).await;
+                self.keep_record(member, attempt, &halts::share(&plan.halts, &seats[index], &mut witnesses))
+                    .await;
             }
             statuses.push(
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),

@@ -9,7 +9,7 @@
 //! | has failed | is final |
 //! | is due or rolling again for a newer value, or rolls and has not failed yet | is provisional |
 //! | has a working pod from such an attempt | ends |
-//! | cannot be tried again, and its key has a newer value | ends |
+//! | cannot be tried again, and a key that it tried has a newer value | ends |
 //! | otherwise | is final |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::machine::{Lane, Seat};
 use super::record::Halt;
 use super::stage::Stage;
+
+const WITNESSES: usize = 3;
 
 pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     let by_name: BTreeMap<&str, &Seat<'_>> = seats.iter().map(|seat| (&*seat.name, seat)).collect();
@@ -38,9 +40,13 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             (Stage::Rolling(..), Some(reason)) => (reason, true),
             _ => continue,
         };
-        for (lane, key) in &seat.carries {
+        for (lane, keys) in &seat.carries {
             let (by, started) = (seat.name.clone(), seat.restarted.unwrap_or_default());
-            add(*lane, Halt { by, started, key: key.clone(), reason: reason.clone(), provisional });
+            // The first reason stays, so that the records are not written again for each symptom.
+            let same = |it: &&Halt| (&it.by, it.started, it.provisional) == (&by, started, provisional);
+            let known = seats.iter().filter_map(|it| Some(&it.halts.get(lane)?.halt)).find(same);
+            let reason = known.map_or(reason, |it| &it.reason).clone();
+            add(*lane, Halt { by, started, keys: keys.clone(), reason, provisional });
         }
     }
     for (lane, Recorded { halt, is_cured }) in recorded() {
@@ -54,8 +60,8 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             Some((Stage::Failed(_), seat)) if seat.carries.contains_key(lane) => {}
             Some((Stage::Due { is_repair, .. }, _)) if *is_repair || is_retried => add(*lane, kept(true)),
             Some((Stage::Rolling(..), seat)) if is_open => {
-                let key = seat.carries.get(lane).unwrap_or(&halt.key).clone();
-                add(*lane, Halt { started: restarted.unwrap_or(halt.started), key, ..kept(true) });
+                let keys = seat.carries.get(lane).unwrap_or(&halt.keys).clone();
+                add(*lane, Halt { started: restarted.unwrap_or(halt.started), keys, ..kept(true) });
             }
             _ if (is_open && is_proven) || *is_cured => {}
             _ => add(*lane, kept(false)),
@@ -64,9 +70,29 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     halts
 }
 
+/// The halts that `seat` records. Every slow start causes a provisional one, so only a few workloads record that.
+/// `witnesses` counts them.
+pub(super) fn share<'a>(
+    halts: &BTreeMap<Lane<'a>, Halt>,
+    seat: &Seat<'a>,
+    witnesses: &mut BTreeMap<Lane<'a>, usize>,
+) -> BTreeMap<Lane<'a>, Halt> {
+    let mut is_witness = |lane: &Lane<'a>, halt: &Halt| {
+        let waits = halt.by != seat.name && seat.wants.contains(lane) && seat.changed.contains_key(lane);
+        let count = witnesses.entry(*lane).or_default();
+        let is_needed = waits && !matches!(seat.stage, Stage::Idle) && *count < WITNESSES;
+        *count += usize::from(is_needed);
+        is_needed
+    };
+    let shared = halts
+        .iter()
+        .filter(|(lane, halt)| !halt.provisional || **lane == Lane::Command || is_witness(lane, halt));
+    shared.map(|(lane, halt)| (*lane, halt.clone())).collect()
+}
+
 /// A halt from an earlier round.
 pub(super) struct Recorded {
     pub(super) halt: Halt,
-    /// Whether its key has changed since.
+    /// Whether one of its keys has changed since.
     pub(super) is_cured: bool,
 }

@@ -51,7 +51,7 @@ fn halts<'s>(member: &'s Member<'_>) -> impl Iterator<Item = (&'s Input, &'s Hal
 fn in_command(seat: &mut Seat<'_>, member: &Member<'_>, last_halt: Option<&Halt>) {
     let lane = Lane::Command;
     seat.wants.insert(lane);
-    seat.carries.insert(lane, String::new());
+    seat.carries.insert(lane, BTreeSet::new());
     seat.proven.extend(
         member.changes.keys().filter_map(|input| member.proven(input)).min().map(|time| (lane, time)),
     );
@@ -74,10 +74,10 @@ fn in_changes<'s>(
     open: &BTreeSet<&'s Input>,
 ) {
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
-    let key = |input: &Input| member.changes.get(input).map(|it| it.key.clone()).unwrap_or_default();
+    let keys = |input: &Input| member.changes.get(input).map(|it| it.keys.clone()).unwrap_or_default();
     let exposed = used.iter().copied().filter(|_| attempt.is_none());
     seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
-    seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), key(it))).collect();
+    seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();
     let concerns = used.into_iter().chain(member.changes.keys());
     seat.proven = concerns.filter_map(|it| Some((Lane::Input(it), member.proven(it)?))).collect();
     seat.changed = member.changes.iter().map(|(input, it)| (Lane::Input(input), it.changed)).collect();

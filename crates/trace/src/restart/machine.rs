@@ -35,8 +35,8 @@ pub(super) struct Seat<'a> {
     pub(super) restarted: Option<i64>,
     /// The changes that its pods lack, or that a restart would give them.
     pub(super) wants: BTreeSet<Lane<'a>>,
-    /// The changes that its attempt delivers, and that its failure halts, each with the latest key.
-    pub(super) carries: BTreeMap<Lane<'a>, String>,
+    /// The changes that its attempt delivers, and that its failure halts, each with its keys.
+    pub(super) carries: BTreeMap<Lane<'a>, BTreeSet<String>>,
     /// Describes a new pod that does not work, before that counts as a failure.
     pub(super) doubt: Option<String>,
     /// The creation of its newest pod that works with a change.

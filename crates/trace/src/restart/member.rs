@@ -22,7 +22,7 @@ pub(super) struct Member<'a> {
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The inputs that its annotations name, and that it may use without saying so.
     pub(super) named: BTreeSet<Input>,
-    /// The inputs whose halt in its record is older than the last change of that halt's key.
+    /// The inputs whose halt in its record is older than the last change of one of that halt's keys.
     pub(super) cured: BTreeSet<Input>,
     /// For a command, the last change of any key of those inputs. A later restart counts as part of the rollout.
     pub(super) last_write: Option<i64>,
@@ -74,13 +74,14 @@ impl<'a> Member<'a> {
         self.pods.iter().copied().filter(|pod| !pod.terminating)
     }
 
-    /// The creation of its newest pod that works and has the changed key of `input`.
+    /// The creation of its newest pod that works and has a changed key of `input`.
     pub(super) fn proven(&self, input: &Input) -> Option<i64> {
-        let key = self.changes.get(input).map(|it| &*it.key);
+        let keys = self.changes.get(input).map(|it| Vec::from_iter(it.keys.iter().map(String::as_str)));
         let takes = |usage: &Use| {
-            usage.is_of(input.kind, &input.name)
-                && key
-                    .is_none_or(|key| usage.bindings(&[key], &OtherKeys::new()).values().any(|it| it == key))
+            let binds = |keys: &Vec<&str>| {
+                usage.bindings(keys, &OtherKeys::new()).values().any(|it| keys.contains(&&**it))
+            };
+            usage.is_of(input.kind, &input.name) && keys.as_ref().is_none_or(binds)
         };
         let working = self.live().filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
         working
@@ -107,5 +108,7 @@ impl<'a> Member<'a> {
 pub(super) fn last_change(usage: &Use, times: &BTreeMap<String, i64>) -> Option<KeyChange> {
     let keys = Vec::from_iter(times.keys().map(String::as_str));
     let used = usage.bindings(&keys, &OtherKeys::new()).into_values();
-    used.filter_map(|key| Some(KeyChange { changed: *times.get(&key)?, key })).max()
+    KeyChange::latest(
+        used.filter_map(|key| Some(KeyChange { changed: *times.get(&key)?, keys: [key].into() })),
+    )
 }

@@ -2,6 +2,7 @@
 //!
 //! It has names and times, and no value or digest.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ use crate::Input;
 pub(super) const ANNOTATION: &str = "coffer.dev/restart";
 /// A longer annotation is ignored.
 const MAX_BYTES: usize = 64 * 1024;
+/// The keys of one change that are recorded.
+const MAX_KEYS: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -55,12 +58,26 @@ pub(super) struct Pending {
     pub(super) halt: Option<Halt>,
 }
 
-/// The latest change among the keys that a workload uses. It orders by time.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The latest change among the keys that a workload uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyChange {
     #[serde(with = "time")]
     pub(super) changed: i64,
-    pub(super) key: String,
+    /// Those that changed at that time.
+    pub(super) keys: BTreeSet<String>,
+}
+
+impl KeyChange {
+    pub(super) fn latest(changes: impl Iterator<Item = Self>) -> Option<Self> {
+        changes.reduce(|one, other| match one.changed.cmp(&other.changed) {
+            Ordering::Less => other,
+            Ordering::Greater => one,
+            Ordering::Equal => {
+                let keys: BTreeSet<_> = one.keys.into_iter().chain(other.keys).collect();
+                Self { changed: one.changed, keys: keys.into_iter().take(MAX_KEYS).collect() }
+            }
+        })
+    }
 }
 
 /// The failure that stopped a change.
@@ -71,8 +88,8 @@ pub(super) struct Halt {
     /// The start of its attempt.
     #[serde(with = "time")]
     pub(super) started: i64,
-    /// The key that the attempt delivered.
-    pub(super) key: String,
+    /// Those that the attempt delivered.
+    pub(super) keys: BTreeSet<String>,
     pub(super) reason: String,
     /// Whether that workload can still succeed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -125,8 +142,8 @@ mod tests {
     fn the_stored_form_is_stable_and_other_text_is_no_record() {
         let text = concat!(
             r#"{"attempt":{"started":"2026-01-01T00:00:10Z","method":"template","for":["secret/db"]},"#,
-            r#""pending":{"configmap/app":{"changed":"2026-01-01T00:00:00Z","key":"a","#,
-            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","key":"a","reason":"r"}}}}"#
+            r#""pending":{"configmap/app":{"changed":"2026-01-01T00:00:00Z","keys":["a"],"#,
+            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","keys":["a"],"reason":"r"}}}}"#
         );
         assert_eq!(Record::parse(text).text().as_deref(), Some(text));
         let padded = text.to_owned() + &" ".repeat(MAX_BYTES);

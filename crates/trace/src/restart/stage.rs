@@ -110,7 +110,12 @@ pub(super) fn of<'a>(
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
     let stage = match progress {
         // Somebody may have reverted it because of the value, so it is the first to try again.
-        Progress::Reverted if has_new_cause && rules.asked_at.is_some() => due(member, rules, None, true),
+        Progress::Reverted if has_new_cause && rules.asked_at.is_some() => {
+            match due(member, rules, None, false) {
+                Stage::Due { method, deferral, .. } => Stage::Due { method, is_repair: true, deferral },
+                stuck => stuck,
+            }
+        }
         Progress::Complete | Progress::Reverted if has_new_cause || member.stale.is_empty() => {
             return fresh();
         }

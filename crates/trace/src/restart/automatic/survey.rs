@@ -10,7 +10,7 @@ use crate::consumers::uses::Use;
 use crate::gather::Subject;
 use crate::restart::Controller;
 use crate::restart::member::{self, Member};
-use crate::restart::record::Record;
+use crate::restart::record::{KeyChange, Record};
 use crate::restart::reloader::Choice;
 use crate::secret::Secret;
 use crate::{Evidence, Input, Options, Verdict};
@@ -43,10 +43,14 @@ impl Proven {
 
     /// A record may be the only sign that a key was removed.
     pub(super) fn note(&mut self, record: &Record) {
-        if let (Some(timeline), Some(pending)) = (&mut self.subject.timeline, record.pending.get(&self.input))
-            && !timeline.periods.contains_key(&pending.change.key)
-        {
-            timeline.note_change(&pending.change.key, pending.change.changed);
+        let (Some(timeline), Some(pending)) = (&mut self.subject.timeline, record.pending.get(&self.input))
+        else {
+            return;
+        };
+        for key in &pending.change.keys {
+            if !timeline.periods.contains_key(key) {
+                timeline.note_change(key, pending.change.changed);
+            }
         }
     }
 
@@ -96,7 +100,7 @@ pub(super) fn of<'a>(
         });
         for (member, record) in members.iter_mut().zip(&records) {
             let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-            if halt.is_some_and(|it| Some(&it.started) <= seen.changed.get(&it.key)) {
+            if halt.is_some_and(|it| it.keys.iter().any(|key| Some(&it.started) <= seen.changed.get(key))) {
                 member.cured.insert(input.clone());
             }
             let choice = choice(member.controller, input, subject.secret.as_ref(), unannotated);
@@ -114,7 +118,7 @@ pub(super) fn of<'a>(
                 [&seen.changed, created].into_iter().filter_map(|times| member::last_change(usage, times))
             });
             let recorded = record.pending.get(input).map(|it| it.change.clone());
-            let Some(last) = last.chain(recorded).max_by_key(|it| it.changed) else { continue };
+            let Some(last) = KeyChange::latest(last.chain(recorded)) else { continue };
             let evaluator = if choice == Choice::Unstated { &plain } else { &annotated };
             for pod in Vec::from_iter(member.live().filter(|pod| pod.created <= last.changed)) {
                 let running = pod.containers.iter().filter(|(_, run)| matches!(run, Run::Running(_)));

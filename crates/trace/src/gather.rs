@@ -412,7 +412,9 @@ impl Tracer<'_> {
             let data = read.as_ref().ok().and_then(|it| Some(&it.secret.as_ref()?.data));
             // The store may be for another cluster, so only a common value shows that this is the same Secret.
             let is_shared = |data: &SecretMap| key != root.key && values::has_any(&values, data);
-            if !is_mirror && !data.is_some_and(is_shared) {
+            let has_failed =
+                read.as_ref().is_err_and(|error| !matches!(error, Error::Api(it) if it.code == 403));
+            if !is_mirror && !has_failed && !data.is_some_and(is_shared) {
                 gaps.push(format!("the source of {key}"));
                 continue;
             }

@@ -39,7 +39,6 @@ fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     let name = str::from_utf8(name).ok().filter(|name| names_inner_credential(name))?.to_owned();
     let rest = &rest[rest.iter().take_while(|byte| b" \t".contains(byte)).count()..];
     let value = match in_quotes(rest) {
-        Some(quoted) if rest[0] == b'"' => return Some((name, unescaped(quoted))),
         Some(quoted) => quoted,
         None if text[at] == b':' => until(rest, b" \n"),
         None => {
@@ -50,7 +49,9 @@ fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
         }
     };
     // The place of a credential, or a template for it.
-    (!matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..])).then(|| (name, value.to_vec().into()))
+    let is_indirect = matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..]);
+    (!is_indirect)
+        .then(|| (name, if rest.starts_with(b"\"") { unescaped(value) } else { value.to_vec().into() }))
 }
 
 /// The content of the quotes with which `text` starts.
@@ -79,6 +80,7 @@ mod tests {
             ("db:\n  host: h\n  password: one # comment\n  apiKey: 'two'", "one two"),
             (r#"{"auths":{"r":{"username":"u","password":"o\"ne","auth":"dTpvbmU="}}}"#, "o\"ne dTpvbmU="),
             ("topologyKey: zone\nkey: name\nsecretName: db\ntoken: /run/token\npassword: ${DB}", ""),
+            (r#"{"password": "${DB}", "token": "/run/token"}"#, ""),
             ("=:", ""),
         ] {
             let found = within(text.as_bytes());

@@ -28,6 +28,8 @@ pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 const PART: char = ' ';
 /// How forms, YAML, SQL and variable expansions write a byte. Undoing these in a text would be ambiguous.
 const ESCAPES: [(u8, &[u8]); 4] = [(b' ', b"+"), (b'\'', b"''"), (b'"', b"\"\""), (b'$', b"$$")];
+/// The values that one file can list.
+const MAX_LINES: usize = 32;
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 
@@ -98,7 +100,10 @@ impl Value {
     /// Its lines, if it is only a list of values.
     fn lines(&self) -> Vec<Self> {
         let lines = Vec::from_iter(self.0.expose().split(|byte| *byte == b'\n'));
-        let is_list = 1 < lines.len() && !self.0.expose().iter().any(|byte| b" :".contains(byte));
+        let is_wrapped = [64, 76].contains(&lines[0].len()) && self.decoded().is_some();
+        let is_list = (2..=MAX_LINES).contains(&lines.len())
+            && !is_wrapped
+            && !self.0.expose().iter().any(|byte| b" :".contains(byte));
         let is_value = |line: &&[u8]| !line.windows(2).any(|pair| pair[0] == b'=' && pair[1] != b'=');
         lines
             .into_iter()
@@ -338,7 +343,16 @@ impl ValueSearch {
                 }
             }
         }
-        let old = seen.iter().filter(|(key, value)| needles.current.get(key) != Some(value));
+        // A credential can change its place within a value.
+        let is_kept = |key: &str, value: &Value| {
+            needles
+                .current
+                .iter()
+                .any(|(other, it)| it == value && other.split(PART).next() == key.split(PART).next())
+        };
+        let old = seen
+            .iter()
+            .filter(|(key, value)| needles.current.get(key) != Some(value) && !is_kept(key, value));
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
         needles.old = old.chain(self.given.iter().map(|value| (None, value.clone()))).collect();
         needles
@@ -388,9 +402,14 @@ impl Needles {
                 // under the key that it has left.
                 let has_new =
                     |new: &Value| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
+                // A whole value that is left inside another one has not moved there.
+                let is_part = key.as_ref().is_some_and(|key| key.contains(PART));
                 let has_moved = || {
                     successor.is_some_and(|it| it.is_none_or(has_new))
-                        && self.current.iter().any(|(key, it)| it == value && !key.contains(PART))
+                        && self
+                            .current
+                            .iter()
+                            .any(|(other, it)| it == value && (is_part || !other.contains(PART)))
                 };
                 let extension = || self.current.values().find(|it| it.extends(value));
                 value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
@@ -498,6 +517,8 @@ mod tests {
             assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value(part)), "{file}");
         }
         let key = "-----BEGIN PRIVATE KEY-----\nabcdefgh1\n-----END PRIVATE KEY-----";
+        let wrapped = format!("{}\n{}", "A".repeat(76), "B".repeat(11) + "A");
+        assert!(!Value::from_file(wrapped.as_bytes()).unwrap().contains(&value(&"A".repeat(76))));
         for file in [key, "LOG_LEVEL=info\nREGION=europe"] {
             assert_eq!(Value::from_file(file.as_bytes()).unwrap(), [value(file)]);
         }

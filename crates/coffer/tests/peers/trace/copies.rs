@@ -457,7 +457,7 @@ fn inside_a_file(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     write(hub, "file", &file("file-001"), json!({}));
     write(spoke, "file-url", "https://api.test/?t=file-001", json!({}));
     write(spoke, "file-kept", "kept-001", json!({}));
-    write(hub, "file", &file("file-002"), json!({}));
+    write(hub, "file", &format!("cache:\n  password: added-001\n{}", file("file-002")), json!({}));
     assert_eq!(
         copies(hub, "file"),
         ["spoke Secret/file-kept sameValue current", "spoke Secret/file-url oldValue stale"]

@@ -304,7 +304,8 @@ impl Tracer<'_> {
             holders.extend(
                 scan.orphans(inventory, |other| other == key || followed().any(|it| it.key == *other)),
             );
-            facts.not_checked.push("pods of copies that were changed before the wait".to_owned());
+            let gaps = ["copies in other built-in kinds", "pods of copies that were changed before the wait"];
+            facts.not_checked.extend(gaps.map(str::to_owned));
         }
         facts.unchecked = facts.acknowledged.holders(holders);
         let checked: Vec<_> =
@@ -506,7 +507,11 @@ impl Tracer<'_> {
             copy.add(Verdict::Unknown, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
-        let source = options.source.clone().filter(|_| is_sibling);
+        // Only its store shows whether a merging ExternalSecret will undo an edit.
+        let outline = subject.secret.as_ref().map(Secret::outline);
+        let writers = if is_config_map { &[] } else { self.inventory.writers(&subject.key) };
+        let may_revert = writers.iter().any(|it| it.may_hide_edit(outline.as_ref()));
+        let source = options.source.clone().filter(|_| is_sibling || may_revert);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
         let life = Tracer { options, ..*self }.life(&subject, &local, acknowledged.clone()).await;
         let compared = options.source.is_some() || options.follow_copies;

@@ -59,7 +59,7 @@ use coffer_types::time::Clock;
 pub use consumers::starts::PodStart;
 pub use consumers::uses::UseKind;
 pub use copies::locate::{Location, Locations, locate};
-pub use copies::values::{TooShort, Value, ValueSearch};
+pub use copies::values::{InvalidValue, Value, ValueSearch};
 pub use facts::{Trace, Traces};
 pub use holders::Confidence;
 pub use holders::table::{InvalidTable, ReferenceTable};

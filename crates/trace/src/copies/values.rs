@@ -5,7 +5,7 @@ use std::fmt;
 use std::io::Read as _;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
@@ -37,19 +37,27 @@ const MAX_REMEMBERED: usize = 1000;
 #[derive(Clone, PartialEq)]
 pub struct Value(SecretBytes);
 
-/// A value cannot be searched for.
+/// Why a value cannot be searched for.
 #[derive(Debug, thiserror::Error)]
-#[error("the value is shorter than {MIN_BYTES} bytes, so it would be found by chance")]
 #[non_exhaustive]
-pub struct TooShort;
+pub enum InvalidValue {
+    /// It has fewer than 8 bytes without its quotes.
+    #[error("the value is shorter than {MIN_BYTES} bytes, so it would be found by chance")]
+    TooShort,
+    /// Nothing says which of its values is meant.
+    #[error(
+        "the file is a manifest or the data of a Secret; give the one value instead, as it is or in base64"
+    )]
+    Manifest,
+}
 
 impl Value {
     /// The values that a file can stand for: its text with and without quotes and, if that is base64 as in a
     /// manifest, the decoded bytes.
     ///
     /// # Errors
-    /// If the text has fewer than 8 bytes without its quotes.
-    pub fn from_file(file: &[u8]) -> Result<Vec<Self>, TooShort> {
+    /// If the text is too short, or is a whole Secret.
+    pub fn from_file(file: &[u8]) -> Result<Vec<Self>, InvalidValue> {
         let text = match file {
             [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
             [0xff, 0xfe, rest @ ..] => {
@@ -60,6 +68,9 @@ impl Value {
             }
             _ => Self::new(file)?,
         };
+        if is_manifest(file) || is_manifest(text.0.expose()) {
+            return Err(InvalidValue::Manifest);
+        }
         let mut forms = vec![text.clone()];
         if let Some(inner) = text.unquoted() {
             forms.push(Self::new(inner)?);
@@ -67,7 +78,8 @@ impl Value {
         }
         forms.dedup();
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
-        let parts = forms.iter().flat_map(Self::parts).map(|(_, part)| part);
+        let parts =
+            forms.iter().flat_map(Self::parts).flat_map(|(_, part)| [part.decoded(), Some(part)]).flatten();
         Ok(parts.chain(text.lines()).chain(forms.iter().cloned()).collect())
     }
 
@@ -119,9 +131,9 @@ impl Value {
         Self::new(SecretBytes::from(text.ok()?).expose()).ok()
     }
 
-    fn new(bytes: &[u8]) -> Result<Self, TooShort> {
+    fn new(bytes: &[u8]) -> Result<Self, InvalidValue> {
         let trimmed = unindented(bytes.trim_ascii());
-        if trimmed.len() < MIN_BYTES { Err(TooShort) } else { Ok(Self(trimmed)) }
+        if trimmed.len() < MIN_BYTES { Err(InvalidValue::TooShort) } else { Ok(Self(trimmed)) }
     }
 
     /// `None` for a value that is short or a word.
@@ -171,6 +183,19 @@ impl Value {
             number(other.expose()) * memmem::find_iter(view, other.expose()).count() < number(view)
         })
     }
+}
+
+/// Whether `text` is what kubectl prints for a Secret, or for its `data`.
+fn is_manifest(text: &[u8]) -> bool {
+    let has_kind = text.split(|byte| b"\n,{".contains(byte)).any(|line| {
+        let words = line.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        words.eq([&b"kind"[..], b"Secret"])
+    });
+    let is_encoded = |value: &&str| {
+        STANDARD.decode(value).map(SecretBytes::new).is_ok_and(|it| str::from_utf8(it.expose()).is_ok())
+    };
+    let data = serde_json::from_slice::<BTreeMap<&str, &str>>(text);
+    has_kind || data.is_ok_and(|data| !data.is_empty() && data.values().all(is_encoded))
 }
 
 impl fmt::Debug for Value {
@@ -432,8 +457,6 @@ impl Needles {
 
 #[cfg(test)]
 mod tests {
-    use base64::engine::general_purpose::STANDARD;
-
     use super::*;
 
     fn value(text: &str) -> Value {
@@ -498,6 +521,23 @@ mod tests {
         let utf16 = Vec::from_iter("\u{feff}pässword\r\n".encode_utf16().flat_map(u16::to_le_bytes));
         for file in ["\u{feff}pässword\r\n".as_bytes(), &utf16, STANDARD.encode("pässword\n").as_bytes()] {
             assert!(Value::from_file(file).unwrap().contains(&value("pässword")));
+        }
+    }
+
+    #[test]
+    fn a_whole_secret_is_rejected_and_an_excerpt_is_decoded() {
+        let encoded = STANDARD.encode("s3cret-001");
+        for file in [
+            format!("apiVersion: v1\ndata:\n  a: {encoded}\nkind: Secret\n"),
+            format!(r#"{{"items":[{{"data":{{"a":"{encoded}"}},"kind": "Secret"}}]}}"#),
+            format!(r#"{{"a":"{encoded}"}}"#),
+        ] {
+            assert!(matches!(Value::from_file(file.as_bytes()), Err(InvalidValue::Manifest)), "{file}");
+        }
+        for file in
+            [format!("  password: {encoded}\n"), r#"{"user":"app","password":"s3cret-001"}"#.to_owned()]
+        {
+            assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value("s3cret-001")), "{file}");
         }
     }
 

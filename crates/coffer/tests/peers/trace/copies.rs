@@ -48,6 +48,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         under_another_key_of_the_secret,
         inside_a_probe,
         inside_a_file,
+        with_an_edit_that_a_merge_will_undo,
         inside_templates_that_start_pods_later,
         behind_the_kubernetes_provider,
         with_a_cron_job_that_lacks_its_key,
@@ -491,4 +492,23 @@ fn inside_templates_that_start_pods_later(hub: &Namespace<'_>, spoke: &Namespace
         copies(hub, "later"),
         ["spoke CronJob/queue oldValue stale", "spoke Deployment/paused oldValue stale"]
     );
+}
+
+fn with_an_edit_that_a_merge_will_undo(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let backend = |value: &str| {
+        store(
+            hub,
+            "merged",
+            json!({"fake": {"data": [{"key": "k", "value": json!({"a": value}).to_string()}]}}),
+        );
+    };
+    backend("merged-001");
+    write(hub, "merged", "merged-002", json!({}));
+    synced(spoke, "merged", "merged", "k", "merged-002");
+    spoke.kubectl(
+        r#"patch externalsecret merged --type=merge -p {"spec":{"target":{"creationPolicy":"Merge"}}}"#,
+    );
+    let waiting = hub.wait("merged", "differs from the store in key a");
+    backend("merged-002");
+    waiting.passes();
 }

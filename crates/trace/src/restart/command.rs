@@ -14,8 +14,8 @@ use super::engine::{Engine, Status};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
 use super::record::KeyChange;
-use super::stage::{Hindrance, Rules};
-use super::{Action, Report, Step};
+use super::stage::{Deferral, Hindrance, Rules};
+use super::{Action, Report, Step, progress};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
 use crate::gather::Subject;
@@ -209,7 +209,7 @@ impl Command<'_> {
                 self.show(&tally, &mut shown, progress);
             }
             let now = clock.monotonic();
-            if error.is_none() && !tally.statuses.values().any(|it| matches!(it, Status::Retrying(_))) {
+            if error.is_none() && !tally.is_hindered() {
                 unhindered = now;
             } else if PATIENCE <= now.saturating_sub(unhindered) {
                 break Some(format!(
@@ -319,7 +319,12 @@ impl Command<'_> {
     async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, inventory } = evidence;
         let mut members = Member::all(inventory);
+        let suspects = self.suspects(members.values(), subjects);
         members.retain(|workload, _| self.selects(inventory, workload));
+        for member in members.values_mut().filter(|_| !suspects.is_empty()) {
+            let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
+            member.suspect = found.map(|(input, by)| (input.clone(), by.to_string()));
+        }
         let (mut holders, mut problems, mut concerned) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
             let mut evaluator = Evaluator::of(input.kind, inventory, self.options, key, timeline.as_ref());
@@ -362,6 +367,25 @@ impl Command<'_> {
             .filter(|(workload, _)| concerned.contains(workload))
             .map(|(_, member)| member)
             .collect()
+    }
+
+    /// The inputs outside this rollout on which an earlier restart fails, each with that workload.
+    fn suspects<'m, 'e: 'm>(
+        &self,
+        members: impl Iterator<Item = &'m Member<'e>>,
+        subjects: &[(Input, Subject)],
+    ) -> BTreeMap<Input, &'e ObjectRef> {
+        let mut found = BTreeMap::new();
+        for member in
+            members.filter(|it| !self.request.excluded.iter().any(|target| target.is(&it.controller.object)))
+        {
+            let attempt =
+                member.controller.record.attempt.iter().filter(|it| progress::doubt(member, it).is_some());
+            let others =
+                attempt.flat_map(|it| &it.inputs).filter(|it| subjects.iter().all(|(own, _)| own != *it));
+            found.extend(others.map(|input| (input.clone(), &member.controller.object)));
+        }
+        found
     }
 
     /// `None` leaves the advice of a trace. `started` is the reason if this rollout has restarted it.
@@ -428,6 +452,13 @@ impl Command<'_> {
 }
 
 impl Tally {
+    fn is_hindered(&self) -> bool {
+        let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
+        let is_moving = any(|it| matches!(it, Status::Started(_) | Status::Rolling(..)));
+        any(|it| matches!(it, Status::Retrying(_)))
+            || (!is_moving && any(|it| *it == Status::Deferred(Deferral::Budget)))
+    }
+
     /// Whether another round can move anything. A failure ends the rollout at once.
     fn continues(&self, wait: bool) -> bool {
         let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);

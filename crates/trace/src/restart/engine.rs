@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 
 use super::machine::{self, Lane, Order};
 use super::member::Member;
+use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Method, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
@@ -176,12 +177,15 @@ impl Engine {
                     return Err(later());
                 }
                 let proof = check(method).await?;
+                let earlier = attempt.iter().flat_map(|it| &it.inputs);
+                let inputs = member.lacked().chain(earlier).cloned().collect();
+                let attempt = Attempt { started: member.now, method, resumed: None, inputs };
+                if self.is_refused(&proof, member, &attempt).await {
+                    return Err(Stage::Due { method, is_repair, deferral: Some(Deferral::Budget) });
+                }
                 if !self.has_turn(true) {
                     return Err(later());
                 }
-                let earlier = attempt.iter().flat_map(|it| &it.inputs);
-                let inputs = member.stale.iter().chain(earlier).cloned().collect();
-                let attempt = Attempt { started: member.now, method, resumed: None, inputs };
                 self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None))
                     .await
                     .map(|()| Status::Started(method == Method::Eviction))
@@ -200,6 +204,16 @@ impl Engine {
             }
             // The write may have happened, or somebody else's, so the workload keeps its place.
             Err(error) => Ok(Status::Retrying(error.message)),
+        }
+    }
+
+    /// Whether a disruption budget would refuse the first eviction. Such a workload must not take the place of others.
+    async fn is_refused(&self, proof: &Startable<'_>, member: &Member<'_>, attempt: &Attempt) -> bool {
+        match progress::of(member, attempt, true) {
+            Progress::Rolling(_, Some(pod)) if attempt.method == Method::Eviction => {
+                self.evict(proof, pod, true).await.is_err_and(|error| error.code == 429)
+            }
+            _ => false,
         }
     }
 

@@ -46,6 +46,7 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             let same = |it: &&Halt| (&it.by, it.started, it.provisional) == (&by, started, provisional);
             let known = seats.iter().filter_map(|it| Some(&it.halts.get(lane)?.halt)).find(same);
             let reason = known.map_or(reason, |it| &it.reason).clone();
+            let keys = known.filter(|_| keys.is_empty()).map_or(keys, |it| &it.keys);
             add(*lane, Halt { by, started, keys: keys.clone(), reason, provisional });
         }
     }
@@ -60,7 +61,7 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             Some((Stage::Failed(_), seat)) if seat.carries.contains_key(lane) => {}
             Some((Stage::Due { is_repair, .. }, _)) if *is_repair || is_retried => add(*lane, kept(true)),
             Some((Stage::Rolling(..), seat)) if is_open => {
-                let keys = seat.carries.get(lane).unwrap_or(&halt.keys).clone();
+                let keys = seat.carries.get(lane).filter(|it| !it.is_empty()).unwrap_or(&halt.keys).clone();
                 add(*lane, Halt { started: restarted.unwrap_or(halt.started), keys, ..kept(true) });
             }
             _ if (is_open && is_proven) || *is_cured => {}

@@ -58,10 +58,13 @@ fn in_command(seat: &mut Seat<'_>, member: &Member<'_>, last_halt: Option<&Halt>
     seat.changed.extend(member.changes.values().map(|it| it.changed).max().map(|time| (lane, time)));
     seat.halts.extend(last_halt.map(|halt| (lane, Recorded { halt: halt.clone(), is_cured: false })));
     // A command resumes only the changes that it names.
-    if let Some((input, halt)) = halts(member).find(|(input, _)| !member.changes.contains_key(input))
+    let halted = halts(member)
+        .find(|(input, _)| !member.changes.contains_key(input))
+        .map(|(input, it)| (input, &it.by));
+    if let Some((input, by)) = halted.or(member.suspect.as_ref().map(|(input, by)| (input, by)))
         && matches!(seat.stage, Stage::Due { is_repair: false, .. })
     {
-        let why = format!("a restart would also deliver {input}, with which {} has not worked", halt.by);
+        let why = format!("a restart would also deliver {input}, with which {by} has not worked");
         seat.stage = Stage::Stuck(Hindrance::Blocked, why);
     }
 }
@@ -74,13 +77,18 @@ fn in_changes<'s>(
     open: &BTreeSet<&'s Input>,
 ) {
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
-    let keys = |input: &Input| member.changes.get(input).map(|it| it.keys.clone()).unwrap_or_default();
-    let exposed = used.iter().copied().filter(|_| attempt.is_none());
+    let keys = |input: &Input| member.change(input).map(|it| it.keys.clone()).unwrap_or_default();
+    let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));
     seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
     seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();
     let concerns = used.into_iter().chain(member.changes.keys());
     seat.proven = concerns.filter_map(|it| Some((Lane::Input(it), member.proven(it)?))).collect();
-    seat.changed = member.changes.iter().map(|(input, it)| (Lane::Input(input), it.changed)).collect();
+    seat.changed = member
+        .changes
+        .iter()
+        .chain(&member.incidental)
+        .map(|(input, it)| (Lane::Input(input), it.changed))
+        .collect();
     for (input, halt) in halts(member) {
         seat.halts.insert(
             Lane::Input(input),

@@ -20,6 +20,10 @@ pub(super) struct Member<'a> {
     pub(super) now: i64,
     /// The last change of each input that it is restarted for.
     pub(super) changes: BTreeMap<Input, KeyChange>,
+    /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
+    pub(super) incidental: BTreeMap<Input, KeyChange>,
+    /// For a command, another input that it uses and the workload that has not worked with that.
+    pub(super) suspect: Option<(Input, String)>,
     /// The inputs that its annotations name, and that it may use without saying so.
     pub(super) named: BTreeSet<Input>,
     /// The inputs whose halt in its record is older than the last change of one of that halt's keys.
@@ -54,6 +58,8 @@ impl<'a> Member<'a> {
             pods: Vec::new(),
             now,
             changes: BTreeMap::new(),
+            incidental: BTreeMap::new(),
+            suspect: None,
             named: BTreeSet::new(),
             cured: BTreeSet::new(),
             last_write: None,
@@ -74,9 +80,20 @@ impl<'a> Member<'a> {
         self.pods.iter().copied().filter(|pod| !pod.terminating)
     }
 
+    pub(super) fn change(&self, input: &Input) -> Option<&KeyChange> {
+        self.changes.get(input).or(self.incidental.get(input))
+    }
+
+    /// The changes that a restart would bring to a pod.
+    pub(super) fn lacked(&self) -> impl Iterator<Item = &Input> {
+        let incidental =
+            self.incidental.iter().filter(|(_, it)| self.live().any(|pod| pod.created <= it.changed));
+        self.stale.iter().chain(incidental.map(|(input, _)| input))
+    }
+
     /// The creation of its newest pod that works and has a changed key of `input`.
     pub(super) fn proven(&self, input: &Input) -> Option<i64> {
-        let keys = self.changes.get(input).map(|it| Vec::from_iter(it.keys.iter().map(String::as_str)));
+        let keys = self.change(input).map(|it| Vec::from_iter(it.keys.iter().map(String::as_str)));
         let takes = |usage: &Use| {
             let binds = |keys: &Vec<&str>| {
                 usage.bindings(keys, &OtherKeys::new()).values().any(|it| keys.contains(&&**it))

@@ -72,6 +72,8 @@ pub(super) enum Deferral {
     /// The change or another restart is too recent.
     Moment,
     Cooldown,
+    /// It would refuse the first eviction.
+    Budget,
     /// With the start of the next one.
     Window(i64),
 }
@@ -81,6 +83,7 @@ impl fmt::Display for Deferral {
         match self {
             Self::Moment => formatter.write_str("it starts in a moment"),
             Self::Cooldown => formatter.write_str("its last restart is too recent"),
+            Self::Budget => formatter.write_str("its disruption budget allows no eviction"),
             Self::Window(start) => write!(formatter, "its restart window opens at {}", text::time(*start)),
         }
     }
@@ -105,7 +108,8 @@ pub(super) fn of<'a>(
     // The pods of a running attempt receive every change. After a failure, the change of another input is no cure,
     // and must not be blamed for the next one.
     if matches!(progress, Progress::Rolling(..)) || rules.asked_at.is_some() {
-        attempt.inputs.extend(newer.iter().copied().cloned());
+        let incidental = member.incidental.iter().filter(|(_, it)| attempt.started <= it.changed);
+        attempt.inputs.extend(newer.iter().copied().chain(incidental.map(|(input, _)| input)).cloned());
     }
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
     let stage = match progress {

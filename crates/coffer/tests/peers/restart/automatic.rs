@@ -317,3 +317,21 @@ pub(super) fn ending_a_failing_restart_early_or_changing_another_key_exposes_no_
     ns.rotate(NEW);
     ns.wait_for(&["b"], NEW);
 }
+
+pub(super) fn a_restart_for_another_secret_counts_for_the_one_that_it_delivers(ns: &Namespace<'_>) {
+    ["secrets/db", "secrets/other"].into_iter().for_each(|it| ns.input(it));
+    let only_other = json!({"metadata": {"annotations": {"secret.reloader.stakater.com/reload": "other"}}});
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], only_other);
+    let mut later = auto();
+    later["metadata"]["annotations"]["coffer.dev/restart-wave"] = "1".into();
+    ns.workload("deployments/b", DB, later);
+    ns.sentinel();
+    ns.settle();
+    ns.change("secrets/other", &[("a", NEW)]);
+    ns.rotate(BAD);
+    // Both changes are in the history when it starts. The restart of `a` is recorded for both.
+    let operator = ns.operator("");
+    halt(ns);
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["a"]);
+}

@@ -101,13 +101,18 @@ pub(super) fn no_pod_is_evicted_until_its_disruption_budget_allows_it(ns: &Names
     ns.workload("statefulsets/canary", DB, partitioned);
     let budget = json!({"spec": {"minAvailable": 3, "selector": {"matchLabels": {"app": "canary"}}}});
     ns.add("poddisruptionbudgets/canary", budget);
+    ns.workload("statefulsets/later", DB, json!({}));
     let (start, user) = (ns.settle(), ns.restricted(&PERMISSIONS));
     ns.rotate(NEW);
-    assert_eq!(user.actions("secret/db", 1), ["StatefulSet/canary manual"]);
+    assert_eq!(
+        user.actions("secret/db --dry-run", 1),
+        ["StatefulSet/canary manual", "StatefulSet/later wouldRestart"]
+    );
     // On a busy machine, the time can run out before the first eviction.
     until("a refused eviction", || {
         let report = user.restart("secret/db --evict --wait --timeout=8s", 1);
-        text(&report["workloads"][0]["message"]).contains("disruption budget").then_some(())
+        let is_refused = text(&report["workloads"][0]["message"]).contains("disruption budget");
+        (is_refused && ns.holds("later", NEW)).then_some(())
     });
     assert_eq!(ns.fewest_ready("canary", start), 3);
 
@@ -244,4 +249,16 @@ pub(super) fn an_argo_rollout_is_restarted_through_its_own_field(ns: &Namespace<
     ns.restart("secret/db --wait", 0);
     ns.wait_for(&["web"], NEW);
     assert_eq!(ns.get("rollouts/web")["spec"], *spec);
+}
+
+pub(super) fn another_secret_does_not_deliver_one_that_has_failed(ns: &Namespace<'_>) {
+    ns.input("secrets/other");
+    deploy(ns, &["a"], &json!({}));
+    ns.workload("deployments/b", &["secrets/db/a", "secrets/other/a"], json!({}));
+    ns.settle();
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait", 1);
+    ns.change("secrets/other", &[("a", NEW)]);
+    assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked"]);
+    assert_eq!(ns.restarted(), ["a"]);
 }

@@ -18,6 +18,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
     ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),
+    ("incidental", automatic::a_restart_for_another_secret_counts_for_the_one_that_it_delivers),
+    ("other", command::another_secret_does_not_deliver_one_that_has_failed),
     ("resumed", automatic::the_command_resumes_a_halted_change),
     ("independent", automatic::a_halted_change_delays_no_other),
     ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),

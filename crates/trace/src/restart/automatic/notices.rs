@@ -155,7 +155,9 @@ fn news(member: &Member<'_>, status: &Status, is_moving: bool) -> Option<(Reason
             (Reason::Restarted, "a newer value replaces its last restart".to_owned())
         }
         Status::Started(_) => (Reason::Restarted, member.reason.clone()),
-        Status::Deferred(window @ Deferral::Window(_)) => (Reason::RestartPostponed, window.to_string()),
+        Status::Deferred(why @ (Deferral::Window(_) | Deferral::Budget)) => {
+            (Reason::RestartPostponed, why.to_string())
+        }
         Status::Waiting(first) if !is_moving => {
             (Reason::RestartPostponed, format!("it waits for {first}, which is in a lower wave"))
         }

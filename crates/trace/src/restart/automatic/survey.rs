@@ -104,9 +104,6 @@ pub(super) fn of<'a>(
                 member.cured.insert(input.clone());
             }
             let choice = choice(member.controller, input, subject.secret.as_ref(), unannotated);
-            if choice == Choice::Excluded {
-                continue;
-            }
             let implicit =
                 |container: &str| (choice == Choice::Named).then(|| Use::implicit(input, container));
             let whole = implicit("");
@@ -119,6 +116,10 @@ pub(super) fn of<'a>(
             });
             let recorded = record.pending.get(input).map(|it| it.change.clone());
             let Some(last) = KeyChange::latest(last.chain(recorded)) else { continue };
+            if choice == Choice::Excluded {
+                member.incidental.insert(input.clone(), last);
+                continue;
+            }
             let evaluator = if choice == Choice::Unstated { &plain } else { &annotated };
             for pod in Vec::from_iter(member.live().filter(|pod| pod.created <= last.changed)) {
                 let running = pod.containers.iter().filter(|(_, run)| matches!(run, Run::Running(_)));
@@ -142,5 +143,6 @@ pub(super) fn of<'a>(
             member.changes.insert(input.clone(), last);
         }
     }
+    members.iter_mut().for_each(|member| member.incidental.retain(|input, _| open.contains(input)));
     Survey { members, open }
 }

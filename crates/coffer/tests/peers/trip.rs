@@ -162,7 +162,7 @@ fn stale_environment_is_told(coffer: &Coffer) {
         (told.code == 1 && broken == 1).then_some(told)
     });
     assert!(told.stdout.contains("environment"), "{}", told.stdout);
-    assert!(told.stdout.contains("restart it"), "{}", told.stdout);
+    assert!(told.stdout.contains("no controller would replace this pod"), "{}", told.stdout);
     let life = coffer.trace("db");
     let state = |kind: &str| {
         let consumers = life["consumers"].as_array().expect("consumers");
@@ -278,7 +278,7 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     // Its own advice is told by its own command: the environment is stale, the file is not.
     let trace = run(quiet().args(["trace", "secret/db", "--kubeconfig"]).arg(&kubeconfig));
     assert_eq!(trace.code, 1, "{}{}", trace.stdout, trace.stderr);
-    assert!(trace.stdout.contains("holds an older value: restart it"), "{}", trace.stdout);
+    assert!(trace.stdout.contains("pod web (environment app) holds an older value"), "{}", trace.stdout);
     demo.signal(rustix::process::Signal::INT);
     assert_eq!(demo.wait(), 0, "{}", demo.log());
     let gone = kubectl.run(&["get", "secret", "db"]);

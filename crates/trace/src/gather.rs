@@ -534,6 +534,7 @@ fn unsearched_values(needles: Option<&Needles>, scan: &Scan) -> Vec<String> {
     gaps.extend(
         needles.has_private_key().then(|| "keystores and other formats of the private key".to_owned()),
     );
+    gaps.extend(needles.has_unclear_value().then(|| "single fields of the old value's file".to_owned()));
     let ignored = Vec::from_iter(needles.ignored.iter().map(String::as_str));
     gaps.extend(match ignored.len() {
         0 => None,

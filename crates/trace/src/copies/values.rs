@@ -28,6 +28,7 @@ pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 const PART: char = ' ';
 /// How forms, YAML, SQL and variable expansions write a byte. Undoing these in a text would be ambiguous.
 const ESCAPES: [(u8, &[u8]); 4] = [(b' ', b"+"), (b'\'', b"''"), (b'"', b"\"\""), (b'$', b"$$")];
+const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The values that one file can list.
 const MAX_LINES: usize = 32;
 /// The values that are remembered for one Secret.
@@ -80,7 +81,7 @@ impl Value {
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
         let parts =
             forms.iter().flat_map(Self::parts).flat_map(|(_, part)| [part.decoded(), Some(part)]).flatten();
-        Ok(parts.chain(text.lines()).chain(forms.iter().cloned()).collect())
+        Ok(parts.chain(text.lines()).chain(text.last_field()).chain(forms.iter().cloned()).collect())
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -107,6 +108,19 @@ impl Value {
                 (format!("{name} {number}"), bytes)
             });
         numbered.filter_map(|(name, bytes)| Some((name, Self::distinctive(&bytes)?))).collect()
+    }
+
+    /// The end of a text with fields and no credential that has a name, such as `Bearer TOKEN` or a line of `.pgpass`.
+    fn last_field(&self) -> Option<Self> {
+        let field = self.0.expose().rsplit(|byte| FIELD_SEPARATORS.contains(byte)).next()?;
+        Self::distinctive(&field.to_vec().into()).filter(|_| self.has_unnamed_fields())
+    }
+
+    fn has_unnamed_fields(&self) -> bool {
+        let text = self.0.expose();
+        text.iter().any(|byte| FIELD_SEPARATORS.contains(byte))
+            && !text.ends_with(b"-----")
+            && self.parts().is_empty()
     }
 
     /// Its lines, if it is only a list of values.
@@ -406,6 +420,11 @@ impl Needles {
         !self.old.is_empty()
     }
 
+    /// Whether a person gave a text in which the value may stand anywhere.
+    pub(crate) fn has_unclear_value(&self) -> bool {
+        self.old.iter().any(|(key, value)| key.is_none() && value.has_unnamed_fields())
+    }
+
     pub(crate) fn has_private_key(&self) -> bool {
         let mut values = self.current.values().chain(self.old.iter().map(|(_, value)| value));
         values.any(|it| memmem::find(it.0.expose(), b"PRIVATE KEY-----").is_some())
@@ -538,6 +557,22 @@ mod tests {
             [format!("  password: {encoded}\n"), r#"{"user":"app","password":"s3cret-001"}"#.to_owned()]
         {
             assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value("s3cret-001")), "{file}");
+        }
+    }
+
+    #[test]
+    fn the_last_field_of_a_file_is_searched_for_too() {
+        for file in [
+            "Bearer s3cret-001",
+            "h:5432:db:app:s3cret-001",
+            "id,key\nA1,s3cret-001",
+            "Key  Value\npassword  s3cret-001\n",
+        ] {
+            let forms = Value::from_file(file.as_bytes()).unwrap();
+            assert!(
+                forms.contains(&value("s3cret-001")) && forms.iter().any(Value::has_unnamed_fields),
+                "{file}"
+            );
         }
     }
 

@@ -134,8 +134,12 @@ impl Engine {
         for (index, (member, order)) in members.iter().zip(plan.orders).enumerate() {
             let attempt = assessed[index].1.as_ref();
             if !acted.contains_key(&index) {
-                self.keep_record(member, attempt, &halts::share(&plan.halts, &seats[index], &mut witnesses))
-                    .await;
+                self.keep_record(
+                    member,
+                    attempt,
+                    &halts::share(&plan.halts, &seats[index], &member.stale, &mut witnesses),
+                )
+                .await;
             }
             statuses.push(
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::machine::{Lane, Seat};
 use super::record::Halt;
 use super::stage::Stage;
+use crate::Input;
 
 const WITNESSES: usize = 3;
 
@@ -72,14 +73,15 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
 }
 
 /// The halts that `seat` records. Every slow start causes a provisional one, so only a few workloads record that.
-/// `witnesses` counts them.
+/// `witnesses` counts them. A record has halts only for the `stale` inputs.
 pub(super) fn share<'a>(
     halts: &BTreeMap<Lane<'a>, Halt>,
     seat: &Seat<'a>,
+    stale: &BTreeSet<Input>,
     witnesses: &mut BTreeMap<Lane<'a>, usize>,
 ) -> BTreeMap<Lane<'a>, Halt> {
     let mut is_witness = |lane: &Lane<'a>, halt: &Halt| {
-        let waits = halt.by != seat.name && seat.wants.contains(lane) && seat.changed.contains_key(lane);
+        let waits = halt.by != seat.name && matches!(lane, Lane::Input(input) if stale.contains(input));
         let count = witnesses.entry(*lane).or_default();
         let is_needed = waits && !matches!(seat.stage, Stage::Idle) && *count < WITNESSES;
         *count += usize::from(is_needed);

@@ -30,7 +30,7 @@ const PART: char = ' ';
 const ESCAPES: [(u8, &[u8]); 4] = [(b' ', b"+"), (b'\'', b"''"), (b'"', b"\"\""), (b'$', b"$$")];
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The values that one file can list.
-const MAX_LINES: usize = 32;
+const MAX_LINES: usize = 256;
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 
@@ -50,6 +50,9 @@ pub enum InvalidValue {
         "the file is a manifest or the data of a Secret; give the one value instead, as it is or in base64"
     )]
     Manifest,
+    /// It lists too many.
+    #[error("the file lists more than {MAX_LINES} values")]
+    TooMany,
 }
 
 impl Value {
@@ -57,7 +60,7 @@ impl Value {
     /// manifest, the decoded bytes.
     ///
     /// # Errors
-    /// If the text is too short, or is a whole Secret.
+    /// If the text is too short, lists too many values, or is a whole Secret.
     pub fn from_file(file: &[u8]) -> Result<Vec<Self>, InvalidValue> {
         let text = match file {
             [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
@@ -72,6 +75,10 @@ impl Value {
         if is_manifest(file) || is_manifest(text.0.expose()) {
             return Err(InvalidValue::Manifest);
         }
+        let lines = text.lines();
+        if MAX_LINES < lines.len() {
+            return Err(InvalidValue::TooMany);
+        }
         let mut forms = vec![text.clone()];
         if let Some(inner) = text.unquoted() {
             forms.push(Self::new(inner)?);
@@ -81,7 +88,7 @@ impl Value {
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
         let parts =
             forms.iter().flat_map(Self::parts).flat_map(|(_, part)| [part.decoded(), Some(part)]).flatten();
-        Ok(parts.chain(text.lines()).chain(text.last_field()).chain(forms.iter().cloned()).collect())
+        Ok(parts.chain(lines).chain(text.last_field()).chain(forms.iter().cloned()).collect())
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -126,10 +133,13 @@ impl Value {
     /// Its lines, if it is only a list of values.
     fn lines(&self) -> Vec<Self> {
         let lines = Vec::from_iter(self.0.expose().split(|byte| *byte == b'\n'));
-        let is_wrapped = [64, 76].contains(&lines[0].len()) && self.decoded().is_some();
-        let is_list = (2..=MAX_LINES).contains(&lines.len())
-            && !is_wrapped
-            && !self.0.expose().iter().any(|byte| b" :".contains(byte));
+        // Only the last line of wrapped base64 is shorter, and hexadecimal tokens decode by chance.
+        let is_wrapped = [64, 76].contains(&lines[0].len())
+            && lines.last().is_some_and(|last| last.len() < lines[0].len())
+            && !lines[0].iter().all(u8::is_ascii_hexdigit)
+            && self.decoded().is_some();
+        let is_list =
+            1 < lines.len() && !is_wrapped && !self.0.expose().iter().any(|byte| b" :".contains(byte));
         let is_value = |line: &&[u8]| !line.windows(2).any(|pair| pair[0] == b'=' && pair[1] != b'=');
         lines
             .into_iter()
@@ -382,12 +392,9 @@ impl ValueSearch {
                 }
             }
         }
-        // A credential can change its place within a value.
+        // A credential can change its place among those with its name.
         let is_kept = |key: &str, value: &Value| {
-            needles
-                .current
-                .iter()
-                .any(|(other, it)| it == value && other.split(PART).next() == key.split(PART).next())
+            needles.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(key))
         };
         let old = seen
             .iter()
@@ -396,6 +403,11 @@ impl ValueSearch {
         needles.old = old.chain(self.given.iter().map(|value| (None, value.clone()))).collect();
         needles
     }
+}
+
+/// The name of a key, or of a credential inside it without the number.
+fn unnumbered(name: &str) -> &str {
+    name.rsplit_once(PART).map_or(name, |(name, _)| name)
 }
 
 /// The values of one Secret that are searched for.
@@ -592,8 +604,12 @@ mod tests {
             assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value(part)), "{file}");
         }
         let key = "-----BEGIN PRIVATE KEY-----\nabcdefgh1\n-----END PRIVATE KEY-----";
-        let wrapped = format!("{}\n{}", "A".repeat(76), "B".repeat(11) + "A");
-        assert!(!Value::from_file(wrapped.as_bytes()).unwrap().contains(&value(&"A".repeat(76))));
+        let wrapped = format!("{}\n{}", "Z".repeat(76), "B".repeat(11) + "A");
+        assert!(!Value::from_file(wrapped.as_bytes()).unwrap().contains(&value(&"Z".repeat(76))));
+        let tokens = ["a1", "b2"].map(|it| it.repeat(32));
+        assert!(Value::from_file(tokens.join("\n").as_bytes()).unwrap().contains(&value(&tokens[0])));
+        let list = "s3cret-001\n".repeat(MAX_LINES + 1);
+        assert!(matches!(Value::from_file(list.as_bytes()), Err(InvalidValue::TooMany)));
         for file in [key, "LOG_LEVEL=info\nREGION=europe"] {
             assert_eq!(Value::from_file(file.as_bytes()).unwrap(), [value(file)]);
         }

@@ -48,6 +48,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         under_another_key_of_the_secret,
         inside_a_probe,
         inside_a_file,
+        with_a_previous_password_in_the_same_file,
         with_an_edit_that_a_merge_will_undo,
         inside_templates_that_start_pods_later,
         behind_the_kubernetes_provider,
@@ -511,4 +512,11 @@ fn with_an_edit_that_a_merge_will_undo(hub: &Namespace<'_>, spoke: &Namespace<'_
     let waiting = hub.wait("merged", "differs from the store in key a");
     backend("merged-002");
     waiting.passes();
+}
+
+fn with_a_previous_password_in_the_same_file(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "overlap", r#"{"password": "overlap-001"}"#, json!({}));
+    write(spoke, "overlap", "pg://u:overlap-001@h", json!({}));
+    write(hub, "overlap", r#"{"password": "overlap-002", "old_password": "overlap-001"}"#, json!({}));
+    assert_eq!(copies(hub, "overlap"), ["spoke Secret/overlap oldValue stale"]);
 }

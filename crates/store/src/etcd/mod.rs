@@ -337,17 +337,17 @@ impl Kv for EtcdKv {
                 let mut responses: Streaming<wire::WatchResponse> =
                     endpoint.streaming("/etcdserverpb.Watch/Watch", requests).await?;
                 let first = responses.message().await?;
-                Ok((first, responses, asker))
+                Ok((first, responses, asker, endpoint))
             }
         };
-        let ((first, responses, asker), endpoint) = self.call(Repeat::Safe, open).await?;
+        let ((first, responses, asker, endpoint), _) = self.call(Repeat::Safe, open).await?;
         let first = watch::created(first.as_ref())?;
         if request.progress {
             let mut askers = self.askers.lock();
             watch::running(&mut askers);
             askers.push(Arc::downgrade(&asker));
         }
-        Ok(watch::run(first, responses, endpoint, request.progress, asker))
+        Ok(watch::run(first, responses, endpoint, &request, asker))
     }
 
     async fn request_progress(&self, start: &Bytes) -> Result<(), KvError> {

@@ -12,11 +12,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
+use super::endpoint::Endpoint;
 use super::error::CallError;
 use super::wire::{
-    WatchCreateRequest, WatchKind, WatchProgressRequest, WatchRequest, WatchResponse, revision,
+    self, WatchCreateRequest, WatchKind, WatchProgressRequest, WatchRequest, WatchResponse, revision,
 };
-use crate::kv::{self, KvError, WatchMessage, WatchStream};
+use crate::kv::{self, KvError, KvEvent, RangeRequest, RangeResponse, WatchMessage, WatchStream};
 
 /// A watch's own requests on their way: its creation, and progress requests. When it is full, a
 /// progress request is on its way already.
@@ -70,8 +71,8 @@ pub(super) fn created(first: Option<&WatchResponse>) -> Result<WatchMessage, KvE
 pub(super) fn run(
     first: WatchMessage,
     responses: Streaming<WatchResponse>,
-    endpoint: String,
-    progress: bool,
+    endpoint: Arc<Endpoint>,
+    &kv::WatchRequest { progress, previous, .. }: &kv::WatchRequest,
     asker: Arc<Asker>,
 ) -> WatchStream {
     let state = Some((responses, asker, endpoint));
@@ -81,7 +82,11 @@ pub(super) fn run(
             let failed = match responses.message().await {
                 Ok(Some(response)) if response.canceled => cancelled(&response),
                 Ok(Some(response)) if !response.events.is_empty() => {
-                    let events = response.events.into_iter().map(Into::into).collect();
+                    let mut events = Vec::from_iter(response.events.into_iter().map(KvEvent::from));
+                    let read = |request| range(&endpoint, request);
+                    if previous && let Err(error) = add_previous(&mut events, read).await {
+                        return Some((Err(error), None));
+                    }
                     return Some((Ok(WatchMessage::Events(events)), Some((responses, asker, endpoint))));
                 }
                 Ok(Some(response)) if progress && !response.created => {
@@ -90,12 +95,38 @@ pub(super) fn run(
                 }
                 Ok(Some(_)) => continue,
                 Ok(None) => ended(),
-                Err(status) => CallError::Status(status).meaning(&endpoint),
+                Err(status) => CallError::Status(status).meaning(&endpoint.url),
             };
             return Some((Err(failed), None));
         }
     });
     Box::pin(stream::iter([Ok(first)]).chain(rest).fuse())
+}
+
+async fn range(endpoint: &Endpoint, request: RangeRequest) -> Result<RangeResponse, KvError> {
+    let read = endpoint.unary("/etcdserverpb.KV/Range", wire::RangeRequest::from(&request)).await;
+    let response: wire::RangeResponse = read.map_err(|it| CallError::Status(it).meaning(&endpoint.url))?;
+    Ok(response.into())
+}
+
+/// Reads the previous values that etcd has left out. It starts a watch before it notes the request for them, so the
+/// first events can lack theirs. Those that are compacted stay absent.
+async fn add_previous<F: Future<Output = Result<RangeResponse, KvError>>>(
+    events: &mut [KvEvent],
+    read: impl Fn(RangeRequest) -> F,
+) -> Result<(), KvError> {
+    for event in events {
+        if event.previous.is_some() || !(event.deleted || 1 < event.kv.version) {
+            continue;
+        }
+        let (start, revision) = (event.kv.key.clone(), event.kv.mod_revision - 1);
+        match read(RangeRequest { start, revision, serializable: true, ..RangeRequest::default() }).await {
+            Ok(mut found) => event.previous = found.items.pop(),
+            Err(KvError::Compacted(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 fn cancelled(response: &WatchResponse) -> KvError {
@@ -114,4 +145,48 @@ fn ended() -> KvError {
 pub(super) fn running(askers: &mut Vec<Weak<Asker>>) -> Vec<Arc<Asker>> {
     askers.retain(|asker| 0 < asker.strong_count());
     askers.iter().filter_map(Weak::upgrade).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+    use crate::kv::KeyValue;
+
+    fn at(mod_revision: i64, version: i64) -> KeyValue {
+        KeyValue {
+            key: "/a".into(),
+            value: Bytes::new(),
+            create_revision: 1,
+            mod_revision,
+            version,
+            lease: 0,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_previous_value_that_etcd_left_out_is_read() {
+        let event = |kv, previous, deleted| KvEvent { kv, previous, deleted };
+        let read = |request: RangeRequest| {
+            ready(match request.revision {
+                2 => Err(KvError::Compacted(3)),
+                3 | 5 => Ok(RangeResponse { items: vec![at(request.revision, 9)], ..Default::default() }),
+                _ => Err(ended()),
+            })
+        };
+        let mut events = [
+            event(at(2, 1), None, false),
+            event(at(3, 2), None, false),
+            event(at(4, 3), None, false),
+            event(at(5, 4), Some(at(4, 3)), false),
+            event(at(6, 0), None, true),
+        ];
+        add_previous(&mut events, read).await.expect("only three are read");
+        assert_eq!(
+            events.map(|it| it.previous),
+            [None, None, Some(at(3, 9)), Some(at(4, 3)), Some(at(5, 9))]
+        );
+        assert!(add_previous(&mut [event(at(9, 2), None, false)], read).await.is_err());
+    }
 }

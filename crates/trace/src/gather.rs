@@ -190,6 +190,8 @@ pub(crate) struct Subject {
     pub(crate) timeline: Option<Timeline>,
     /// Whether the server failed to decrypt or decode it.
     pub(crate) unreadable: bool,
+    /// Whether a failed request has ended `earlier`.
+    pub(crate) is_cut_short: bool,
 }
 
 impl Subject {
@@ -197,7 +199,15 @@ impl Subject {
     #[cfg(test)]
     pub(crate) fn absent() -> Self {
         let (kind, key) = (InputKind::Secret, ObjectKey::new("ns", "db"));
-        Self { kind, key, secret: None, earlier: Vec::new(), timeline: None, unreadable: false }
+        Self {
+            kind,
+            key,
+            secret: None,
+            earlier: Vec::new(),
+            timeline: None,
+            unreadable: false,
+            is_cut_short: false,
+        }
     }
 
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
@@ -222,12 +232,12 @@ impl Subject {
             Err(error) if is_unreadable(&error) => (None, true),
             other => (other?, false),
         };
-        let earlier = match &secret {
+        let (earlier, is_cut_short) = match &secret {
             Some(secret) => secret.history(client, recent).await,
-            None => Vec::new(),
+            None => (Vec::new(), false),
         };
         let timeline = secret.as_ref().map(|secret| Timeline::new(secret, &earlier));
-        Ok(Self { kind, key, secret, earlier, timeline, unreadable })
+        Ok(Self { kind, key, secret, earlier, timeline, unreadable, is_cut_short })
     }
 
     /// Reads the owning ExternalSecret for a caller who may get it but not list it.

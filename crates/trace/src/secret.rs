@@ -104,6 +104,13 @@ pub(crate) fn is_unreadable(error: &Error) -> bool {
     matches!(error, Error::Api(status) if matches!(status.reason.as_str(), "InternalError" | "StorageReadError"))
 }
 
+fn is_transient(error: &Error) -> bool {
+    match error {
+        Error::Api(status) => matches!(status.code, 401 | 408 | 429 | 500..) && !is_unreadable(error),
+        _ => true,
+    }
+}
+
 impl Secret {
     /// An object without a type.
     pub(crate) fn of(metadata: ObjectMeta, data: SecretMap) -> Self {
@@ -126,8 +133,9 @@ impl Secret {
         }
     }
 
-    /// The preceding versions, newest first, as far as they are not compacted and the caller may list them.
-    pub(crate) async fn history(&self, client: &Client, recent: Option<&RecentReads>) -> Vec<Self> {
+    /// The preceding versions, newest first, as far as they are not compacted and the caller may list them. The flag
+    /// says that a failure has ended them which another attempt may not meet.
+    pub(crate) async fn history(&self, client: &Client, recent: Option<&RecentReads>) -> (Vec<Self>, bool) {
         let key = self.key();
         let mut earlier: Vec<Self> = Vec::new();
         while earlier.len() < MAX_HISTORY {
@@ -148,6 +156,9 @@ impl Secret {
             {
                 recent.add_unreadable(path);
             }
+            if listed.as_ref().is_err_and(is_transient) {
+                return (earlier, true);
+            }
             let precedes = |old: &Self| {
                 old.metadata.uid == self.metadata.uid
                     && old.version().parse().is_ok_and(|old: u64| old < version)
@@ -155,7 +166,7 @@ impl Secret {
             let Some(previous) = listed.ok().and(found).filter(precedes) else { break };
             earlier.push(previous);
         }
-        earlier
+        (earlier, false)
     }
 
     /// Whether the history has the Secret at one of `revisions`, or cannot be read for another reason than a
@@ -391,6 +402,27 @@ pub(crate) fn missing(kind: InputKind, secret: Option<&Timeline>, required: &[St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_failure_that_can_pass_cuts_the_history_short() {
+        for (code, reason, expected) in [
+            (410, "Expired", false),
+            (403, "Forbidden", false),
+            (500, "StorageReadError", false),
+            (504, "Timeout", true),
+            (429, "TooManyRequests", true),
+        ] {
+            let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+                let status =
+                    serde_json::json!({"status": "Failure", "code": code, "reason": reason, "message": ""});
+                let body = kube::client::Body::from(status.to_string().into_bytes());
+                std::future::ready(http::Response::builder().status(code).body(body))
+            });
+            let metadata = ObjectMeta { resource_version: Some("7".to_owned()), ..ObjectMeta::default() };
+            let secret = Secret::of(metadata, SecretMap::default());
+            assert_eq!(secret.history(&Client::new(service, "n"), None).await.1, expected, "{reason}");
+        }
+    }
 
     #[test]
     fn an_outage_of_etcd_is_not_an_unreadable_secret() {

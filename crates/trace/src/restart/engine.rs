@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::lanes::Assessed;
 use super::machine::{self, Lane, Order};
 use super::member::Member;
 use super::progress::Progress;
-use super::record::{self, Attempt, Halt, Method, Record};
+use super::record::{self, Attempt, Halt, Method, Pending, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
 use super::{Controller, RESTARTED_AT, halts, lanes, progress};
@@ -48,6 +49,8 @@ pub(super) struct Round {
     pub(super) halted: BTreeSet<Input>,
     /// That of a command.
     pub(super) stopped: Option<Halt>,
+    /// Whether a record could not be written.
+    pub(super) is_unrecorded: bool,
 }
 
 pub(super) struct Engine {
@@ -56,6 +59,8 @@ pub(super) struct Engine {
     rules: Rules,
     /// The last record that was written or confirmed, by the workload's UID. An owner can remove the annotation.
     written: Mutex<HashMap<String, Record>>,
+    /// The halts that a workload's record lacks because a write has failed, by its UID.
+    unwritten: Mutex<HashMap<String, BTreeMap<Input, Pending>>>,
     /// By the monotonic clock.
     last_start: Mutex<Option<Duration>>,
     /// Of a command.
@@ -69,6 +74,7 @@ impl Engine {
             clock,
             rules,
             written: Mutex::default(),
+            unwritten: Mutex::default(),
             last_start: Mutex::default(),
             last_halt: Mutex::default(),
         }
@@ -77,10 +83,22 @@ impl Engine {
     /// Call this when a workload has been deleted.
     pub(super) fn forget(&self, uid: &str) {
         self.written.lock().remove(uid);
+        self.unwritten.lock().remove(uid);
+    }
+
+    /// All that is known of the workload's part in a rollout.
+    pub(super) fn record(&self, controller: &Controller) -> Record {
+        let mut record = self.written(controller);
+        record.pending.extend(self.unwritten(controller));
+        record
+    }
+
+    fn unwritten(&self, controller: &Controller) -> BTreeMap<Input, Pending> {
+        self.unwritten.lock().get(&controller.uid).cloned().unwrap_or_default()
     }
 
     /// The workload's record, or the one that an owner or `kubectl rollout undo` has removed from it.
-    pub(super) fn record(&self, controller: &Controller) -> Record {
+    fn written(&self, controller: &Controller) -> Record {
         let started = |record: &Record| record.attempt.as_ref().map(|it| it.started);
         let is_lost =
             |it: &&Record| controller.record.is_empty() || started(&controller.record) < started(it);
@@ -104,7 +122,7 @@ impl Engine {
                 _ => status(member, &seat.stage, order, None),
             });
         }
-        Round { statuses, halted: BTreeSet::new(), stopped: None }
+        Round { statuses, halted: BTreeSet::new(), stopped: None, is_unrecorded: false }
     }
 
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
@@ -119,7 +137,7 @@ impl Engine {
                 break plan;
             };
             let (member, seat) = (&members[index], &mut seats[index]);
-            match self.act(member, &seat.stage, assessed[index].1.as_ref()).await {
+            match self.act(member, &seat.stage, assessed[index].attempt.as_ref()).await {
                 Ok(status) => {
                     if matches!(status, Status::Started(_)) {
                         (seat.restarted, seat.doubt) = (Some(member.now), None);
@@ -130,22 +148,18 @@ impl Engine {
                 Err(stage) => seat.stage = stage,
             }
         };
-        let (mut statuses, mut witnesses) = (Vec::new(), BTreeMap::new());
+        let (mut statuses, mut witnesses, mut is_unrecorded) = (Vec::new(), BTreeMap::new(), false);
         for (index, (member, order)) in members.iter().zip(plan.orders).enumerate() {
-            let attempt = assessed[index].1.as_ref();
+            let attempt = assessed[index].attempt.as_ref();
             if !acted.contains_key(&index) {
-                self.keep_record(
-                    member,
-                    attempt,
-                    &halts::share(&plan.halts, &seats[index], &member.stale, &mut witnesses),
-                )
-                .await;
+                let halts = halts::share(&plan.halts, &seats[index], &member.stale, &mut witnesses);
+                is_unrecorded |= !self.keep_record(member, attempt, &halts).await;
             }
             statuses.push(
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
             );
         }
-        let mut round = Round { statuses, halted: BTreeSet::new(), stopped: None };
+        let mut round = Round { statuses, halted: BTreeSet::new(), stopped: None, is_unrecorded };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
         for (lane, halt) in plan.halts.into_iter().filter(|(_, halt)| !halt.provisional) {
             match lane {
@@ -156,11 +170,15 @@ impl Engine {
         round
     }
 
-    fn assess<'a>(&self, members: &[Member<'a>]) -> Vec<(Stage<'a>, Option<Attempt>)> {
-        members
-            .iter()
-            .map(|it| stage::of(it, self.record(it.controller).attempt.as_ref(), &self.rules))
-            .collect()
+    fn assess<'a>(&self, members: &[Member<'a>]) -> Vec<Assessed<'a>> {
+        let assess = |member: &Member<'a>| {
+            let controller = member.controller;
+            let (stage, attempt) = stage::of(member, self.written(controller).attempt.as_ref(), &self.rules);
+            let pending = controller.record.pending.clone().into_iter().chain(self.unwritten(controller));
+            let halts = pending.filter_map(|(input, it)| Some((input, it.halt?))).collect();
+            Assessed { stage, attempt, halts }
+        };
+        members.iter().map(assess).collect()
     }
 
     /// Starts a restart or evicts a pod. An error is the stage of a workload that was not touched.
@@ -230,24 +248,29 @@ impl Engine {
         is_free
     }
 
-    /// A failure is left to the next round, which the conflicting write or the open rollout causes.
+    /// Returns whether it has succeeded. Until it does, the halts are kept in memory.
     async fn keep_record(
         &self,
         member: &Member<'_>,
         attempt: Option<&Attempt>,
         halts: &BTreeMap<Lane<'_>, Halt>,
-    ) {
+    ) -> bool {
         let (controller, record) =
             (member.controller, lanes::record(&self.rules, member, attempt, Some(halts)));
-        if record == controller.record {
-            self.remember(controller, record);
         // An owner that has removed this record would do so again.
-        } else if !(controller.record.is_empty() && record == self.record(controller))
-            && let Err(error) = self.write(controller, record, json!({})).await
-            && !error.is_conflict()
+        if record == controller.record || (controller.record.is_empty() && record == self.written(controller))
         {
+            self.remember(controller, record);
+            return true;
+        }
+        let mut halted = record.pending.clone();
+        let Err(error) = self.write(controller, record, json!({})).await else { return true };
+        if !error.is_conflict() {
             tracing::warn!(workload = %controller.object, %error, "cannot record the progress of a restart");
         }
+        halted.retain(|_, it| it.halt.is_some());
+        self.unwritten.lock().insert(controller.uid.clone(), halted);
+        false
     }
 
     /// An eviction that comes so late that its successor would miss the deadline is recorded first.
@@ -294,8 +317,9 @@ impl Engine {
     }
 
     fn remember(&self, controller: &Controller, record: Record) {
+        self.unwritten.lock().remove(&controller.uid);
         match record.is_empty() {
-            true => self.forget(&controller.uid),
+            true => drop(self.written.lock().remove(&controller.uid)),
             false => drop(self.written.lock().insert(controller.uid.clone(), record)),
         }
     }

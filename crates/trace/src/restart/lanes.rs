@@ -10,18 +10,25 @@ use super::record::{self, Attempt, Halt, Pending, Record};
 use super::stage::{Hindrance, Rules, Stage};
 use crate::Input;
 
-/// One seat for each member. `assessed` has their results of [`stage::of`](super::stage::of). A command records no
-/// halt, so it passes that of its last round.
+/// Where one member stands.
+pub(super) struct Assessed<'a> {
+    pub(super) stage: Stage<'a>,
+    pub(super) attempt: Option<Attempt>,
+    /// Those of earlier rounds.
+    pub(super) halts: BTreeMap<Input, Halt>,
+}
+
+/// One seat for each member. A command records no halt, so it passes that of its last round.
 pub(super) fn seats<'s>(
     rules: &Rules,
     members: &'s [Member<'_>],
-    assessed: &'s [(Stage<'_>, Option<Attempt>)],
+    assessed: &'s [Assessed<'_>],
     last_halt: Option<&Halt>,
 ) -> Vec<Seat<'s>> {
-    let attempts = assessed.iter().filter_map(|(_, attempt)| attempt.as_ref());
+    let attempts = assessed.iter().filter_map(|it| it.attempt.as_ref());
     let open: BTreeSet<&Input> =
         members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
-    let seat = |(member, (stage, attempt)): (&'s Member<'_>, &'s (Stage<'_>, Option<Attempt>))| {
+    let seat = |(member, Assessed { stage, attempt, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
         let controller = member.controller;
         let mut seat = Seat {
             name: controller.name(rules.spans_namespaces),
@@ -36,19 +43,20 @@ pub(super) fn seats<'s>(
             halts: BTreeMap::new(),
         };
         match rules.asked_at {
-            Some(_) => in_command(&mut seat, member, last_halt),
-            None => in_changes(&mut seat, member, attempt.as_ref(), &open),
+            Some(_) => in_command(&mut seat, member, halts, last_halt),
+            None => in_changes(&mut seat, member, attempt.as_ref(), halts, &open),
         }
         seat
     };
     members.iter().zip(assessed).map(seat).collect()
 }
 
-fn halts<'s>(member: &'s Member<'_>) -> impl Iterator<Item = (&'s Input, &'s Halt)> {
-    member.controller.record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)))
-}
-
-fn in_command(seat: &mut Seat<'_>, member: &Member<'_>, last_halt: Option<&Halt>) {
+fn in_command(
+    seat: &mut Seat<'_>,
+    member: &Member<'_>,
+    halts: &BTreeMap<Input, Halt>,
+    last_halt: Option<&Halt>,
+) {
     let lane = Lane::Command;
     seat.wants.insert(lane);
     seat.carries.insert(lane, BTreeSet::new());
@@ -58,7 +66,8 @@ fn in_command(seat: &mut Seat<'_>, member: &Member<'_>, last_halt: Option<&Halt>
     seat.changed.extend(member.changes.values().map(|it| it.changed).max().map(|time| (lane, time)));
     seat.halts.extend(last_halt.map(|halt| (lane, Recorded { halt: halt.clone(), is_cured: false })));
     // A command resumes only the changes that it names.
-    let halted = halts(member)
+    let halted = halts
+        .iter()
         .find(|(input, _)| !member.changes.contains_key(input))
         .map(|(input, it)| (input, &it.by));
     if let Some((input, by)) = halted.or(member.suspect.as_ref().map(|(input, by)| (input, by)))
@@ -74,6 +83,7 @@ fn in_changes<'s>(
     seat: &mut Seat<'s>,
     member: &'s Member<'_>,
     attempt: Option<&'s Attempt>,
+    halts: &'s BTreeMap<Input, Halt>,
     open: &BTreeSet<&'s Input>,
 ) {
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
@@ -89,7 +99,7 @@ fn in_changes<'s>(
         .chain(&member.incidental)
         .map(|(input, it)| (Lane::Input(input), it.changed))
         .collect();
-    for (input, halt) in halts(member) {
+    for (input, halt) in halts {
         seat.halts.insert(
             Lane::Input(input),
             Recorded { halt: halt.clone(), is_cured: member.cured.contains(input) },

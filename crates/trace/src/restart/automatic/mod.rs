@@ -224,7 +224,7 @@ impl Restarter {
         let mut workloads = Vec::from_iter(
             self.state.lock().workloads.get(namespace).into_iter().flatten().map(|it| it.1.clone()),
         );
-        let mut changes = Vec::new();
+        let (mut changes, mut unread) = (Vec::new(), BTreeSet::new());
         if self.selects(namespace).await? {
             let records = Vec::from_iter(workloads.iter().map(|it| self.engine.record(it)));
             let recorded: BTreeSet<&Input> = records.iter().flat_map(|it| it.inputs()).collect();
@@ -232,6 +232,10 @@ impl Restarter {
                 let is_early = taken.get(input).is_some_and(|due| clock.monotonic() < *due);
                 let Some(mut change) = self.read(namespace, input, is_early).await? else { continue };
                 records.iter().for_each(|record| change.note(record));
+                if change.is_cut_short() {
+                    tracing::warn!(namespace, %input, "cannot read the earlier versions; retrying");
+                    unread.insert(input.clone());
+                }
                 changes.extend((change.has_changed() || recorded.contains(input)).then_some(change));
             }
             workloads.retain(|it| {
@@ -243,8 +247,9 @@ impl Restarter {
         }
         let inventory = self.inventory(namespace, &workloads).await?;
         let record = |controller: &Controller| self.engine.record(controller);
-        let Survey { members, open } =
+        let Survey { members, mut open } =
             survey::of(&inventory, &changes, &self.options, self.settings.unannotated, record);
+        open.append(&mut unread);
         let round = self.engine.advance(&members).await;
         self.notices.tell(namespace, &members, &round);
         let moves = |status: &Status| {
@@ -256,7 +261,7 @@ impl Restarter {
                     | Status::Deferred(Deferral::Moment)
             )
         };
-        let outcome = match round.statuses.iter().any(moves) {
+        let outcome = match round.is_unrecorded || round.statuses.iter().any(moves) {
             true => Outcome::After(POLL),
             false if open.is_empty() && round.statuses.iter().all(|it| *it == Status::Idle) => Outcome::Done,
             false => Outcome::After(RETRY),

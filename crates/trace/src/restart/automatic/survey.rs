@@ -41,6 +41,11 @@ impl Proven {
         !(self.seen.changed.is_empty() && self.seen.created.is_empty())
     }
 
+    /// Whether its history may prove more at another attempt.
+    pub(super) fn is_cut_short(&self) -> bool {
+        self.subject.is_cut_short
+    }
+
     /// A record may be the only sign that a key was removed.
     pub(super) fn note(&mut self, record: &Record) {
         let (Some(timeline), Some(pending)) = (&mut self.subject.timeline, record.pending.get(&self.input))

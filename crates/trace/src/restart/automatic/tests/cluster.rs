@@ -65,6 +65,8 @@ pub(super) struct Cluster {
     pub(super) writes: Vec<Write>,
     /// The next write fails: before it is applied, or after.
     pub(super) fault: Option<bool>,
+    /// The workloads whose patches fail.
+    pub(super) refusing: Vec<&'static str>,
     serial: u64,
 }
 
@@ -161,6 +163,7 @@ impl Cluster {
             _ if fault == Some(false) => 500,
             ["pods", _, "eviction"] if body["deleteOptions"]["dryRun"].is_array() => 201,
             ["pods", pod, "eviction"] => self.evict(pod),
+            [_, name] if self.refusing.contains(&name) => 500,
             [_, name] => self.patch(name, body),
             _ => 404,
         };

@@ -183,6 +183,7 @@ impl Run {
                 earlier: Vec::new(),
                 timeline,
                 unreadable: false,
+                is_cut_short: false,
             };
             let changed =
                 self.seen.get(name).map(|time| ("password".to_owned(), *time)).into_iter().collect();
@@ -264,4 +265,57 @@ async fn a_bad_value_reaches_one_workload_and_a_good_one_reaches_all() {
         exposures += run.exposed.len();
     }
     assert!(0 < exposures, "no bad value was rolled");
+}
+
+/// Five Deployments, of which `a` and those in `others` use the Secret `db`. After it, `a` fails on a bad value.
+async fn failing(others: &[&str], refusing: &[&'static str]) -> Run {
+    let mut run = Run::new(0);
+    {
+        let mut cluster = run.cluster.lock();
+        for (name, it) in &mut cluster.workloads {
+            let secret = if name == "a" || others.contains(&&**name) { "db" } else { "api" };
+            (it.strategy, it.wave, it.uses) = (Strategy::Rolling, 0, vec![secret]);
+        }
+        cluster.refusing = refusing.to_vec();
+    }
+    run.write("db", true);
+    while !run.cluster.lock().workloads["a"].pods.iter().any(|it| it.started.is_some() && !it.is_ready()) {
+        run.round().await;
+    }
+    run
+}
+
+async fn assert_halt_outlasts_the_failed_workload(mut run: Run) {
+    run.cluster.lock().workloads.remove("a");
+    run.cluster.lock().refusing.clear();
+    for _ in 0..10 {
+        run.round().await;
+    }
+    assert!(run.cluster.lock().workloads["e"].restarted_at.is_null(), "{}", run.log.join("\n"));
+    run.write("db", false);
+    for _ in 0..30 {
+        run.round().await;
+    }
+    assert!(run.cluster.lock().workloads["e"].restarted_at.is_string(), "{}", run.log.join("\n"));
+}
+
+#[tokio::test]
+async fn a_halt_that_cannot_be_written_still_holds() {
+    assert_halt_outlasts_the_failed_workload(failing(&["e"], &["e"]).await).await;
+}
+
+#[tokio::test]
+async fn only_workloads_that_can_record_a_provisional_halt_count_as_its_witnesses() {
+    let mut run = failing(&["e"], &[]).await;
+    // The three others are busy with a change of their own when the halt is recorded again.
+    run.write("api", false);
+    run.round().await;
+    run.round().await;
+    assert!(
+        run.cluster.lock().workloads["e"].record.to_string().contains("provisional"),
+        "{}",
+        run.log.join("\n")
+    );
+    run.engine = engine(&run.cluster, &run.options);
+    assert_halt_outlasts_the_failed_workload(run).await;
 }

@@ -160,6 +160,7 @@ impl Controller {
             self.memory.lock().remove(key);
             return Outcome::Done;
         };
+        let object = Box::pin(self.shared.resolver.with_random_texts(&object)).await.map_or(object, Arc::new);
         let result =
             if object.deleting { self.finalize(&object).await } else { self.maintain(&object, work).await };
         match result {

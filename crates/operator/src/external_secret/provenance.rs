@@ -77,7 +77,7 @@ impl Provenance {
         record.hash = hash::data_hash(data);
         record.generated = generated.collect();
         record.revocable = revocable.map(|(index, reference)| identity(spec, index, reference)).collect();
-        record.rotates = spec.is_periodic() && !spec.target.immutable;
+        record.rotates = rotates(spec);
         Self(record)
     }
 
@@ -187,6 +187,20 @@ impl Provenance {
             }
             annotations.insert(annotation(owner), text);
         }
+    }
+
+    /// Whether its values were meant to last, and `spec` replaces them periodically.
+    pub(crate) fn gets_interval(&self, spec: &Spec) -> bool {
+        !self.rotates && rotates(spec)
+    }
+
+    /// Makes the record of `owner` in `secret` count the interval of `spec` from `time`.
+    pub(crate) fn start_interval(owner: &ExternalSecret, spec: &Spec, time: Timestamp, secret: &mut Secret) {
+        let Some(Self(mut record)) = Self::of(secret, owner) else { return };
+        spec.digest.as_deref().unwrap_or_default().clone_into(&mut record.spec);
+        (record.version, record.time, record.rotates) = (owner.current(), time.to_string(), true);
+        let text = serde_json::to_string(&record).unwrap_or_default();
+        secret.metadata.annotations.get_or_insert_default().insert(annotation(owner), text);
     }
 
     pub(crate) fn keys(&self) -> &[String] {
@@ -311,6 +325,10 @@ pub(crate) struct Recovered {
     pub(crate) key: String,
     pub(crate) values: SecretMap,
     pub(crate) revocable: bool,
+}
+
+fn rotates(spec: &Spec) -> bool {
+    spec.is_periodic() && !spec.target.immutable
 }
 
 /// A hash of everything in `owner` whose edit replaces generated values.

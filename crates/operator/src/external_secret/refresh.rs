@@ -306,6 +306,12 @@ impl Controller {
             Ok(sources) => sources,
             Err(why) => return failed(Ending::TemplateFailed, format!("could not apply template: {why}")),
         };
+        if let Some(template) = spec.unsearched_template()
+            && self.shared.resolver.has_random_text(template, &sources).boxed().await == Some(true)
+        {
+            // The text has appeared during this refresh, whose checks did not count it.
+            return Ending::Conflict.into();
+        }
         let templates = spec.followed_template().map(|template| sources.digest(template));
         self.remember(object, |memory| memory.sources = templates.as_ref().map(hash::digest));
         let engine = &self.shared.resolver.engine;

@@ -24,6 +24,8 @@ pub(super) struct Evidence {
     record: Option<Provenance>,
     /// The time of the refresh that the status lacks.
     pub(super) completed: Option<Timestamp>,
+    /// Whether an edit has set the first interval, which then counts from `completed`.
+    starts_interval: bool,
     /// Whether generated values that are still there must stay.
     keeps_values: bool,
     /// Whether `secret` is the target under its previous name.
@@ -121,7 +123,8 @@ impl Controller {
     /// Does what a completed refresh may have left undone. No value changes.
     pub(super) async fn complete(&self, object: &ExternalSecret, spec: &Spec, cleared: Cleared) -> End {
         let (Some(secret), key) = (&cleared.0.secret, object.target()) else { return Ending::Synced.into() };
-        if let Err(end) = self.mark(object, spec, secret).await {
+        let start = cleared.0.completed.filter(|_| cleared.0.starts_interval);
+        if let Err(end) = self.mark(object, spec, secret, start).await {
             return end;
         }
         if spec.target.creation == CreationPolicy::Owner
@@ -160,12 +163,18 @@ impl Evidence {
             || (is_policy_edit && why == Why::Changed && !record.is_superseded(object, spec, &secret));
         let is_current = is_latest && machine::observe(&snapshot).is_none();
         let keeps_values = is_current || why == Why::Drifted;
+        // Only a write checks whether the new policy may claim the keys of others.
+        let claims_none = spec.target.creation.keeps_foreign_keys()
+            || target::is_controlled_by(&secret, object)
+            || secret.data.len() == record.keys().len();
+        let starts_interval = is_policy_edit
+            && is_latest
+            && claims_none
+            && record.gets_interval(spec)
+            && record.is_in(&secret)
+            && (takeover::is_adopted(object) || Provenance::lasting(&secret, object).is_empty());
         // If the generated values can be recovered, the stores are read again.
         let needs_whole = if is_policy_edit {
-            // Only a write checks whether the new policy may claim the keys of others.
-            let claims_none = spec.target.creation.keeps_foreign_keys()
-                || target::is_controlled_by(&secret, object)
-                || secret.data.len() == record.keys().len();
             claims_none && !record.locates(spec)
         } else {
             record.is_by(object)
@@ -174,8 +183,15 @@ impl Evidence {
                     && !(spec.renders_random && record.is_revocable()))
         };
         let is_complete = is_current && why != Why::Drifted && record.is_in(&secret) && needs_whole;
-        let completed = record.time().filter(|_| is_complete);
-        Self { completed, secret: Some(secret), record: Some(record), keeps_values, ..Self::default() }
+        let completed = starts_interval.then_some(now).or(record.time().filter(|_| is_complete));
+        Self {
+            completed,
+            starts_interval,
+            secret: Some(secret),
+            record: Some(record),
+            keeps_values,
+            ..Self::default()
+        }
     }
 
     pub(super) fn check(self, object: &ExternalSecret, spec: &Spec) -> Result<Cleared, Box<End>> {

@@ -152,16 +152,19 @@ impl<'a> Write<'a> {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
         });
-        let mut lost = self.neighbours_values(Spec::has_generators);
+        let mut lost = self.neighbours_values(|_, spec| spec.has_generators());
         lost.retain(|key| !new.contains_key(key) && !dropped.contains(key) && !replaced.contains(key));
         // Their generators would run again after each write of this one.
         let is_shared = !lost.is_empty();
         let dropped = [dropped, lost].concat();
-        for key in self
-            .neighbours_values(generates_once)
-            .into_iter()
-            .chain(self.others_values())
-            .chain(self.left_values())
+        // Only its record shows that a neighbour has a random text in a ConfigMap or Secret.
+        let lasts = |other: &ExternalSecret, spec: &Spec| {
+            generates_once(spec)
+                || spec.unsearched_template().is_some()
+                    && Provenance::of(self.existing, other).is_some_and(|record| record.is_generated())
+        };
+        for key in
+            self.neighbours_values(lasts).into_iter().chain(self.others_values()).chain(self.left_values())
         {
             if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
                 replaced.push(key);
@@ -171,6 +174,16 @@ impl<'a> Write<'a> {
             return Ok(dropped);
         }
         Err(Blocked::NotAdopted { dropped, replaced })
+    }
+
+    /// Names the keys whose values the first merge of `wanted` replaces, if there are any.
+    pub(crate) fn merged_over(&self, wanted: &Secret) -> Option<String> {
+        let is_first = self.spec.target.creation.keeps_foreign_keys() && self.is_takeover();
+        let replaced = self.existing.data.iter().filter(|(key, value)| {
+            is_first && !value.expose().is_empty() && wanted.data.get(*key) != Some(value)
+        });
+        let keys: Vec<String> = replaced.map(|(key, _)| key.clone()).collect();
+        (!keys.is_empty()).then(|| named(&keys))
     }
 
     /// Checks a write that leaves other values than the fetched ones, because the target is immutable.
@@ -222,7 +235,8 @@ impl<'a> Write<'a> {
         })
     }
 
-    /// The values of a Secret that a person or a living ExternalSecret wrote last, if this one would own all of it.
+    /// The values that a takeover must not replace. For a merge, those of a Secret that has another controller.
+    /// Otherwise, those of a Secret that a person or a living ExternalSecret wrote last.
     fn others_values(&self) -> Vec<String> {
         let target = self.owner.target();
         let has_writer = || {
@@ -230,10 +244,14 @@ impl<'a> Write<'a> {
                 |other: &ExternalSecret| other.is_bound() && other.targets_secret(&target) && !other.deleting;
             !self.living.select(&target.namespace, |_, other| writes(other).then_some(())).is_empty()
         };
-        let applies = !self.spec.target.creation.keeps_foreign_keys()
-            && self.is_takeover()
-            && (self.existing.annotation(HASH_ANNOTATION) != Some(&hash::data_hash(&self.existing.data))
-                || has_writer());
+        let mut owners = self.existing.metadata.owner_references.iter().flatten();
+        let applies = self.is_takeover()
+            && if self.spec.target.creation.keeps_foreign_keys() {
+                owners.any(|owner| owner.controller == Some(true))
+            } else {
+                self.existing.annotation(HASH_ANNOTATION) != Some(&hash::data_hash(&self.existing.data))
+                    || has_writer()
+            };
         let filled = self.existing.data.iter().filter(|(_, value)| applies && !value.expose().is_empty());
         filled.map(|(key, _)| key.clone()).collect()
     }
@@ -242,7 +260,9 @@ impl<'a> Write<'a> {
     /// be incomplete after each refresh, until they are repaired.
     pub(crate) fn keep_merged(&self, data: &mut SecretMap) {
         if self.spec.target.creation == CreationPolicy::Orphan {
-            let merges = |spec: &Spec| spec.target.creation.keeps_foreign_keys() && !spec.has_generators();
+            let merges = |_: &ExternalSecret, spec: &Spec| {
+                spec.target.creation.keeps_foreign_keys() && !spec.has_generators()
+            };
             let keys = self.neighbours_values(merges);
             for (key, value) in self.existing.data.iter().filter(|(key, _)| keys.contains(key)) {
                 data.entry(key.clone()).or_insert_with(|| value.clone());
@@ -251,11 +271,12 @@ impl<'a> Write<'a> {
     }
 
     /// The keys of the other ExternalSecrets for whose spec `applies` holds.
-    fn neighbours_values(&self, applies: fn(&Spec) -> bool) -> Vec<String> {
+    fn neighbours_values(&self, applies: impl Fn(&ExternalSecret, &Spec) -> bool) -> Vec<String> {
         let target = self.owner.target();
         let keys = self.living.select(&target.namespace, |_, other| {
-            let lasts = !other.deleting && other.spec.as_deref().is_ok_and(applies);
-            (lasts && other.uid != self.owner.uid && other.targets_secret(&target)).then(|| {
+            let is_neighbour =
+                !other.deleting && other.uid != self.owner.uid && other.targets_secret(&target);
+            (is_neighbour && other.spec.as_deref().is_ok_and(|spec| applies(other, spec))).then(|| {
                 let mut keys = Owned::of(other, self.existing).data;
                 keys.extend(Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned());
                 keys

@@ -10,6 +10,7 @@ use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::{Error, managed};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
+use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
@@ -154,14 +155,19 @@ impl Controller {
         Err(failed(ending, &why).saying(format!(": {why}")))
     }
 
-    /// Restores the owner reference and the labels of a Secret whose values are in order.
+    /// Restores the owner reference and the labels of a Secret whose values are in order. With a `start`, its
+    /// interval counts from then.
     pub(super) async fn mark(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         current: &Secret,
+        start: Option<Timestamp>,
     ) -> Result<(), End> {
         let mut wanted = current.clone();
+        if let Some(time) = start {
+            Provenance::start_interval(object, spec, time, &mut wanted);
+        }
         let hash = current.annotation(HASH_ANNOTATION).map(str::to_owned);
         let hash = hash
             .or_else(|| target::written_hash(object, current))
@@ -286,6 +292,10 @@ impl Controller {
             (memory.own, memory.has_lost_neighbour) = (Some(wanted.own), false);
         });
         writing.written = Some(version);
+        if let Some(keys) = write.and_then(|write| write.merged_over(&wanted.secret)) {
+            let text = format!("values of others were replaced in secret {}: {keys}", key.name);
+            self.event(object, Severity::Warning, "ForeignValuesReplaced", text);
+        }
         let has_lost = |current: &Secret| {
             let has_all =
                 Provenance::of(current, object).is_some_and(|it| it.has_generated_values_in(current));

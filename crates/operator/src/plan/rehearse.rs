@@ -68,7 +68,10 @@ impl<'a> Rehearsal<'a> {
     }
 
     pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
-        let found = async { self.gather(object).await?.judge().await };
+        let found = async {
+            let random = self.view.resolver.with_random_texts(object).await;
+            self.gather(random.as_ref().unwrap_or(object)).await?.judge().await
+        };
         let found = self.view.resolver.pool.budget(&object.key.namespace).scope(found).await;
         let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
         let (namespace, name) = (object.key.namespace.clone(), object.key.name.clone());

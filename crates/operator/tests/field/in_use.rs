@@ -565,3 +565,50 @@ async fn an_older_copy_of_an_owned_secret_is_repaired() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_first_interval_counts_from_the_edit_that_sets_it() {
+    let encoded = json!({"data": {"token": "{{ b64enc .token }}"}});
+    for (age, template) in [(60, Json::Null), (9000, Json::Null), (9000, encoded)] {
+        let (world, tokens) = setting();
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            with(generated("Token", "t", "0s"), "target", json!({"template": template})),
+        );
+        let operator = world.start("first", |_| {}).await;
+        world.pass(seconds(age)).await;
+        world
+            .api
+            .edit(ES, "ns", "es", |es| _ = es["spec"].as_object_mut().unwrap().remove("refreshInterval"));
+        world.pass(seconds(600)).await;
+        operator.end().await;
+        let operator = world.start("second", |_| {}).await;
+        world.pass(seconds(2400)).await;
+        assert_eq!(
+            (tokens.0.lock().issued, crate::takeover::state(&world, "es").as_str()),
+            (1, "True SecretSynced")
+        );
+        world.pass(seconds(700)).await;
+        assert_eq!(tokens.0.lock().issued, 2, "{age} {template}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_interval_replaces_no_lasting_password_without_the_annotation() {
+    for adopts in [false, true] {
+        let ((world, _), mut object) = (setting(), generated("Password", "p", "0s"));
+        object["metadata"]["annotations"] = json!({"coffer.dev/adopt": adopts.to_string()});
+        world.api.put(ES, "ns", "es", object);
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshInterval"] = "1h".into());
+        world.pass(seconds(3000)).await;
+        assert!(world.secret("es") == before, "{adopts}");
+        world.pass(seconds(700)).await;
+        assert_eq!(world.secret("es") != before, adopts);
+        operator.end().await;
+    }
+}

@@ -1564,3 +1564,26 @@ async fn a_password_that_has_not_moved_yet_outlasts_a_rename_of_its_external_sec
     assert!(world.events("old").contains("secret a stays"), "{}", world.events("old"));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_first_merge_replaces_no_value_of_another_controller_and_reports_any_other() {
+    for (is_controlled, old, expected, reports) in [
+        (true, "theirs", "k=theirs", false),
+        (true, "", "k=v", false),
+        (false, "theirs", "k=v", true),
+        (false, "v", "k=v", false),
+    ] {
+        let world = setting();
+        let owner = json!({"apiVersion": "db.example/v1", "kind": "Cluster", "name": "db", "uid": "u", "controller": is_controlled});
+        let secret = json!({"metadata": {"ownerReferences": [owner]}, "data": {"k": encode(old)}});
+        world.api.put(SECRETS, "ns", "db", secret);
+        world.api.put(ES, "ns", "es", reading(json!({"name": "db", "creationPolicy": "Merge"})));
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(shown(world.secret("db")), expected, "{is_controlled} {old}");
+        assert_eq!(world.events("es").contains("values of others were replaced in secret db: k"), reports);
+        assert_eq!(message(&world, "es").contains("k would be replaced"), expected != "k=v");
+        adopt(&world).await;
+        assert_eq!(shown(world.secret("db")), "k=v");
+        operator.end().await;
+    }
+}

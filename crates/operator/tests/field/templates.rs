@@ -239,3 +239,25 @@ async fn generic_targets_are_disabled_by_default() {
     assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_random_value_from_template_from_lasts_like_an_inline_one() {
+    for (text, is_random) in [("{{ randAlphaNum 16 }}", true), ("{{/* randAlphaNum */}}{{ .k }}", false)] {
+        let world = crate::takeover::setting();
+        world.api.put("configmaps", "ns", "t", json!({"data": {"salt": text}}));
+        let from = json!([{"configMap": {"name": "t", "items": [{"key": "salt"}]}}]);
+        let target = json!({"template": {"mergePolicy": "Merge", "templateFrom": from}});
+        world.api.put(ES, "ns", "es", with(external_secret("s", "0s", &["k=k"]), "target", target));
+        world.start("first", |_| {}).await.end().await;
+        let before = world.secret("es").unwrap()["salt"].clone();
+        world.remote.set("k", "w");
+        world.api.edit("secrets", "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+        let operator = world.start("second", |_| {}).await;
+        world.pass(seconds(5)).await;
+        assert_eq!(world.secret("es").unwrap()["salt"] == before, is_random, "{text}");
+        assert_eq!(crate::takeover::message(&world, "es").contains("salt would be replaced"), is_random);
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(report.items[0].detail.contains("salt would be replaced"), is_random, "{text}");
+        operator.end().await;
+    }
+}

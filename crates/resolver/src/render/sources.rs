@@ -71,15 +71,18 @@ impl TemplateSources {
         data.get(key).map(SecretBytes::expose).ok_or_else(missing)
     }
 
+    /// The texts that `template` reads, with `None` for one that is missing.
+    pub(crate) fn texts<'a>(&'a self, template: &'a Template) -> impl Iterator<Item = Option<&'a [u8]>> {
+        let references = template.template_from.iter().flat_map(TemplateFrom::references);
+        references.flat_map(move |(kind, source)| {
+            source.items.iter().map(move |item| self.text(kind, &source.name, &item.key).ok())
+        })
+    }
+
     /// A hash of the texts that `template` reads. A text that is missing differs from an empty one.
     pub fn digest(&self, template: &Template) -> String {
-        let references = template.template_from.iter().flat_map(TemplateFrom::references);
-        let texts = references.flat_map(|(kind, source)| {
-            source.items.iter().map(move |item| self.text(kind, &source.name, &item.key))
-        });
-        let present = texts
-            .enumerate()
-            .filter_map(|(index, text)| Some((index.to_string(), text.ok()?.to_vec().into())));
+        let texts = self.texts(template).enumerate();
+        let present = texts.filter_map(|(index, text)| Some((index.to_string(), text?.to_vec().into())));
         hash::data_hash(&present.collect())
     }
 }

@@ -79,10 +79,12 @@ pub struct Spec {
     pub windows: Option<Box<SyncWindows>>,
     /// A hash of the whole spec, if it has generators or renders random values.
     pub digest: Option<Box<str>>,
-    /// Like `digest`, without the creation, deletion and refresh policies, which affect no value.
+    /// Like `digest`, without the creation, deletion and refresh policies and the interval, which affect no value.
     pub values_digest: Option<Box<str>>,
     /// Whether it is rendered once, with random values that no record can locate.
     pub renders_random: bool,
+    /// `digest` and `values_digest`, if only a text in a ConfigMap or Secret can make it render random values.
+    digests_if_random: Option<Box<(Box<str>, Box<str>)>>,
     /// The hash of the `rewrite` of each entry of `data_from`, if the spec has generators.
     pub rewrite_digests: Box<[String]>,
 }
@@ -109,6 +111,11 @@ impl Spec {
     /// Whether it refreshes at an interval.
     pub fn is_periodic(&self) -> bool {
         self.refresh == RefreshPolicy::Periodic && !self.interval.is_zero()
+    }
+
+    /// The template, if `renders_random` does not cover its ConfigMaps and Secrets yet.
+    pub fn unsearched_template(&self) -> Option<&Template> {
+        self.target.template.as_deref().filter(|_| self.digests_if_random.is_some())
     }
 
     /// The template, if an edit of its sources brings the next refresh forward. Such an edit never regenerates

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coffer_model::eso::external_secret::{self as declared, SEVERAL_SOURCES};
 use coffer_model::eso::{self, SyncWindows};
+use coffer_model::hash::json_hash;
 use coffer_providers::contract::{Find, RemoteKey, RemoteRef};
 use coffer_template::Engine;
 use serde_json::Value as Json;
@@ -43,8 +44,13 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
     let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
     let renders_random = !is_periodic
         && raw.target.template.as_deref().is_some_and(|template| calls_random_function(template, engine));
+    let has_sources =
+        raw.target.template.as_deref().is_some_and(|template| template.sources().next().is_some());
+    let digests = || (json_hash(spec).into(), json_hash(&without_policies(spec)).into());
+    let (digest, values_digest) = (generates || renders_random).then(digests).unzip();
     Ok(Spec {
         renders_random,
+        digests_if_random: (has_sources && !is_periodic && !renders_random).then(|| Box::new(digests())),
         store: raw.secret_store_ref,
         refresh,
         interval,
@@ -52,15 +58,14 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
         data: raw.data.into_iter().map(data_entry).collect(),
         data_from: raw.data_from.into_iter().map(from_entry).collect::<Result<_, _>>()?,
         windows: raw.sync_windows,
-        digest: (generates || renders_random).then(|| coffer_model::hash::json_hash(spec).into()),
-        values_digest: (generates || renders_random)
-            .then(|| coffer_model::hash::json_hash(&without_policies(spec)).into()),
+        digest,
+        values_digest,
         rewrite_digests: spec["dataFrom"]
             .as_array()
             .filter(|_| generates)
             .into_iter()
             .flatten()
-            .map(|entry| coffer_model::hash::json_hash(&entry["rewrite"]))
+            .map(|entry| json_hash(&entry["rewrite"]))
             .collect(),
     })
 }
@@ -78,7 +83,7 @@ fn without_policies(spec: &Json) -> Json {
     let mut fields = spec.as_object().cloned().unwrap_or_default();
     let mut target = spec["target"].as_object().cloned().unwrap_or_default();
     target.retain(|name, _| name != "creationPolicy" && name != "deletionPolicy");
-    fields.remove("refreshPolicy");
+    fields.retain(|name, _| name != "refreshPolicy" && name != "refreshInterval");
     fields.insert("target".to_owned(), Json::Object(target));
     Json::Object(fields)
 }

@@ -1,7 +1,14 @@
 //! Whether a template calls a function that makes a credential. A salted hash is none.
 
+use std::sync::Arc;
+
 use coffer_model::eso::template::Template;
-use coffer_template::Engine;
+use coffer_providers::budget::Budget;
+use coffer_template::{Engine, Meter};
+
+use super::{ExternalSecret, Spec};
+use crate::Resolver;
+use crate::render::TemplateSources;
 
 const PREFIXES: [&str; 9] = [
     "randAlpha",
@@ -20,11 +27,49 @@ const PREFIXES: [&str; 9] = [
 pub fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bool {
     let literals = template.template_from.iter().filter_map(|from| from.literal.as_ref());
     let mut texts = template.data.values().chain(literals);
-    let is_random = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-    texts.any(|text| {
-        let calls = engine.and_then(|engine| engine.calls(text.as_bytes(), is_random).ok());
-        calls.unwrap_or_else(|| mentions_random_function(text.as_bytes()))
-    })
+    texts.any(|text| is_random(text.as_bytes(), engine))
+}
+
+impl Resolver {
+    /// Whether a ConfigMap or Secret of `template` makes a credential. `None` if that depends on a missing text.
+    pub async fn has_random_text(&self, template: &Template, sources: &TemplateSources) -> Option<bool> {
+        let texts: Vec<Option<&[u8]>> = sources.texts(template).collect();
+        if texts.iter().flatten().any(|text| mentions_random_function(text)) {
+            let (template, sources, engine) = (template.clone(), sources.clone(), self.engine.clone());
+            let search = move |meter: &Meter| {
+                let engine = engine.with_meter(meter);
+                sources.texts(&template).flatten().any(|text| is_random(text, Some(&engine)))
+            };
+            if Budget::current().for_rehearsal().run(search).await.unwrap_or(true) {
+                return Some(true);
+            }
+        }
+        texts.iter().all(Option::is_some).then_some(false)
+    }
+
+    /// [`Self::has_random_text`] for the texts in the cluster. Rendering them reports a read that fails.
+    pub async fn reads_random_text(&self, namespace: &str, template: &Template) -> Option<bool> {
+        let sources =
+            Budget::current().for_rehearsal().scope(self.template_sources(namespace, Some(template)));
+        self.has_random_text(template, &sources.await.ok()?).await
+    }
+
+    /// `object` with [`Spec::renders_random`], if its [`Spec::unsearched_template`] makes a credential.
+    pub async fn with_random_texts(&self, object: &ExternalSecret) -> Option<ExternalSecret> {
+        let spec = object.spec.as_deref().ok()?;
+        let is_random = self.reads_random_text(&object.key.namespace, spec.unsearched_template()?).await?;
+        let (digest, values_digest) =
+            spec.digests_if_random.as_deref().filter(|_| is_random).cloned().unzip();
+        let spec =
+            Spec { renders_random: true, digest, values_digest, digests_if_random: None, ..spec.clone() };
+        is_random.then(|| ExternalSecret { spec: Ok(Arc::new(spec)), ..object.clone() })
+    }
+}
+
+fn is_random(text: &[u8], engine: Option<&Engine>) -> bool {
+    let is_listed = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    let calls = engine.and_then(|engine| engine.calls(text, is_listed).ok());
+    calls.unwrap_or_else(|| mentions_random_function(text))
 }
 
 fn mentions_random_function(text: &[u8]) -> bool {

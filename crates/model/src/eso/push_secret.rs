@@ -184,7 +184,7 @@ pub struct Rewrite {
 }
 
 /// The result of the last push.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Status {

@@ -167,7 +167,12 @@ impl Attempt<'_> {
         }
         match review.verdict(&self.survey, record, &routes).await? {
             Verdict::Forget => {}
-            Verdict::Leave(reason) => return Ok(Some((LEFT, reason.to_string()))),
+            Verdict::Leave(reason) => {
+                if reason.is_undoable() {
+                    self.survey.ledger.shelve(record, self.survey.view.clock.now());
+                }
+                return Ok(Some((LEFT, reason.to_string())));
+            }
             Verdict::Shared(want) => {
                 self.leave(std::slice::from_ref(record)).await?;
                 let passed = self.journal.hand_over(record, &want).await;
@@ -176,8 +181,7 @@ impl Attempt<'_> {
                 return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
             }
             Verdict::Hold(reason) => {
-                let later = if reason == Reason::Contested { "" } else { "; it goes with the PushSecret" };
-                let message = format!("did not delete {}: {reason}{later}", record.describe());
+                let message = format!("did not delete {} for now: {reason}", record.describe());
                 self.controller.event(meta, Severity::Warning, LEFT, &message);
                 return Ok(None);
             }

@@ -24,7 +24,7 @@ pub(super) fn obstacle(
 }
 
 /// Why `object` may not overwrite `location`, if another PushSecret has a receipt there.
-fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
+pub(super) fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
     let other = find(cache, object, location, |_, record| record.standing.is_receipt())?;
     Some(format!(
         "{} holds a different value from {other}; delete that one to take over within a namespace, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"",

@@ -275,6 +275,7 @@ impl Controller {
         for condition in &object.status.conditions {
             self.metrics.condition(&key.name, &key.namespace, condition);
         }
+        let object = object.with_random_texts(&self.shared).await.map_or(object, Arc::new);
         let attempt = Attempt::new(self, &object, stop);
         let result = if object.meta.is_deleting() {
             self.finalize(attempt).await

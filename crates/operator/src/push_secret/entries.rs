@@ -8,14 +8,11 @@ use coffer_model::eso::push_secret::{
     BUNDLE_REWRITE, Conversion, DataTo, Entry, Rewrite, Route, Spec, StoreRef,
 };
 use coffer_providers::budget;
-use coffer_providers::contract::{Found, SecretMap, SourceSecret};
+use coffer_providers::contract::{SecretMap, SourceSecret};
 use coffer_template::{Data, Engine, Limit, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
 use regex::{Captures, Regex};
-
-use super::ownership::{Rules, Step};
-use crate::object::ADOPT;
 
 /// An entry, with the data in which its `secretKey` is looked up.
 pub(super) struct Write<'a> {
@@ -78,38 +75,6 @@ impl<'d> Write<'d> {
         } else {
             self.data.get(key) == other.data.get(other_key)
         }
-    }
-
-    /// Whether it is a whole Secret without keys, or an empty value for which `rules` have no permission.
-    pub(super) fn is_empty(&self, rules: Rules) -> bool {
-        match self.entry.route.secret_key.as_str() {
-            "" => self.data.is_empty(),
-            key => !rules.adopt && self.data.get(key).is_some_and(|value| value.expose().is_empty()),
-        }
-    }
-
-    /// A Secret is often created empty and filled later, and `index` renders a missing key as empty. Neither must
-    /// erase what the store has.
-    /// A store that is not `comparing` would also report a value that was always empty as another.
-    pub(super) fn check_content(
-        &self,
-        rules: Rules,
-        step: Step,
-        found: Found,
-        comparing: bool,
-    ) -> Result<(), String> {
-        let is_proven = comparing || self.data.is_empty();
-        let erases = found == Found::Marked { equal: false } || found == Found::Foreign && is_proven;
-        if !(self.is_empty(rules) && erases && matches!(step, Step::Write(_))) {
-            return Ok(());
-        }
-        let id = self.entry.id();
-        Err(match self.data.is_empty() {
-            true => format!("the source has no data, so {id} keeps its value"),
-            false => {
-                format!("the new value is empty, so {id} keeps its value; to erase it, set {ADOPT}: \"true\"")
-            }
-        })
     }
 
     /// The source as the provider receives it.

@@ -41,23 +41,37 @@ impl Origin {
     /// The origin of the next values of a PushSecret, or `None` if it has no generator. Without an interval, a
     /// random template counts as one.
     pub(super) fn of(object: &Json) -> Option<Self> {
+        let spec = &object["spec"];
+        (spec["selector"]["generatorRef"].is_object() || renders_random(spec) && !has_interval(spec))
+            .then(|| Self::new(object))
+    }
+
+    /// The origin that a PushSecret without one gets if a ConfigMap or Secret of its template is random.
+    pub(super) fn if_random(object: &Json) -> Option<Self> {
+        (reads_texts(&object["spec"]) && !has_interval(&object["spec"])).then(|| Self::new(object))
+    }
+
+    fn new(object: &Json) -> Self {
         let (spec, digest) =
             (&object["spec"], |json: Json| hash::text_hash(&json.to_string())[..12].to_owned());
         let forced = FORCE_SYNC.map(|key| &object["metadata"]["annotations"][key]);
         // The rest of a template, such as a chart's version in a label, does not change the values.
         let template = ["data", "templateFrom"].map(|field| &spec["template"][field]);
-        (spec["selector"]["generatorRef"].is_object() || renders_random(spec) && !has_interval(spec)).then(
-            || Self {
-                recipe: digest(json!([spec["selector"], template])),
-                forced: if forced.iter().all(|value| value.is_null()) {
-                    String::new()
-                } else {
-                    digest(json!(forced))
-                },
-                settings: digest(settings(object)),
-                run: String::new(),
+        Self {
+            recipe: digest(json!([spec["selector"], template])),
+            forced: if forced.iter().all(|value| value.is_null()) {
+                String::new()
+            } else {
+                digest(json!(forced))
             },
-        )
+            settings: digest(settings(object)),
+            run: String::new(),
+        }
+    }
+
+    /// Whether the value of `record` was generated with the same selector and template.
+    pub(super) fn has_recipe_of(&self, record: &Record) -> bool {
+        record.origin.as_ref().is_some_and(|old| old.recipe == self.recipe)
     }
 
     pub(super) fn in_run(self, run: String) -> Self {
@@ -92,10 +106,10 @@ impl Origin {
     }
 }
 
-/// Whether a PushSecret with `spec` pushes a generated value that it never replaces by itself. It reads the JSON,
+/// Whether a PushSecret with `spec` may push a generated value that it never replaces by itself. It reads the JSON,
 /// because an object whose spec has become invalid still has its value.
 pub(crate) fn generates_once(spec: &Json) -> bool {
-    (spec["selector"]["generatorRef"].is_object() || renders_random(spec))
+    (spec["selector"]["generatorRef"].is_object() || renders_random(spec) || reads_texts(spec))
         && (spec["updatePolicy"] == "IfNotExists" || !has_interval(spec))
 }
 
@@ -107,6 +121,10 @@ fn has_interval(spec: &Json) -> bool {
 
 fn renders_random(spec: &Json) -> bool {
     Template::deserialize(&spec["template"]).is_ok_and(|template| calls_random_function(&template, None))
+}
+
+fn reads_texts(spec: &Json) -> bool {
+    Template::deserialize(&spec["template"]).is_ok_and(|template| template.sources().next().is_some())
 }
 
 fn settings(object: &Json) -> Json {

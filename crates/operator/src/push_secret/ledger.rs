@@ -4,14 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::eso::push_secret::{Entry, Pushed, UpdatePolicy};
 use coffer_providers::contract::{Address, Found};
+use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::generated::Origin;
 use super::ownership::{Standing, differs};
+use super::undo::Shelf;
 
 /// The member of an entry's `metadata` that holds its records. Upstream's CRD keeps unknown fields only there.
 const RECORDS: &str = "coffer.dev/receipts";
+/// The member that holds the shelf, in the first entry that has records. Upstream would delete an entry of its own.
+const SHELF: &str = "coffer.dev/left";
 /// Half of etcd's 1.5 MiB for an object. The spec and `managedFields`, which repeats every key, need the rest.
 pub(super) const SIZE_LIMIT: usize = 768 * 1024;
 
@@ -163,9 +167,42 @@ struct Stored {
     identity: Option<String>,
 }
 
+impl Stored {
+    fn new(record: &Record, holder: Option<&Entry>) -> Self {
+        Self {
+            standing: record.standing,
+            address: record.location.clone(),
+            entry: (Some(&record.entry) != holder).then(|| record.entry.clone()),
+            stale: record.stale,
+            replica: record.replica,
+            origin: record.origin.clone(),
+            input: record.input.clone(),
+            version: record.version.clone(),
+            identity: record.identity.clone(),
+        }
+    }
+
+    fn into_record(self, store: &str, holder: &Entry) -> Record {
+        let Self { standing, address: location, entry, stale, replica, origin, input, version, identity } =
+            self;
+        let (store, entry) = (store.to_owned(), entry.unwrap_or_else(|| holder.clone()));
+        Record { store, entry, location, standing, stale, replica, origin, input, version, identity }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Shelved {
+    /// In seconds since 1970.
+    time: i64,
+    receipt: Stored,
+}
+
 /// All records of one PushSecret.
 #[derive(Clone, Default)]
-pub(super) struct Ledger(BTreeMap<Key, Record>);
+pub(super) struct Ledger {
+    records: BTreeMap<Key, Record>,
+    pub(super) shelf: Shelf,
+}
 
 impl Ledger {
     /// An entry without records gets the standing `legacy`.
@@ -183,43 +220,40 @@ impl Ledger {
                 // Records that cannot be read permit nothing without an inspection.
                 ledger.put(Record::new(store, &holder, None, Standing::Uncertain));
             }
-            for Stored {
-                standing,
-                address: location,
-                entry,
-                stale,
-                replica,
-                origin,
-                input,
-                version,
-                identity,
-            } in stored
-            {
-                let entry = entry.unwrap_or_else(|| holder.clone());
-                ledger.put(Record {
-                    store: store.clone(),
-                    entry,
-                    location,
-                    standing,
-                    stale,
-                    replica,
-                    origin,
-                    input,
-                    version,
-                    identity,
-                });
+            stored.into_iter().for_each(|stored| ledger.put(stored.into_record(store, &holder)));
+            let shelf = entry.metadata.as_ref().and_then(|it| Vec::<Shelved>::deserialize(&it[SHELF]).ok());
+            for Shelved { time, receipt } in shelf.unwrap_or_default() {
+                // The store that leads to the address again takes the record.
+                let record = receipt.into_record("", &holder);
+                ledger.shelf.0.extend(record.location.clone().map(|at| (at, (time, record))));
             }
         }
         ledger
     }
 
     pub(super) fn encode(&self) -> Pushed {
-        let pushed = self.encode_unless(|_| false);
-        if json!(pushed).to_string().len() <= SIZE_LIMIT {
+        let mut pushed = self.encode_unless(|_| false);
+        if let Some(room) = SIZE_LIMIT.checked_sub(json!(pushed).to_string().len()) {
+            self.attach_shelf(&mut pushed, room);
             return pushed;
         }
         // A status from upstream may be too large to take a record for each entry.
         self.encode_unless(|record| matches!(record.standing, Standing::Legacy | Standing::Inherited))
+    }
+
+    /// The shelf is dropped if it needs more than `room` bytes.
+    fn attach_shelf(&self, pushed: &mut Pushed, room: usize) {
+        let shelved =
+            self.shelf.0.values().map(|(time, it)| Shelved { time: *time, receipt: Stored::new(it, None) });
+        let shelf = json!(shelved.collect::<Vec<_>>());
+        let mut all =
+            pushed.values_mut().flat_map(|store| store.values_mut()).filter_map(|it| it.metadata.as_mut());
+        if !self.shelf.0.is_empty()
+            && shelf.to_string().len() <= room
+            && let Some(metadata) = all.find(|metadata| metadata.get(RECORDS).is_some())
+        {
+            metadata[SHELF] = shelf;
+        }
     }
 
     fn encode_unless(&self, stays_legacy: impl Fn(&Record) -> bool) -> Pushed {
@@ -259,21 +293,21 @@ impl Ledger {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.records.is_empty()
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
-        self.0.values()
+        self.records.values()
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Record> {
-        self.0.get(key)
+        self.records.get(key)
     }
 
     /// The records whose remote object has the name of that at `location`, in any backend.
     pub(super) fn near(&self, location: &Location) -> impl Iterator<Item = &Record> + use<'_> {
         let object = location.address.object.clone();
-        let from = self.0.range(Key { object: object.clone(), ..Key::default() }..);
+        let from = self.records.range(Key { object: object.clone(), ..Key::default() }..);
         from.take_while(move |(key, _)| key.object == object).map(|(_, record)| record)
     }
 
@@ -293,31 +327,45 @@ impl Ledger {
             .get(&unresolved)
             .is_some_and(|old| old.entry == record.entry && old.standing <= record.standing)
         {
-            self.0.remove(&unresolved);
+            self.records.remove(&unresolved);
         }
-        self.0.insert(record.key(), record);
+        self.records.insert(record.key(), record);
     }
 
     pub(super) fn remove(&mut self, record: &Record) {
-        self.0.remove(&record.key());
+        self.records.remove(&record.key());
+    }
+
+    /// Keeps a copy of `record` for an undo, if it permits a write and no wanted record has its address.
+    pub(super) fn shelve(&mut self, record: &Record, now: Timestamp) {
+        if let Some(at) = record.location.as_ref().filter(|_| Standing::Legacy <= record.standing)
+            && !self
+                .near(at)
+                .any(|other| !other.stale && other.location.as_ref().is_some_and(|it| it.overlaps(at)))
+        {
+            let shelved = Record { store: String::new(), stale: false, ..record.clone() };
+            self.shelf.0.insert(at.clone(), (now.as_second(), shelved));
+        }
     }
 
     /// Gives `origin` to the records that have none.
     pub(super) fn attribute(&mut self, origin: &Origin) {
-        for record in self.0.values_mut() {
+        for record in self.records.values_mut() {
             record.origin.get_or_insert_with(|| origin.clone());
         }
     }
 
     /// Notes that the generated values that were written are about to be replaced. Returns their number.
     pub(super) fn outdate(&mut self) -> usize {
-        let written = self.0.values_mut().filter(|record| !record.stale && record.standing.is_receipt());
+        let written =
+            self.records.values_mut().filter(|record| !record.stale && record.standing.is_receipt());
         written.filter_map(|record| record.origin.as_mut()).map(Origin::outdate).count()
     }
 
     /// Notes that all records come from a backup.
     pub(super) fn mark_restored(&mut self) {
-        self.0
+        self.shelf = Shelf::default();
+        self.records
             .values_mut()
             .filter_map(|record| record.input.as_mut())
             .for_each(|input| input.version.clear());
@@ -325,7 +373,7 @@ impl Ledger {
 
     /// Marks the records for which `is_unwanted` holds as stale.
     pub(super) fn retire(&mut self, is_unwanted: impl Fn(&Key, &Record) -> bool) {
-        for (key, record) in &mut self.0 {
+        for (key, record) in &mut self.records {
             record.stale = record.stale || is_unwanted(key, record);
         }
     }
@@ -333,7 +381,12 @@ impl Ledger {
     /// Applies the changes from `base` to `new`, and the records at `confirmed`, without weakening a record that
     /// another writer changed since `base`.
     pub(super) fn merge(&mut self, base: &Self, new: &Self, confirmed: &BTreeSet<Key>) {
-        for key in base.0.keys().chain(new.0.keys().filter(|key| !base.0.contains_key(*key))) {
+        if base.shelf != new.shelf {
+            self.shelf = new.shelf.clone();
+        }
+        for key in
+            base.records.keys().chain(new.records.keys().filter(|key| !base.records.contains_key(*key)))
+        {
             let [theirs, before, ours] =
                 [&*self, base, new].map(|ledger| ledger.get(key).map(|record| record.standing));
             let unchanged = base.get(key) == new.get(key) && !confirmed.contains(key);
@@ -342,7 +395,7 @@ impl Ledger {
             }
             match new.get(key) {
                 Some(record) => self.put(record.clone()),
-                None => drop(self.0.remove(key)),
+                None => drop(self.records.remove(key)),
             }
         }
     }
@@ -351,17 +404,7 @@ impl Ledger {
 /// The entry of the first record, with all of them in its metadata.
 fn encode_entry(records: &[&Record]) -> Entry {
     let mut holder = without_records(&records[0].entry);
-    let stored = records.iter().map(|record| Stored {
-        standing: record.standing,
-        address: record.location.clone(),
-        entry: (record.entry != holder).then(|| record.entry.clone()),
-        stale: record.stale,
-        replica: record.replica,
-        origin: record.origin.clone(),
-        input: record.input.clone(),
-        version: record.version.clone(),
-        identity: record.identity.clone(),
-    });
+    let stored = records.iter().map(|record| Stored::new(record, Some(&holder)));
     let stored = json!(stored.collect::<Vec<_>>());
     holder.metadata.get_or_insert_with(|| json!({}))[RECORDS] = stored;
     holder
@@ -370,7 +413,7 @@ fn encode_entry(records: &[&Record]) -> Entry {
 /// The result's metadata is absent or an object with members.
 fn without_records(entry: &Entry) -> Entry {
     let mut members = entry.metadata.as_ref().and_then(Json::as_object).cloned().unwrap_or_default();
-    members.remove(RECORDS);
+    members.retain(|name, _| name != RECORDS && name != SHELF);
     entry.with_metadata((!members.is_empty()).then_some(Json::Object(members)))
 }
 

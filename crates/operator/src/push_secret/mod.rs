@@ -1,5 +1,6 @@
 //! PushSecret: writes the values of a Secret or a generator to stores.
 
+mod blanks;
 mod cleanup;
 mod conflict;
 pub(crate) mod controller;
@@ -21,6 +22,7 @@ mod seed;
 mod source;
 mod survey;
 mod sync;
+mod undo;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +51,7 @@ pub(crate) const PUSH_SECRETS: Resource =
 /// Upstream's message of success under IfNotExists.
 const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
 
+#[derive(Clone)]
 pub(crate) struct PushSecret {
     meta: Meta,
     spec: Result<Arc<Spec>, String>,
@@ -59,6 +62,8 @@ pub(crate) struct PushSecret {
     ledger: Ledger,
     /// Present if the source is a generator.
     origin: Option<Origin>,
+    /// Present if only the ConfigMaps and Secrets of its template decide about `origin`.
+    origin_if_random: Option<Origin>,
     created: Option<Timestamp>,
 }
 
@@ -76,7 +81,20 @@ impl PushSecret {
         let legacy = if may_have_skipped { Standing::Uncertain } else { Standing::Legacy };
         let ledger = Ledger::decode(&status.synced_push_secrets, legacy);
         let created = object["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
-        Self { meta, spec, deletion_policy, status, ledger, origin: Origin::of(object), created }
+        let certain = Origin::of(object);
+        let origin_if_random = Origin::if_random(object).filter(|_| certain.is_none());
+        let was_random = |origin: &Origin| ledger.records().any(|record| origin.has_recipe_of(record));
+        let origin = certain.or_else(|| origin_if_random.clone().filter(was_random));
+        Self { meta, spec, deletion_policy, status, ledger, origin, origin_if_random, created }
+    }
+
+    /// A copy whose origin follows the texts of its template instead of its records, if that makes a difference.
+    async fn with_random_texts(&self, view: &View) -> Option<Self> {
+        let (origin, template) =
+            (self.origin_if_random.as_ref()?, self.spec.as_ref().ok()?.template.as_ref()?);
+        let is_random = Box::pin(view.resolver.reads_random_text(&self.meta.namespace, template)).await?;
+        (is_random != self.origin.is_some())
+            .then(|| Self { origin: is_random.then(|| origin.clone()), ..self.clone() })
     }
 
     fn adopts(&self) -> bool {

@@ -29,7 +29,8 @@
 //! | A wanted record of this PushSecret takes its place | forget |
 //! | It is skipped or equal | leave |
 //! | It is a whole secret, and only properties of it are wanted | leave |
-//! | Only a blocked PushSecret in another namespace wants it | leave, or hold while the source is absent |
+//! | Another PushSecret wants it, and only its source or a key of that is missing | hold |
+//! | Only a blocked PushSecret in another namespace wants it | leave |
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
@@ -37,7 +38,7 @@
 //! | Its source Secret is no longer selected, but is not known to be deleted | hold |
 //! | The provider requires its marker, and that is gone | leave |
 //! | Its remote secret was created again | leave |
-//! | It was written once, and the store's versions do not show it unchanged | leave |
+//! | It was written once, and neither the store's versions nor its source show it unchanged | leave |
 //! | It was written once, its entry was removed, and no push could write it again | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
@@ -183,7 +184,7 @@ pub(super) enum Holder {
 /// Why a value stays in its store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Reason {
-    #[error("this PushSecret did not write it")]
+    #[error("this PushSecret has no receipt for it")]
     NotWritten,
     #[error("it has no receipt, no marker and no equal value")]
     Unproven,
@@ -199,7 +200,8 @@ pub(super) enum Reason {
     #[error("someone else has replaced it; delete it by hand if nothing needs it")]
     Replaced,
     #[error(
-        "its remote secret has changed, so it may have been replaced; delete it by hand if nothing needs it"
+        "it may have been replaced, because neither a version nor the source shows it unchanged; delete it by hand \
+         if nothing needs it"
     )]
     MayBeReplaced,
     #[error("it may be the only copy, because it was written once")]
@@ -208,6 +210,10 @@ pub(super) enum Reason {
     Deselected,
     #[error("a PushSecret in another namespace wants the address, but has not been able to push to it")]
     Contested,
+    #[error(
+        "another PushSecret wants the address, but its source may return; remove the entry to pass it on"
+    )]
+    SourceMayReturn,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]
@@ -216,6 +222,17 @@ pub(super) enum Reason {
     Source,
     #[error("its store now leads elsewhere")]
     Moved,
+    #[error(
+        "it may not exist, because its write failed or was interrupted, and its store now leads elsewhere"
+    )]
+    MayNotExist,
+}
+
+impl Reason {
+    /// Whether the value may still be the one that was pushed, so that its receipt is kept for an undo.
+    pub(super) fn is_undoable(self) -> bool {
+        matches!(self, Self::Moved | Self::Alias | Self::Predates | Self::MayBeReplaced)
+    }
 }
 
 /// What the wanted addresses mean for a stale record.

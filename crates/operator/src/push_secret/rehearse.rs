@@ -19,7 +19,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::survey::Survey;
 use super::sync::{Item, colliding_sources};
-use super::{PushSecret, blocked, conflict, guards, interval, remedy, unverifiable};
+use super::{PushSecret, blanks, blocked, conflict, guards, interval, remedy, undo, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::view::View;
@@ -27,7 +27,8 @@ use crate::view::View;
 const NOT_MANAGED: &str = "no store or generator of this operator's class is involved";
 
 pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: &PushSecret) -> PushEntry {
-    let stop = CancellationToken::new();
+    let (stop, random) = (CancellationToken::new(), object.with_random_texts(view).await);
+    let object = random.as_ref().unwrap_or(object);
     let survey = Survey::new(view, object, &stop);
     let mut rehearsal = Rehearsal {
         survey,
@@ -55,7 +56,7 @@ pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: 
     }
     let push = std::mem::take(&mut rehearsal.effects);
     rehearsal.survey.ledger = recorded;
-    rehearsal.survey.is_pushing = false;
+    (rehearsal.survey.is_pushing, rehearsal.survey.is_ending) = (false, true);
     rehearsal.delete().await;
     let (namespace, name) = (object.meta.namespace.clone(), object.meta.name.clone());
     PushEntry { namespace, name, push, deletion: rehearsal.effects }
@@ -198,8 +199,16 @@ impl Rehearsal<'_> {
         };
         record.location = Some(location.clone());
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
-        let found = remote.inspect(source, write).await;
-        let (input, seen) = (self.survey.input(source), *found.as_ref().unwrap_or(&Found::Unknown));
+        let found = match remote.inspect(source, write).await {
+            Ok(found) => found,
+            Err(error) => return self.add(Action::Unknown, &record, &error),
+        };
+        let input = self.survey.input(source);
+        if let Err(error) =
+            undo::resume(&mut self.survey, self.cache, remote, (source, write), &location).await
+        {
+            return self.add(Action::Unknown, &record, &error);
+        }
         let known = match super::seed::claim(&mut self.survey, remote, (source, write), &location).await {
             Ok(known) => known,
             Err(error) => return self.add(Action::Unknown, &record, &error),
@@ -207,54 +216,46 @@ impl Rehearsal<'_> {
         let prior = match &known {
             Some(prior) if rules.without_reading(Some(prior.standing)).is_some() => Some(prior.standing),
             Some(prior) => {
-                match super::seed::standing(view, remote, prior, (rules.policy, &input, seen)).await {
+                match super::seed::standing(view, remote, prior, (rules.policy, &input, found)).await {
                     Ok(standing) => Some(standing),
                     Err(error) => return self.add(Action::Unknown, &record, &error),
                 }
             }
             None => None,
         };
-        if let Ok(found) = found
-            && (rules.without_reading(prior).is_none() || write.is_empty(rules))
+        if (rules.without_reading(prior).is_none() || blanks::may_erase(write, rules))
             && let Some(detail) =
                 conflict::obstacle(self.cache, self.survey.object, &location, (rules, prior, found))
         {
             return self.add(Action::Blocked, &record, &detail);
         }
-        if let Ok(found) = found {
-            self.outlook.add(rules, (&location, &write.entry), self.survey.ledger.best(&location), found, "");
+        self.outlook.add(rules, (&location, &write.entry), self.survey.ledger.best(&location), found, "");
+        let step = rules.after_reading(prior, found);
+        if self.survey.object.origin.is_none() {
+            match blanks::obstacle(remote, write, (rules, step, found)).await {
+                Ok(None) => {}
+                Ok(Some(detail)) => return self.add(Action::Blocked, &record, &detail),
+                Err(error) => return self.add(Action::Unknown, &record, &error),
+            }
         }
-        let step = match (rules.without_reading(prior), &found) {
-            (Some(step), _) => step,
-            (None, Ok(found)) => rules.after_reading(prior, *found),
-            (None, Err(error)) => return self.add(Action::Unknown, &record, error),
-        };
-        if let (None, Ok(found)) = (&self.survey.object.origin, &found)
-            && let Err(detail) = write.check_content(rules, step, *found, remote.compares())
-        {
-            return self.add(Action::Blocked, &record, &detail);
-        }
-        let is_equal = matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
+        let is_equal = matches!(found, Found::Equal | Found::Marked { equal: true });
         let is_newer = self.survey.object.origin.is_none()
-            && differs(seen)
+            && differs(found)
             && known.is_some_and(|it| it.input == Some(input));
         let (action, detail) = match step {
             Step::Block => {
                 let detail = format!("it was not written by this PushSecret; {}", remedy(view, &location));
                 return self.add(Action::Blocked, &record, &detail);
             }
-            Step::Write(_)
-                if guards::requires_marker(view, &location) && matches!(found, Ok(Found::Foreign)) =>
-            {
+            Step::Write(_) if guards::requires_marker(view, &location) && found == Found::Foreign => {
                 let detail = format!("the provider requires its marker; {}", remedy(view, &location));
                 return self.add(Action::Blocked, &record, &detail);
             }
             Step::Unverifiable => return self.add(Action::Blocked, &record, &unverifiable("it")),
-            _ if matches!(found, Ok(Found::Absent)) => (Action::Create, ""),
+            _ if found == Found::Absent => (Action::Create, ""),
             Step::Skip(_) if is_equal => (Action::Skip, "it has the same value"),
             Step::Skip(_) => (Action::Skip, "it exists"),
             _ if is_equal => (Action::Overwrite, "with the same value"),
-            _ if found.is_err() => (Action::Overwrite, "not compared, because the read failed"),
             _ if is_newer => {
                 (Action::Overwrite, "it differs although the source is unchanged, so it may be newer")
             }
@@ -305,7 +306,11 @@ impl Rehearsal<'_> {
             let routes = self.survey.routes(record).await;
             let (action, detail) = match review.verdict(&self.survey, record, &routes).await {
                 Ok(Verdict::Forget) => continue,
-                Ok(Verdict::Delete(_)) => (Action::Delete, String::new()),
+                // A receipt needs no read, but only one shows that the store responds.
+                Ok(Verdict::Delete(_)) => match review.find(record, &routes).await {
+                    Ok(_) => (Action::Delete, String::new()),
+                    Err(error) => (Action::Unknown, error),
+                },
                 Ok(Verdict::Leave(reason) | Verdict::Hold(reason)) => (Action::Leave, reason.to_string()),
                 Ok(Verdict::Keep) => (Action::Leave, "a current entry overlaps it".to_owned()),
                 Ok(Verdict::Shared(want)) => {

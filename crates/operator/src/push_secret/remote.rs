@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
-    Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt,
-    RemoteKey, RemoteRef, SecretWriter, SecretsClient, SourceSecret,
+    Address, Capabilities, Destination, Document, Found, Leftover, Provider, ProviderError, Push, PushRef,
+    Receipt, RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
 };
 use coffer_resolver::stores::Writable;
 use serde_json::Value as Json;
@@ -101,23 +101,51 @@ impl Remote {
 
     /// Whether the store returns its values, so that a foreign one has to be taken for a different one.
     pub(super) fn compares(&self) -> bool {
-        self.provider.capabilities() != Capabilities::WriteOnly || self.writer.version_prefix().is_some()
+        self.provider.capabilities() != Capabilities::WriteOnly || self.has_versions()
     }
 
-    /// Whether the store's versions can show a later write to the remote secret of `entry`.
-    pub(super) async fn has_versions(&self, entry: &Entry) -> Result<bool, String> {
-        if self.writer.version_prefix().is_none() {
-            return Ok(false);
-        }
-        // A reader knows no metadata, which can lead a write elsewhere.
-        let plain = entry.with_metadata(None);
-        Ok(entry.metadata.is_none() || self.locate(entry).await? == self.locate(&plain).await?)
+    /// Whether the store's versions can show a later write.
+    pub(super) fn has_versions(&self) -> bool {
+        self.writer.version_prefix().is_some()
+    }
+
+    /// A reader that looks where `entry` is written. The store's own knows no metadata, which can lead a write elsewhere.
+    async fn reader(&self, entry: &Entry) -> Result<Option<Arc<dyn SecretsClient>>, String> {
+        let is_plain = entry.metadata.is_none()
+            || self.locate(entry).await? == self.locate(&entry.with_metadata(None)).await?;
+        Ok(if is_plain { Some(self.reader.clone()) } else { self.writer.reader_at(&destination(entry)) })
     }
 
     /// The store's version of the remote secret of `entry`, or "" if it cannot be read.
     pub(super) async fn version(&self, entry: &Entry) -> String {
-        let read = until(&self.stop, self.reader.current_version(&entry.route.remote_ref.remote_key)).await;
+        let (true, Ok(Some(reader))) = (self.has_versions(), self.reader(entry).await) else {
+            return String::new();
+        };
+        let read = until(&self.stop, reader.current_version(&entry.route.remote_ref.remote_key)).await;
         read.ok().and_then(Result::ok).flatten().filter(|it| it.len() <= VERSION_BYTES).unwrap_or_default()
+    }
+
+    /// The keys of the Secret that `entry` has pushed whole, if the store can return them.
+    pub(super) async fn members(&self, entry: &Entry) -> Result<Option<SecretMap>, String> {
+        let Some(reader) = self.reader(entry).await? else { return Ok(None) };
+        let remote = reference(entry, String::new());
+        let document = self.fetch(&*reader, &remote).await?;
+        Ok(document.and_then(|document| reader.map(&document, &remote)).ok())
+    }
+
+    /// The inner error is lasting, like that of a version that was disabled.
+    async fn fetch(
+        &self,
+        reader: &dyn SecretsClient,
+        from: &RemoteRef,
+    ) -> Result<Result<Document, ProviderError>, String> {
+        self.check()?;
+        match until(&self.stop, reader.fetch(&from.remote)).await? {
+            Err(error) if !matches!(error, ProviderError::Retryable(_)) => Ok(Err(error)),
+            result => {
+                self.count(result).map(Ok).map_err(|error| format!("could not read the value: {error}"))
+            }
+        }
     }
 
     /// The identity of the remote secret of `entry`, if it exists and has one.
@@ -137,17 +165,13 @@ impl Remote {
 
     /// Compares the value of `entry` with the one in the `written` version.
     pub(super) async fn compare(&self, entry: &Entry, written: &str) -> Result<Seed, String> {
-        let to = &entry.route.remote_ref;
-        // The inner error is lasting, like that of a version that was disabled.
+        let (true, Some(reader)) = (self.has_versions(), self.reader(entry).await?) else {
+            return Ok(Seed::Unknown);
+        };
         let read = async |version: String| {
-            self.check()?;
-            let remote = RemoteKey { key: to.remote_key.clone(), version, metadata: false };
-            let document = match until(&self.stop, self.reader.fetch(&remote)).await? {
-                Err(error) if !matches!(error, ProviderError::Retryable(_)) => return Ok(Err(error)),
-                result => self.count(result).map_err(|error| format!("could not read the value: {error}"))?,
-            };
-            let value = self.reader.value(&document, &RemoteRef { remote, property: to.property.clone() });
-            Ok::<_, String>(Ok((document.version, value.ok())))
+            let remote = reference(entry, version);
+            let document = self.fetch(&*reader, &remote).await?;
+            Ok::<_, String>(document.map(|it| (it.version.clone(), reader.value(&it, &remote).ok())))
         };
         let value = match read(String::new()).await? {
             Err(ProviderError::NotFound) => return Ok(Seed::Ours),
@@ -224,6 +248,12 @@ async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Re
         () = stop.cancelled() => Err(STOPPING.to_owned()),
         result = read => Ok(result),
     }
+}
+
+fn reference(entry: &Entry, version: String) -> RemoteRef {
+    let to = &entry.route.remote_ref;
+    let remote = RemoteKey { key: to.remote_key.clone(), version, metadata: false };
+    RemoteRef { remote, property: to.property.clone() }
 }
 
 fn destination(entry: &Entry) -> Destination {

@@ -63,6 +63,8 @@ pub(super) struct Review<'a> {
     _budget: Budget,
 }
 
+type Routes = Result<Vec<Arc<Remote>>, String>;
+
 /// The writes without a `secretKey`, by store and by the index of their source.
 type Bundles<'s> = HashMap<(String, usize), Vec<Write<'s>>>;
 
@@ -107,13 +109,34 @@ impl<'a> Review<'a> {
         Ok(Self { cache, sources, unrecorded, bundles, seeds, _budget: budget })
     }
 
-    /// `routes` is the result of [`Survey::routes`], which matters only if the value could be deleted.
+    /// `routes` is the result of [`Survey::routes`]. Its error matters only if the value could be deleted.
     pub(super) async fn verdict(
         &self,
         survey: &Survey<'_>,
         record: &Record,
-        routes: &Result<Vec<Arc<Remote>>, String>,
+        routes: &Routes,
     ) -> Result<Verdict, String> {
+        Ok(match self.decide(survey, record, routes).await? {
+            Verdict::Leave(_) if self.find(record, routes).await == Ok(Some(Found::Absent)) => {
+                Verdict::Forget
+            }
+            verdict => verdict,
+        })
+    }
+
+    /// What the first of `routes` that responds has for `record`.
+    pub(super) async fn find(&self, record: &Record, routes: &Routes) -> Result<Option<Found>, String> {
+        let mut found = Ok(None);
+        for remote in routes.iter().flatten() {
+            found = self.inspect(remote, record).await.map(Some);
+            if found.is_ok() {
+                break;
+            }
+        }
+        found
+    }
+
+    async fn decide(&self, survey: &Survey<'_>, record: &Record, routes: &Routes) -> Result<Verdict, String> {
         let Some(location) = &record.location else {
             return Err(routes
                 .as_ref()
@@ -142,16 +165,11 @@ impl<'a> Review<'a> {
             Fate::Forget => return Ok(Verdict::Forget),
             Fate::Leave(reason) => return Ok(Verdict::Leave(reason)),
             Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
+            Fate::Wanted(_) if source_may_return(survey, record) => {
+                return Ok(hold(survey, record, Reason::SourceMayReturn));
+            }
             Fate::Wanted(index) if is_refused(&others[index - own]) => {
-                let source = record.input.as_ref().map_or("", |input| &input.secret);
-                let is_missing = survey.object.selects_by_label() && !survey.versions.contains_key(source);
-                let has_source = survey.is_pushing && !is_missing;
-                let ends = has_source || survey.object.meta.is_deleting();
-                return Ok(if ends {
-                    Verdict::Leave(Reason::Contested)
-                } else {
-                    hold(survey, record, Reason::Contested)
-                });
+                return Ok(Verdict::Leave(Reason::Contested));
             }
             Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
             Fate::Unwanted(unwanted) => unwanted,
@@ -162,8 +180,10 @@ impl<'a> Review<'a> {
         if let Some(reason) = reason_to_hold(survey, record) {
             return Ok(hold(survey, record, reason));
         }
-        let routes = routes.as_ref().map_err(String::clone)?;
-        let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };
+        let moved = if record.standing == Standing::Intended { Reason::MayNotExist } else { Reason::Moved };
+        let Some(remote) = routes.as_ref().map_err(String::clone)?.first() else {
+            return Ok(Verdict::Leave(moved));
+        };
         let may_want = |want: &&Want| {
             want.record.location.is_none() && remote_key(&want.record.entry) == remote_key(&record.entry)
         };
@@ -176,13 +196,7 @@ impl<'a> Review<'a> {
         let seed = self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))?;
         let reads =
             unwanted.needs_reading(guards::requires_marker(survey.view, location)) || seed == Seed::Unknown;
-        let mut found = Ok(None);
-        for remote in routes.iter().take(if reads { routes.len() } else { 0 }) {
-            found = self.inspect(remote, record).await.map(Some);
-            if found.is_ok() {
-                break;
-            }
-        }
+        let mut found = if reads { self.find(record, routes).await } else { Ok(None) };
         if record.standing.is_receipt() && found.is_err() && seed != Seed::Unknown {
             // The provider checks its marker itself, and an unreadable value must not prevent its deletion.
             found = Ok(None);
@@ -257,6 +271,15 @@ async fn predict<T>(
 ) -> Result<T, String> {
     let result = budget.clone().scope(prediction).await;
     if budget.exceeded() == Some(Limit::Wait) { Err(Limit::Wait.into()) } else { result }
+}
+
+/// Whether `record` is stale only because its source or a key of that is missing, as while it is created again.
+fn source_may_return(survey: &Survey<'_>, record: &Record) -> bool {
+    let (object, input) = (survey.object, record.input.as_ref());
+    let is_missing =
+        object.selects_by_label() && input.is_none_or(|it| !survey.versions.contains_key(&it.secret));
+    let is_unedited = input.is_some_and(|it| it.generation == object.meta.generation);
+    !survey.is_ending && (!survey.is_pushing || is_missing || is_unedited)
 }
 
 fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {

@@ -1,4 +1,4 @@
-//! Values that were written once or only found equal. Only the store's versions show whose they are now.
+//! Values that were written once or only found equal. Only the store's versions or an equal source show whose they are now.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) enum Seed {
     /// It is unchanged, or its remote secret is gone.
     Ours,
     Replaced,
-    /// The remote secret has changed, and the written version cannot be read.
+    /// The store has no versions, or the remote secret has changed and the written version cannot be read.
     Unknown,
 }
 

@@ -164,6 +164,16 @@ pub(super) async fn render(
 ) -> Result<Result<(), String>, String> {
     let Some(template) = &spec.template else { return Ok(Ok(())) };
     let sources = view.resolver.template_sources(&owner.namespace, Some(template)).await?;
+    render_with(view, template, sources, secrets).await
+}
+
+/// [`render`] with `sources` that were read before.
+pub(super) async fn render_with(
+    view: &View,
+    template: &Template,
+    sources: TemplateSources,
+    secrets: &mut [SourceSecret],
+) -> Result<Result<(), String>, String> {
     let inputs = Arc::new((template.clone(), sources, view.resolver.engine.clone()));
     for secret in secrets {
         let (inputs, original) = (inputs.clone(), secret.clone());

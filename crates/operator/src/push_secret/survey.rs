@@ -31,6 +31,8 @@ pub(super) struct Survey<'a> {
     pub(super) versions: Versions,
     /// Whether a push has found its sources, so that a stale record is that of a removed entry.
     pub(super) is_pushing: bool,
+    /// Whether the PushSecret is being deleted, or its deletion is rehearsed.
+    pub(super) is_ending: bool,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
 }
 
@@ -43,6 +45,7 @@ impl<'a> Survey<'a> {
             ledger: object.ledger.clone(),
             versions: Versions::new(),
             is_pushing: false,
+            is_ending: object.meta.is_deleting(),
             remotes: HashMap::new(),
         }
     }
@@ -228,7 +231,7 @@ impl<'a> Survey<'a> {
         let is_unproven = self.object.deletes() && is_kept && self.records().any(is_found);
         let copy = self.dropped(wanted).next().filter(|_| is_unproven)?;
         Some(format!(
-            "did not delete {}: it may be the only copy of a generated value; it goes with the PushSecret",
+            "did not delete {} for now: it may be the only copy of a generated value",
             copy.describe()
         ))
     }

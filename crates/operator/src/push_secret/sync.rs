@@ -25,7 +25,8 @@ use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
 use super::survey::Survey;
 use super::{
-    PUSH_SECRETS, PushSecret, blocked, conflict, draws, guards, interval, seed, source, unverifiable,
+    PUSH_SECRETS, PushSecret, blanks, blocked, conflict, draws, guards, interval, seed, source, undo,
+    unverifiable,
 };
 use crate::generator::Run;
 use crate::generator_state::Holder;
@@ -67,6 +68,8 @@ pub(super) struct Attempt<'a> {
     pub(super) only_moved: Option<BTreeSet<String>>,
     /// When the oldest of the values of a periodic random template was rendered.
     pub(super) drawn: Option<Timestamp>,
+    /// Whether the template calls a random function. Known once it is rendered.
+    is_random: bool,
     /// The records that still need the store's version.
     seeded: Vec<Record>,
     /// The bytes that new records may take.
@@ -117,6 +120,7 @@ impl<'a> Attempt<'a> {
             may_orphan: false,
             only_moved: None,
             drawn: None,
+            is_random: false,
             seeded: Vec::new(),
             room: 0,
             started: controller.shared.clock.now(),
@@ -160,6 +164,7 @@ impl<'a> Attempt<'a> {
         controller.followed.read(&meta.key(), secrets.iter().map(|secret| secret.name.clone()).collect());
         self.render(spec, &mut secrets).await?;
         self.survey.locate_legacy().await;
+        self.survey.ledger.shelf.expire(self.started);
         self.room = self.survey.ledger.room();
         let mut rules = object.rules(spec);
         if object.may_mix(rules) {
@@ -191,7 +196,10 @@ impl<'a> Attempt<'a> {
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {
             self.leave(&stale).await?;
-            stale.iter().for_each(|record| self.survey.ledger.remove(record));
+            for record in &stale {
+                self.survey.ledger.shelve(record, self.started);
+                self.survey.ledger.remove(record);
+            }
             return Ok(Finished::Pushed);
         }
         let cleared = self.retract(&stale, &secrets).await;
@@ -244,14 +252,19 @@ impl<'a> Attempt<'a> {
     async fn render(&mut self, spec: &Spec, secrets: &mut [SourceSecret]) -> Result<(), String> {
         let (controller, object) = (self.controller, self.survey.object);
         let (shared, meta, interval) = (&controller.shared, &object.meta, interval(spec)?);
-        if interval.is_zero() || !is_random(spec) {
-            return source::render(shared, meta, spec, secrets).await?;
+        let Some(template) = &spec.template else { return Ok(()) };
+        let texts = shared.resolver.template_sources(&meta.namespace, Some(template)).await?;
+        self.is_random = calls_random_function(template, None)
+            || shared.resolver.has_random_text(template, &texts).await == Some(true);
+        if self.is_random && object.origin.is_none() && object.origin_if_random.is_some() {
+            return Err("a source of templateFrom has changed during the push".to_owned());
         }
-        let template = spec.template.as_ref();
-        let texts = shared.resolver.template_sources(&meta.namespace, template).await?;
-        let owner = (&meta.uid, object.version(), template.map(|template| texts.digest(template)));
+        if interval.is_zero() || !self.is_random {
+            return source::render_with(shared, template, texts, secrets).await?;
+        }
+        let owner = (&meta.uid, object.version(), texts.digest(template));
         let inputs: Vec<u64> = secrets.iter().map(|source| draws::input(&owner, source)).collect();
-        source::render(shared, meta, spec, secrets).await??;
+        source::render_with(shared, template, texts, secrets).await??;
         let rendered = inputs.into_iter().zip(secrets);
         self.drawn = controller.draws.repeat(&meta.key(), rendered, (self.started, interval));
         Ok(())
@@ -312,6 +325,8 @@ impl<'a> Attempt<'a> {
             for Item { source, write, location } in &items {
                 write.check_key()?;
                 let found = remote.inspect(source, write).await?;
+                undo::resume(&mut self.survey, &self.controller.cache, &remote, (source, write), location)
+                    .await?;
                 let prior = self.survey.ledger.best(location);
                 outlook.add(rules, (location, &write.entry), prior, found, &run);
                 if prior.is_none() && matches!(rules.after_reading(None, found), Step::Skip(_)) {
@@ -334,8 +349,7 @@ impl<'a> Attempt<'a> {
 
     /// Like [`Self::run_id`], but a random template can give other values in each attempt.
     fn attempt_id(&self) -> String {
-        let is_random = self.survey.object.spec.as_deref().is_ok_and(is_random);
-        if is_random { self.started.to_string() } else { self.run_id() }
+        if self.is_random { self.started.to_string() } else { self.run_id() }
     }
 
     async fn items<'s>(
@@ -406,6 +420,7 @@ impl<'a> Attempt<'a> {
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
+        undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
@@ -417,11 +432,10 @@ impl<'a> Attempt<'a> {
         // A Kubernetes Secret has no history, so its deletion would also destroy the keys that others have added.
         let is_whole_secret =
             location.address.part.is_empty() && guards::may_be_kubernetes_secret(self.survey.view, location);
-        // Until its version is read, nothing shows that a seeded value is still ours.
-        let unread = ((object.writes_once() || is_whole_secret) && remote.has_versions(&write.entry).await?)
-            .then(String::new);
+        // Until its version is read, only an equal source shows that a seeded value is still ours.
+        let unread = ((object.writes_once() || is_whole_secret) && remote.compares()).then(String::new);
         let mut is_equal = false;
-        let step = match rules.without_reading(prior).filter(|_| !write.is_empty(rules)) {
+        let step = match rules.without_reading(prior).filter(|_| !blanks::may_erase(write, rules)) {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
@@ -452,13 +466,12 @@ impl<'a> Attempt<'a> {
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
-                write.check_content(rules, step, found, remote.compares())?;
-                step
+                blanks::obstacle(remote, write, (rules, step, found)).await?.map_or(Ok(step), Err)?
             }
         };
         remote.check().map_err(|error| remote.write_failed(write, &error))?;
         let is_watched = matches!(step, Step::Skip(Standing::Equal) | Step::Write(Standing::Equal))
-            && remote.has_versions(&write.entry).await?;
+            && remote.has_versions();
         let standing = match step {
             Step::Block => return Err(blocked(self.survey.view, location)),
             Step::Unverifiable => return Err(unverifiable(&location.address)),
@@ -494,7 +507,8 @@ impl<'a> Attempt<'a> {
         {
             self.survey.ledger.remove(&record);
         }
-        let version = if is_watched { record.version.clone() } else { unread };
+        let version =
+            if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let (location, identity) =
             (Some(delivered?), remote.identity(&write.entry).await.unwrap_or_default());
         let receipt = Record { location, standing, input: Some(input), version, identity, ..record };
@@ -558,10 +572,6 @@ impl<'a> Attempt<'a> {
         self.controller.event(&self.survey.object.meta, Severity::Warning, "SourceFailed", error);
         format!("could not get source secret: {error}")
     }
-}
-
-fn is_random(spec: &Spec) -> bool {
-    spec.template.as_ref().is_some_and(|template| calls_random_function(template, None))
 }
 
 fn set_failed(error: &str) -> String {

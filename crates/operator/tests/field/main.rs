@@ -32,6 +32,7 @@ mod push_plan;
 mod push_recovery;
 mod push_seeds;
 mod push_sources;
+mod push_undo;
 mod push_world;
 mod refresh;
 mod remote;

@@ -182,7 +182,7 @@ async fn another_address_does_not_replace_a_value_that_is_generated_once() {
         test.edit("p", "updatePolicy", json!("IfNotExists")).await;
         test.world.pass(seconds(60)).await;
         assert_eq!(test.backends.shown(), "main/t=1 main/u=1", "nothing shows that it is a copy");
-        test.expect_event("p", "did not delete t at main: it may be the only copy");
+        test.expect_event("p", "did not delete t at main for now: it may be the only copy");
         assert_eq!(test.finalize("p").await, "main/u=1");
     }
 }

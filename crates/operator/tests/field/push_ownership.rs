@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::push_world::{Pushing, entries, legacy, push_secret};
+use crate::push_world::{Pushing, entries, legacy, push_secret, redirected};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -24,7 +24,7 @@ async fn a_skipped_value_is_never_deleted_or_overwritten() {
     test.edit("p", "updatePolicy", json!("Replace")).await;
     test.expect_message("p", "theirs at main exists and was not written by this PushSecret");
     assert_eq!(test.finalize("p").await, "main/same=1 main/theirs=x");
-    test.expect_event("p", "did not delete theirs at main: this PushSecret did not write it");
+    test.expect_event("p", "did not delete theirs at main: this PushSecret has no receipt for it");
 }
 
 #[tokio::test]
@@ -333,11 +333,7 @@ fn copy_source(test: &Pushing, path: &str) {
 
 #[tokio::test]
 async fn remote_namespace_decides_what_is_deleted() {
-    let elsewhere = |namespace: &str| {
-        let mut data = entries(&[">source"]);
-        data[0]["metadata"] = json!({"spec": {"remoteNamespace": namespace}});
-        data
-    };
+    let elsewhere = |namespace: &str| redirected(">source", namespace);
     let test = Pushing::new();
     kubernetes(&test);
     copy_source(&test, "ns/source");

@@ -201,3 +201,15 @@ async fn a_plan_predicts_that_two_sources_collide() {
     let effect = planned(&test, "p").await;
     assert!(effect.starts_with("blocked: the Secrets one and two both lead to k"), "{effect}");
 }
+
+#[tokio::test]
+async fn a_plan_predicts_nothing_for_a_store_that_is_down() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.fail(|_| Fault::Unavailable);
+    let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    let entry = &report.push_secrets[0];
+    assert_eq!([shown(&entry.push), shown(&entry.deletion)], ["unknown k"; 2]);
+    assert!(entry.push[0].detail.contains("unavailable"), "{}", entry.push[0].detail);
+}

@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::{Value as Json, json};
 
 use crate::api;
-use crate::push_world::{Pushing, entries, push_secret};
+use crate::push_world::{Pushing, entries, push_secret, redirected};
 use crate::world::{SECRETS, STORES, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -420,4 +420,106 @@ async fn a_value_of_if_not_exists_outlasts_its_source() {
     test.source("newer");
     test.world.pass(seconds(600)).await;
     assert_eq!(test.backends.shown(), "main/k=1");
+}
+
+#[tokio::test]
+async fn a_store_without_versions_loses_only_a_value_that_is_equal_to_its_source() {
+    let once = with(push_secret(&["a>k#x", "b>k#y"]), "refreshInterval", json!("0s"));
+    for (object, count) in seeding().into_iter().chain([once]).zip([1, 2, 2, 1]) {
+        let test = Pushing::new();
+        test.provider("readable", json!({"marker": true}));
+        test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+        test.start().await;
+        test.apply("p", object).await;
+        test.backends.set("main/k", "x", "rotated");
+        let left = test.finalize("p").await;
+        assert!(left.starts_with("main/k#x=rotated") && left.split(' ').count() == count, "{left}");
+        test.expect_event("p", "may have been replaced");
+    }
+}
+
+#[tokio::test]
+async fn a_namespace_in_the_metadata_keeps_the_check_of_the_version() {
+    for (entry, interval, edit, expected) in [
+        (">k", "1h", Some("theirs"), "park/k#a=1 park/k#b=2 park/k#theirs=x"),
+        ("a>k#a", "0s", Some("a"), "park/k#a=x"),
+        (">k", "1h", None, ""),
+        ("a>k#a", "0s", None, ""),
+    ] {
+        let test = Pushing::new();
+        test.provider("cluster", json!({"versions": "newest"}));
+        test.start().await;
+        let object = with(push_secret(&[]), "data", redirected(entry, "park"));
+        test.apply("p", with(object, "refreshInterval", json!(interval))).await;
+        edit.inspect(|key| test.backends.set("park/k", key, "x"));
+        // Only the version can show that the value is still ours.
+        test.world.api.delete_object(SECRETS, "ns", "source");
+        assert_eq!(test.finalize("p").await, expected);
+    }
+}
+
+/// A PushSecret whose template is the key `a` of a ConfigMap with `text`.
+fn templated(test: &Pushing, data: &[&str], text: &str, interval: &str) -> Json {
+    test.world.api.put("configmaps", "ns", "t", json!({"data": {"a": text}}));
+    let template = json!({"templateFrom": [{"configMap": {"name": "t", "items": [{"key": "a"}]}}]});
+    with(with(push_secret(data), "template", template), "refreshInterval", json!(interval))
+}
+
+#[tokio::test]
+async fn a_random_value_from_template_from_is_pushed_once() {
+    for (text, stays) in [("{{ randAlphaNum 16 }}", true), ("{{ .a }}", false)] {
+        let test = Pushing::new();
+        let (_, operator) = test.start().await;
+        test.apply("p", templated(&test, &["a>k"], text, "0s")).await;
+        let before = test.backends.shown();
+        operator.abort();
+        test.source("new");
+        test.start().await;
+        test.edit("p", "deletionPolicy", json!("None")).await;
+        assert_eq!(test.backends.shown() == before, stays, "{text}");
+        test.expect_message("p", "synced successfully");
+        let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        assert_eq!(plan.push_secrets[0].push[0].action.to_string() == "skip", stays, "{text}");
+        let force = |object: &mut Json| object["metadata"]["annotations"] = json!({"force-sync": "1"});
+        test.world.api.edit("pushsecrets", "ns", "p", force);
+        test.world.settle().await;
+        assert!(test.backends.shown() != before, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_periodic_random_value_from_template_from_outlasts_retries() {
+    let test = Pushing::new();
+    test.start().await;
+    test.backends.fail(|call| if call.path.ends_with("/z") { Fault::Unavailable } else { Fault::None });
+    test.apply("p", templated(&test, &["a>k", "b>z"], "{{ randAlphaNum 16 }}", "1h")).await;
+    let first = test.backends.shown();
+    test.world.pass(seconds(300)).await;
+    assert!(test.backends.shown() == first && first.len() == 23);
+}
+
+#[tokio::test]
+async fn a_whole_push_empties_a_key_only_with_the_annotation() {
+    for data in [entries(&[">k"]), entries(&[">k#json"]), redirected(">k", "park")] {
+        let test = Pushing::new();
+        test.provider("readable", json!({}));
+        test.source("");
+        test.start().await;
+        test.apply("p", with(push_secret(&[]), "data", data.clone())).await;
+        // A key that was always empty holds up no other.
+        let change = |secret: &mut Json| secret["data"]["b"] = crate::world::encode("next").into();
+        test.world.api.edit(SECRETS, "ns", "source", change);
+        test.world.pass(seconds(60)).await;
+        assert!(test.backends.shown().contains("next"), "{data}");
+        test.source("filled");
+        test.world.pass(seconds(60)).await;
+        test.source("");
+        test.world.pass(seconds(60)).await;
+        assert!(test.backends.shown().contains("filled"), "{data}");
+        test.expect_message("p", "the new value of its key a is empty");
+        let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        assert_eq!(plan.push_secrets[0].push[0].action.to_string(), "blocked");
+        test.adopt("p").await;
+        assert!(!test.backends.shown().contains("filled"), "{data}");
+    }
 }

@@ -531,3 +531,31 @@ async fn a_blocked_push_secret_of_another_namespace_does_not_get_the_address() {
     test.world.pass(seconds(3700)).await;
     assert_eq!(test.backends.shown(), "main/k=rotated");
 }
+
+#[tokio::test]
+async fn a_source_that_is_created_again_keeps_its_address_from_a_blocked_neighbour() {
+    let all_keys = with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]));
+    for (owner, is_partial) in [(push_secret(&["a>a"]), false), (all_keys, true)] {
+        let test = Pushing::new();
+        let (api, value) = (&test.world.api, || test.backends.objects.lock()["main/a"].fields[""].clone());
+        api.put(SECRETS, "ns", "staging", json!({"data": {"a": encode("staging")}}));
+        test.start().await;
+        test.apply("p", owner).await;
+        test.apply("copy", with(push_secret(&["a>a"]), "selector", json!({"secret": {"name": "staging"}})))
+            .await;
+        api.delete_object(SECRETS, "ns", "source");
+        if is_partial {
+            api.put(SECRETS, "ns", "source", json!({"data": {"b": encode("2")}}));
+        }
+        test.world.pass(seconds(4000)).await;
+        assert_eq!(value(), "1", "{is_partial}");
+        test.expect_event("p", "its source may return");
+        test.source("rotated");
+        test.world.pass(seconds(60)).await;
+        test.expect_message("p", "synced successfully");
+        assert_eq!(value(), "rotated");
+        test.delete("p").await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(value(), "staging");
+    }
+}

@@ -53,6 +53,11 @@ impl Pushing {
         self.world.api.put(STORES, "ns", name, json!({"spec": {"provider": {"memory": spec}}}));
     }
 
+    /// Makes `s` a store of another provider.
+    pub(crate) fn provider(&self, key: &str, spec: Json) {
+        self.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {key: spec}}}));
+    }
+
     pub(crate) async fn apply(&self, name: &str, object: Json) {
         self.world.api.put(PUSHES, "ns", name, object);
         self.world.settle().await;
@@ -126,6 +131,13 @@ pub(crate) fn entries(entries: &[&str]) -> Json {
         json!({"match": {"secretKey": key, "remoteRef": {"remoteKey": remote, "property": property}}})
     };
     entries.iter().map(entry).collect()
+}
+
+/// Like [`entries`] for one entry, whose metadata leads it to the backend `namespace`.
+pub(crate) fn redirected(entry: &str, namespace: &str) -> Json {
+    let mut data = entries(&[entry]);
+    data[0]["metadata"] = json!({"spec": {"remoteNamespace": namespace}});
+    data
 }
 
 /// Pushes from `source` to `s` every hour, with the Delete policy.

@@ -164,7 +164,7 @@ impl Provider for Writable {
             spec: spec.clone(),
             clock: context.clock().clone(),
         });
-        if spec["versions"].is_string() {
+        if spec["versions"].is_string() || self.key == "readable" {
             clients.reader = writer.clone();
         }
         clients.writer = Some(writer);
@@ -245,8 +245,10 @@ impl SecretsClient for Writer {
         Ok(fields[&remote.property].as_str().ok_or(ProviderError::NotFound)?.to_owned().into())
     }
 
-    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap, ProviderError> {
-        Ok(SecretMap::new())
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
+        let fields: BTreeMap<String, String> = serde_json::from_slice(self.value(document, remote)?.expose())
+            .map_err(|_| ProviderError::Config("not an object".to_owned()))?;
+        Ok(fields.into_iter().map(|(key, value)| (key, value.into())).collect())
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap, ProviderError> {
@@ -273,6 +275,13 @@ fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
 impl SecretWriter for Writer {
     fn version_prefix(&self) -> Option<&'static str> {
         self.spec["versions"].is_string().then_some("")
+    }
+
+    fn reader_at(&self, to: &Destination) -> Option<Arc<dyn SecretsClient>> {
+        let mut spec = self.spec.clone();
+        spec["remoteNamespace"] = self.backend(to).into();
+        let (backends, store, clock) = (self.backends.clone(), self.store.clone(), self.clock.clone());
+        Some(Arc::new(Self { backends, store, spec, clock }))
     }
 
     async fn identity(&self, to: &Destination) -> Result<Option<String>, ProviderError> {

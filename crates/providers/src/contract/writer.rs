@@ -1,6 +1,7 @@
 //! Writing to a store.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
@@ -8,7 +9,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::{Address, Destination, Found, Leftover, Receipt, Result, SecretMap, config, lenient, parse};
+use super::{
+    Address, Destination, Found, Leftover, Receipt, Result, SecretMap, SecretsClient, config, lenient, parse,
+};
 use crate::go_json;
 
 const METADATA_API_VERSION: &str = "kubernetes.external-secrets.io/v1alpha1";
@@ -51,6 +54,11 @@ pub trait SecretWriter: Send + Sync {
     /// Present if the store's reader finds a pushed secret under its remote key, and reports a version that each
     /// write changes. The prefix turns such a version into one that a read can ask for.
     fn version_prefix(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// A reader that finds the remote secret of `destination`, if its metadata leads a write away from the store's.
+    fn reader_at(&self, _destination: &Destination) -> Option<Arc<dyn SecretsClient>> {
         None
     }
 

@@ -128,6 +128,9 @@ async fn the_namespace_of_the_metadata_applies_to_every_operation(remote: &Remot
     let receipt = entry.deliver(b"ours").await.unwrap();
     assert!(!receipt.address.overlaps(&plain.address().await.unwrap()));
     assert_eq!(entry.inspect(b"ours").await, Ok(Found::Equal));
+    let version = entry.writer.reader_at(&entry.destination).unwrap().current_version("twin").await;
+    let stored = remote.kubectl("get secret twin -n default -o jsonpath={.metadata.resourceVersion}");
+    assert_eq!(version, Ok(Some(stored)));
     entry.writer.retract(&receipt).await.unwrap();
     assert_eq!(remote.kubectl("get secret twin -n default --ignore-not-found"), "");
     assert_eq!(remote.stored("twin").unwrap(), b"theirs");

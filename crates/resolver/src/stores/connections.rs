@@ -460,6 +460,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.version_prefix()
     }
 
+    fn reader_at(&self, destination: &Destination) -> Option<Arc<dyn SecretsClient>> {
+        self.writer.reader_at(destination)
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
         self.write(self.writer.push(push)).await
     }

@@ -20,6 +20,9 @@ use crate::world::{SECRETS, data};
 /// The backend that marks what the operator writes. The others have only values.
 pub(super) const MARKED: &str = "marked";
 
+/// The backend that keeps no versions, so that only an equal source shows whose a value is that was written once.
+const UNVERSIONED: &str = "other";
+
 /// The key that a PushSecret in another cluster has written. It is foreign, but has the marker.
 pub(super) const ELSEWHERE: &str = "elsewhere";
 
@@ -35,6 +38,10 @@ pub(super) struct Cell {
 #[derive(Default)]
 pub(super) struct Outside {
     pub(super) cells: BTreeMap<Address, Cell>,
+    /// The addresses that had a record of a value that is written once, but not its version. Such a value may stay.
+    pub(super) unproven: BTreeSet<Address>,
+    /// The values by property of each remote secret, in each state that a reader has seen.
+    versions: BTreeMap<Address, Vec<Json>>,
     /// The cells that were created since this was last cleared.
     pub(super) created: Vec<Address>,
     /// What the PushSecrets want, if the operator can know it.
@@ -169,6 +176,10 @@ fn text(push: &Push<'_>) -> Option<String> {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn version_prefix(&self) -> Option<&'static str> {
+        (self.backend != UNVERSIONED).then_some("")
+    }
+
     async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {
         let mut address = self.locate(&destination.remote);
         if self.services.link.mistake == Some(Mistake::ComparesStoreNames) {
@@ -238,15 +249,30 @@ impl SecretWriter for Client {
     }
 }
 
-/// Every key is misspelled.
+/// The key of the ExternalSecret that reads is misspelled.
 #[async_trait]
 impl SecretsClient for Client {
-    async fn fetch(&self, _: &RemoteKey) -> Result<Document, ProviderError> {
-        self.services.call(&self.backend, |_| ()).await.and(Err(ProviderError::NotFound))
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError> {
+        let whole = Address::new(&self.backend, &remote.key, "");
+        let read = |outside: &mut Outside| {
+            let cells = outside.cells.iter().filter(|(at, _)| at.overlaps(&whole));
+            let current: Json = cells.map(|(at, cell)| (at.part.clone(), cell.value.clone())).collect();
+            if current == json!({}) {
+                return Err(ProviderError::NotFound);
+            }
+            let versions = outside.versions.entry(whole.clone()).or_default();
+            if versions.last() != Some(&current) {
+                versions.push(current);
+            }
+            let number = remote.version.parse().unwrap_or(versions.len());
+            Ok(Document::new(versions[number - 1].to_string().into()).with_version(number.to_string()))
+        };
+        self.services.call(&self.backend, read).await?
     }
 
-    fn value(&self, _: &Document, _: &RemoteRef) -> Result<SecretBytes, ProviderError> {
-        Err(ProviderError::NotFound)
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError> {
+        let parts: Json = serde_json::from_str(document.text()?).unwrap();
+        Ok(parts[&remote.property].as_str().ok_or(ProviderError::NotFound)?.to_owned().into())
     }
 
     fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap, ProviderError> {

@@ -240,8 +240,8 @@ impl Run {
         addresses.collect()
     }
 
-    /// The addresses that the status of a PushSecret still wants. It lags behind the spec while pushes fail.
-    fn recorded(&self) -> Vec<Address> {
+    /// The addresses of the records that pass `test`. They lag behind the spec while pushes fail.
+    fn recorded(&self, test: impl Fn(&Json) -> bool) -> Vec<Address> {
         let members =
             |json: &Json| Vec::from_iter(json.as_object().into_iter().flatten().map(|it| it.1.clone()));
         let pushes = self.world.api.all(PUSHES);
@@ -250,13 +250,15 @@ impl Run {
             .flat_map(|store| members(&store))
             .flat_map(|entry| entry["metadata"]["coffer.dev/receipts"].as_array().unwrap().clone());
         records
-            .filter(|record| record["stale"].is_null())
+            .filter(test)
             .map(|record| serde_json::from_value(record["address"].clone()).unwrap())
             .collect()
     }
 
-    fn note_shared_values(&self) {
-        for address in self.wanted().into_iter().chain(self.recorded()).filter(|it| !it.part.is_empty()) {
+    fn note_values_that_may_stay(&self) {
+        self.services.outside.lock().unproven.extend(self.recorded(|record| record["version"] == ""));
+        let current = self.recorded(|record| record["stale"].is_null());
+        for address in self.wanted().into_iter().chain(current).filter(|it| !it.part.is_empty()) {
             let whole = Address::new(&address.backend, &address.object, "");
             self.services.outside.lock().cells.entry(whole).and_modify(|cell| cell.shared = true);
         }
@@ -299,9 +301,9 @@ impl Run {
             if self.operator.is_none() {
                 self.start().await;
             }
-            self.note_shared_values();
+            self.note_values_that_may_stay();
             self.world.pass_collecting(seconds(time)).await;
-            self.note_shared_values();
+            self.note_values_that_may_stay();
             crate::role::check(&self.world.api.take())?;
             if self.services.link.weather.lock().killed {
                 self.operator.take().unwrap().kill().await;
@@ -391,13 +393,16 @@ impl Run {
         self.pass(CALM).await?;
         let outside = self.services.outside.lock();
         // The records of a PushSecret stay while a store may have one of its tokens.
-        let is_left = outside.cells.values().any(|cell| cell.doubtful && cell.value.starts_with("token-"));
+        let is_left = outside.cells.values().any(|cell| cell.doubtful && cell.value.starts_with("token-"))
+            || outside.unproven.iter().any(|at| ["t0", "t1"].contains(&at.object.as_str()));
         let states = self.world.api.all(STATES);
         let (kept, stuck): (Vec<_>, Vec<_>) = states
             .into_iter()
             .partition(|state| is_left && state["metadata"]["ownerReferences"][0]["kind"] == "PushSecret");
         let objects = [self.world.api.all(ES), self.world.api.all(PUSHES), stuck].concat();
-        let cells = outside.cells.iter().filter(|(_, cell)| !cell.foreign && !cell.doubtful && !cell.shared);
+        let cells = outside.cells.iter().filter(|(at, cell)| {
+            !cell.foreign && !cell.doubtful && !cell.shared && !outside.unproven.contains(at)
+        });
         let tokens = outside
             .live
             .difference(&outside.doubtful)

@@ -1,5 +1,7 @@
 //! Reading and finding Secrets.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use coffer_types::{SecretBytes, names};
 use serde_json::{Value as Json, json};
@@ -16,7 +18,7 @@ use crate::{go_json, strategies};
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
 pub(super) struct Client {
-    pub(super) api: Api,
+    pub(super) api: Arc<Api>,
     pub(super) namespace: String,
 }
 

@@ -43,7 +43,7 @@ impl StoreBackend for Kubernetes {
         let namespace = spec.namespace().to_owned();
         let api = Api::connect(spec.server, spec.auth, spec.auth_ref, context).await;
         let api = api.map_err(|error| error.context("failed to prepare auth"))?;
-        Ok(Clients::read_write(Client { api, namespace }))
+        Ok(Clients::read_write(Client { api: api.into(), namespace }))
     }
 
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {

@@ -1,5 +1,7 @@
 //! Pushing and deleting Secrets.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_types::SecretBytes;
@@ -10,7 +12,8 @@ use super::client::{Client, secret_path, secrets_path};
 use super::secret::{Secret, Strings};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Result, SecretWriter, config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Result, SecretWriter, SecretsClient,
+    config,
 };
 use crate::stores::location::{backend, server};
 
@@ -42,6 +45,11 @@ struct Options {
 impl SecretWriter for Client {
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
+    }
+
+    fn reader_at(&self, destination: &Destination) -> Option<Arc<dyn SecretsClient>> {
+        let (_, namespace) = self.resolve(destination).ok()?;
+        Some(Arc::new(Self { api: self.api.clone(), namespace }))
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {

@@ -1,0 +1,121 @@
+//! A PushSecret gets its receipts back when a mistake is undone, and reports only what it has left.
+
+use serde_json::{Value as Json, json};
+
+use crate::push_world::{Pushing, entries, push_secret};
+use crate::world::{seconds, with};
+use crate::writable::{Fault, Verb};
+
+/// Pushes `object`, and then leads its store to the backend `typo`.
+async fn mistyped(object: Json) -> Pushing {
+    let test = Pushing::new();
+    test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
+    test.store("s", json!({"versions": "all"}));
+    let (_, operator) = test.start().await;
+    test.apply("p", object).await;
+    test.store("s", json!({"versions": "all", "backend": "typo"}));
+    test.world.pass(seconds(60)).await;
+    operator.abort();
+    test.start().await;
+    test
+}
+
+async fn undo(test: &Pushing) {
+    test.store("s", json!({"versions": "all"}));
+    test.world.pass(seconds(60)).await;
+}
+
+#[tokio::test]
+async fn a_receipt_returns_when_a_typo_in_the_store_is_undone() {
+    let generator = json!({"generatorRef": {"kind": "Password", "name": "g"}});
+    for object in [
+        push_secret(&["a>k"]),
+        with(push_secret(&["a>k"]), "refreshInterval", json!("0s")),
+        with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists")),
+        with(push_secret(&["password>k"]), "selector", generator),
+    ] {
+        let test = mistyped(object.clone()).await;
+        test.source("new");
+        undo(&test).await;
+        assert_eq!(test.standings("p"), "k:created", "{object}");
+        test.expect_message("p", "synced successfully");
+        let left = test.finalize("p").await;
+        assert!(left.starts_with("typo/k=") && !left.contains("main"), "{object}");
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_returns_when_a_typo_in_the_spec_is_undone() {
+    for (field, typo) in [("secretStoreRefs", json!([{"name": "t"}])), ("data", entries(&["a>typo"]))] {
+        let (test, object) = (Pushing::new(), with(push_secret(&["a>k"]), "deletionPolicy", json!("None")));
+        test.store("t", json!({"backend": "other"}));
+        test.start().await;
+        test.apply("p", object.clone()).await;
+        test.edit("p", field, typo).await;
+        test.source("new");
+        test.edit("p", field, object["spec"][field].clone()).await;
+        assert_eq!(test.standings("p"), "k:created", "{field}");
+        // The value at the mistyped address was left, whatever the policy becomes.
+        test.edit("p", "deletionPolicy", json!("Delete")).await;
+        assert!(test.backends.shown().starts_with("main/k=new "), "{field}");
+        assert_eq!(test.finalize("p").await.split(' ').count(), 1);
+        assert!(!test.backends.shown().contains("main/k") && !test.backends.shown().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_does_not_return_for_what_may_be_another_writers_value() {
+    for (case, interval) in [("edited", "1h"), ("edited once", "0s"), ("adopted", "1h"), ("expired", "1h")] {
+        let test = mistyped(with(push_secret(&["a>k"]), "refreshInterval", json!(interval))).await;
+        match case {
+            "adopted" => {
+                test.store("t", json!({}));
+                test.apply("q", with(push_secret(&["b>k"]), "secretStoreRefs", json!([{"name": "t"}]))).await;
+                test.adopt("q").await;
+                test.edit("q", "refreshInterval", json!("0s")).await;
+            }
+            "expired" => test.world.pass(seconds(24 * 3600)).await,
+            _ => test.backends.set("main/k", "", "theirs"),
+        }
+        if case != "edited" {
+            test.source("new");
+        }
+        let value = || test.backends.objects.lock()["main/k"].clone();
+        let before = value();
+        undo(&test).await;
+        assert_eq!(
+            (value(), crate::world::ready(&test.get("p")).as_str()),
+            (before, "False Errored"),
+            "{case}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_event_says_that_an_absent_value_stays() {
+    let test = Pushing::new();
+    test.backends.set("main/k", "", "theirs");
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+    test.backends.objects.lock().clear();
+    test.finalize("p").await;
+    assert!(!test.world.events("p").contains("did not delete"), "{}", test.world.events("p"));
+}
+
+#[tokio::test]
+async fn the_event_for_a_failed_write_says_that_the_value_may_not_exist() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    let mut is_down = false;
+    test.backends.fail(move |call| {
+        is_down |= call.verb == Verb::Write;
+        if is_down && call.path == "typo/k" { Fault::Unavailable } else { Fault::None }
+    });
+    test.store("s", json!({"backend": "typo"}));
+    test.world.pass(seconds(60)).await;
+    undo(&test).await;
+    test.world.pass(seconds(600)).await;
+    test.expect_event("p", "did not delete k at typo: it may not exist");
+    assert_eq!(test.finalize("p").await, "");
+}

@@ -199,3 +199,38 @@ async fn nothing_is_written_where_a_policy_or_an_error_forbids_it() {
     assert_eq!(world.stored("foreign").await, json!({"a": "theirs"}));
     world.stop().await;
 }
+
+#[tokio::test]
+async fn kv_v1_loses_no_value_to_an_empty_key_or_after_a_rotation() {
+    let mut world = World::pushing("push-v1").await;
+    // The first operator could push before it sees the edit of the store.
+    world.stop().await;
+    let mount = world.namespace.clone();
+    world.bao("POST", &format!("sys/mounts/{mount}"), json!({"type": "kv"})).await;
+    let vault = json!({"path": mount, "version": "v1"});
+    world.patch(&STORES, "vault", json!({"spec": {"provider": {"vault": vault}}})).await;
+    world.start(|_| {});
+    let whole = |key: &str| json!([{"match": {"remoteRef": {"remoteKey": key}}}]);
+    let read = async |key: &str| world.bao("GET", &format!("{mount}/{key}"), Json::Null).await["data"].take();
+    for name in ["rotated", "untouched"] {
+        world.push(name, json!({"refreshInterval": "0s", "data": whole(name)})).await;
+        world.pushed(name, SYNCED).await;
+    }
+    // An edit in Vault's UI keeps the marker.
+    let mut rotated = read("rotated").await;
+    rotated["a"] = "theirs".into();
+    world.bao("POST", &format!("{mount}/rotated"), rotated.clone()).await;
+    for name in ["rotated", "untouched"] {
+        world.delete(&PUSH_SECRETS, name).await;
+        world.field(&PUSH_SECRETS, name, "", Json::Null).await;
+    }
+    assert_eq!(world.bao("LIST", &mount, Json::Null).await["data"]["keys"], json!(["rotated"]));
+    assert_eq!(read("rotated").await, rotated);
+
+    world.push("emptied", json!({"data": whole("emptied")})).await;
+    world.pushed("emptied", SYNCED).await;
+    world.patch(&SECRETS, "source", json!({"stringData": {"a": ""}})).await;
+    world.pushed("emptied", "the new value of its key a is empty").await;
+    assert_eq!(read("emptied").await["a"], "1");
+    world.stop().await;
+}

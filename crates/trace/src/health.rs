@@ -90,6 +90,11 @@ impl Health {
         (verdict != Verdict::Current).then(|| (verdict, symptom.to_string()))
     }
 
+    /// Whether every container has come far enough for a value to be the cause of its trouble.
+    pub(crate) fn has_images(&self) -> bool {
+        !self.0.iter().any(Symptom::precedes_pull)
+    }
+
     /// The first of the worst symptoms that a use of this kind can cause.
     fn worst(&self, kind: UseKind, now: i64, probation: Duration) -> Option<(Verdict, &Symptom)> {
         let relevant = self.0.iter().filter(|it| kind != UseKind::PullCredential || it.precedes_pull());

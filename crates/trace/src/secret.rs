@@ -194,7 +194,7 @@ impl Secret {
         ObjectKey::new(namespace.clone().unwrap_or_default(), name.clone().unwrap_or_default())
     }
 
-    fn version(&self) -> &str {
+    pub(crate) fn version(&self) -> &str {
         self.metadata.resource_version.as_deref().unwrap_or_default()
     }
 
@@ -386,6 +386,12 @@ fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change
             }
         }
         previous = Some(version);
+    }
+    // Nothing dates the absence of a key that was added later, but the whole version has a time.
+    if let ([oldest, _, ..], Some((version, _))) = (periods.as_mut_slice(), versions.last())
+        && !version.data.contains_key(key)
+    {
+        oldest.since = oldest.since.or(version.written());
     }
     periods.reverse();
     periods

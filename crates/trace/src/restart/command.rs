@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::engine::{Engine, Status};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
-use super::record::KeyChange;
+use super::record::{Attempt, KeyChange};
 use super::stage::{Deferral, Hindrance, Rules};
 use super::{Action, Report, Step, progress};
 use crate::cluster::{Inventory, kinds};
@@ -190,6 +190,7 @@ impl Command<'_> {
         let rules = Rules {
             asked_at,
             spans_namespaces: request.namespace.is_empty(),
+            awaits_all: request.wait && request.inputs.is_some(),
             evict: request.evict,
             max_parallel: request.max_parallel,
             ..Rules::default()
@@ -319,7 +320,7 @@ impl Command<'_> {
     async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, inventory } = evidence;
         let mut members = Member::all(inventory);
-        let suspects = self.suspects(members.values(), subjects);
+        let suspects = self.suspects(inventory, members.values(), subjects);
         members.retain(|workload, _| self.selects(inventory, workload));
         for member in members.values_mut().filter(|_| !suspects.is_empty()) {
             let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
@@ -347,7 +348,14 @@ impl Command<'_> {
                 let last = KeyChange::latest(
                     uses.into_iter().filter_map(|usage| member::last_change(usage, &times)),
                 );
-                if let Some(change) = last {
+                if let Some(mut change) = last {
+                    // A write that only removes a key has no time, but it may be the cure.
+                    let is_outdated = |it: &&Attempt| {
+                        let versions = it.versions.get(input).zip(secret.as_ref());
+                        versions.is_some_and(|(old, now)| old != now.version()) && progress::doubt(member, it).is_some()
+                    };
+                    let outdated = member.controller.record.attempt.as_ref().filter(is_outdated);
+                    change.changed = outdated.map_or(change.changed, |it| it.started.max(change.changed));
                     member.changes.insert(input.clone(), change);
                     member.last_write = member.last_write.max(times.values().copied().max());
                 }
@@ -369,9 +377,10 @@ impl Command<'_> {
             .collect()
     }
 
-    /// The inputs outside this rollout on which an earlier restart fails, each with that workload.
+    /// The inputs on which an earlier restart fails that this rollout does not repair, each with that workload.
     fn suspects<'m, 'e: 'm>(
         &self,
+        inventory: &Inventory,
         members: impl Iterator<Item = &'m Member<'e>>,
         subjects: &[(Input, Subject)],
     ) -> BTreeMap<Input, &'e ObjectRef> {
@@ -381,8 +390,10 @@ impl Command<'_> {
         {
             let attempt =
                 member.controller.record.attempt.iter().filter(|it| progress::doubt(member, it).is_some());
-            let others =
-                attempt.flat_map(|it| &it.inputs).filter(|it| subjects.iter().all(|(own, _)| own != *it));
+            let is_repaired = |input: &Input| {
+                self.selects(inventory, &member.controller.object) && subjects.iter().any(|(own, _)| own == input)
+            };
+            let others = attempt.flat_map(|it| &it.inputs).filter(|it| !is_repaired(it));
             found.extend(others.map(|input| (input.clone(), &member.controller.object)));
         }
         found

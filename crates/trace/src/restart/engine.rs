@@ -17,7 +17,7 @@ use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Method, Pending, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, halts, lanes, progress};
+use super::{Controller, RESTARTED_AT, exposure, halts, lanes, progress};
 use crate::cluster::kinds::PODS;
 use crate::consumers::pod::Pod;
 use crate::{Input, text};
@@ -171,12 +171,15 @@ impl Engine {
     }
 
     fn assess<'a>(&self, members: &[Member<'a>]) -> Vec<Assessed<'a>> {
+        let lacked: BTreeSet<&Input> = members.iter().flat_map(|it| &it.stale).collect();
+        let matter = |input: &Input| self.rules.awaits_all || lacked.contains(input);
         let assess = |member: &Member<'a>| {
             let controller = member.controller;
             let (stage, attempt) = stage::of(member, self.written(controller).attempt.as_ref(), &self.rules);
             let pending = controller.record.pending.clone().into_iter().chain(self.unwritten(controller));
             let halts = pending.filter_map(|(input, it)| Some((input, it.halt?))).collect();
-            Assessed { stage, attempt, halts }
+            let (exposed, exposure) = attempt.is_none().then(|| exposure::of(member, matter)).flatten().unzip();
+            Assessed { stage: exposed.unwrap_or(stage), attempt, exposure, halts }
         };
         members.iter().map(assess).collect()
     }
@@ -201,7 +204,7 @@ impl Engine {
                 let proof = check(method).await?;
                 let earlier = attempt.iter().flat_map(|it| &it.inputs);
                 let inputs = member.lacked().chain(earlier).cloned().collect();
-                let attempt = Attempt { started: member.now, method, resumed: None, inputs };
+                let attempt = Attempt { versions: proof.versions(&inputs), ..Attempt::new(member.now, method, inputs) };
                 if self.is_refused(&proof, member, &attempt).await {
                     return Err(Stage::Due { method, is_repair, deferral: Some(Deferral::Budget) });
                 }

@@ -14,6 +14,8 @@ use crate::Input;
 pub(super) struct Assessed<'a> {
     pub(super) stage: Stage<'a>,
     pub(super) attempt: Option<Attempt>,
+    /// Stands in for `attempt` if the change has reached new pods without a restart. It is not recorded.
+    pub(super) exposure: Option<Attempt>,
     /// Those of earlier rounds.
     pub(super) halts: BTreeMap<Input, Halt>,
 }
@@ -28,14 +30,14 @@ pub(super) fn seats<'s>(
     let attempts = assessed.iter().filter_map(|it| it.attempt.as_ref());
     let open: BTreeSet<&Input> =
         members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
-    let seat = |(member, Assessed { stage, attempt, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
-        let controller = member.controller;
+    let seat = |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
+        let (controller, attempt) = (member.controller, attempt.as_ref().or(exposure.as_ref()));
         let mut seat = Seat {
             name: controller.name(rules.spans_namespaces),
             stage: stage.clone(),
             wave: controller.schedule.wave.unwrap_or_default(),
-            restarted: attempt.as_ref().map(|it| it.started).or(controller.restarted_at),
-            doubt: attempt.as_ref().and_then(|it| progress::doubt(member, it)),
+            restarted: attempt.map(|it| it.started).or(controller.restarted_at),
+            doubt: attempt.and_then(|it| progress::doubt(member, it)),
             wants: BTreeSet::new(),
             carries: BTreeMap::new(),
             proven: BTreeMap::new(),
@@ -44,7 +46,7 @@ pub(super) fn seats<'s>(
         };
         match rules.asked_at {
             Some(_) => in_command(&mut seat, member, halts, last_halt),
-            None => in_changes(&mut seat, member, attempt.as_ref(), halts, &open),
+            None => in_changes(&mut seat, member, attempt, halts, &open),
         }
         seat
     };

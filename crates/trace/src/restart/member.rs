@@ -93,18 +93,20 @@ impl<'a> Member<'a> {
 
     /// The creation of its newest pod that works and has a changed key of `input`.
     pub(super) fn proven(&self, input: &Input) -> Option<i64> {
+        let working = self.takers(input).filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
+        working.map(|pod| pod.created).max()
+    }
+
+    /// Its live pods that take a changed key of `input`.
+    pub(super) fn takers(&self, input: &Input) -> impl Iterator<Item = &'a Pod> {
         let keys = self.change(input).map(|it| Vec::from_iter(it.keys.iter().map(String::as_str)));
-        let takes = |usage: &Use| {
+        let takes = move |usage: &Use| {
             let binds = |keys: &Vec<&str>| {
                 usage.bindings(keys, &OtherKeys::new()).values().any(|it| keys.contains(&&**it))
             };
             usage.is_of(input.kind, &input.name) && keys.as_ref().is_none_or(binds)
         };
-        let working = self.live().filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
-        working
-            .filter(|pod| self.named.contains(input) || pod.uses.iter().any(takes))
-            .map(|pod| pod.created)
-            .max()
+        self.live().filter(move |pod| self.named.contains(input) || pod.uses.iter().any(&takes))
     }
 
     /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.

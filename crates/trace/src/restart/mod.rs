@@ -8,6 +8,7 @@ pub mod automatic;
 mod command;
 mod controller;
 mod engine;
+mod exposure;
 mod halts;
 mod lanes;
 mod machine;

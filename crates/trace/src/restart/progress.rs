@@ -20,7 +20,7 @@ use crate::text::{count, span};
 use crate::{Verdict, wait};
 
 /// Seconds for which a new pod may fail, as many do until a dependency or a sidecar is up.
-const GRACE: i64 = 30;
+pub(super) const GRACE: i64 = 30;
 /// Seconds after which a new pod that is not ready is in doubt.
 const SLOW: i64 = 10;
 

@@ -1,6 +1,6 @@
 //! The annotation in which a workload keeps its part of a rollout, so that any process can continue. Pure.
 //!
-//! It has names and times, and no value or digest.
+//! It has names, times and resource versions, and no value or digest.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +36,15 @@ pub(super) struct Attempt {
     /// The changes that it delivers.
     #[serde(rename = "for")]
     pub(super) inputs: BTreeSet<Input>,
+    /// Their resource versions at its start, because nothing dates a write that only removes a key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) versions: BTreeMap<Input, String>,
+}
+
+impl Attempt {
+    pub(super) fn new(started: i64, method: Method, inputs: BTreeSet<Input>) -> Self {
+        Self { started, method, resumed: None, inputs, versions: BTreeMap::new() }
+    }
 }
 
 /// How the pods are replaced.

@@ -13,11 +13,19 @@ use crate::secret::Secret;
 use crate::{Input, UseKind, text};
 
 /// Only [`check`] makes one.
-pub(super) struct Startable<'a>(&'a Controller);
+pub(super) struct Startable<'a> {
+    controller: &'a Controller,
+    versions: BTreeMap<Input, String>,
+}
 
 impl<'a> Startable<'a> {
     pub(super) fn controller(&self) -> &'a Controller {
-        self.0
+        self.controller
+    }
+
+    /// The resource versions that were checked, for those among `inputs`.
+    pub(super) fn versions(&self, inputs: &BTreeSet<Input>) -> BTreeMap<Input, String> {
+        inputs.iter().filter_map(|it| Some((it.clone(), self.versions.get(it)?.clone()))).collect()
     }
 }
 
@@ -26,10 +34,11 @@ pub(super) async fn check<'a>(
     member: &Member<'a>,
     method: Method,
 ) -> Result<Startable<'a>, (Hindrance, String)> {
-    let namespace = member.controller.key().namespace;
+    let (namespace, mut versions) = (member.controller.key().namespace, BTreeMap::new());
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
             Ok(Some(found)) => {
+                versions.insert(input.clone(), found.version().to_owned());
                 let absent =
                     Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
                 (!absent.is_empty()).then(|| format!("{} of {input}", text::keys(&absent)))
@@ -44,7 +53,7 @@ pub(super) async fn check<'a>(
             return Err((Hindrance::Blocked, format!("missing {missing}: a restart would fail")));
         }
     }
-    Ok(Startable(member.controller))
+    Ok(Startable { controller: member.controller, versions })
 }
 
 /// An optional input has `None`, and has to be readable if it exists.

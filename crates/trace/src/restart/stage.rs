@@ -27,6 +27,8 @@ pub(super) struct Rules {
     /// The start of the command that asks for it. `None` for automatic restarts.
     pub(super) asked_at: Option<i64>,
     pub(super) spans_namespaces: bool,
+    /// Whether the pods that have a change must work even if no other pod lacks it.
+    pub(super) awaits_all: bool,
     pub(super) evict: bool,
     /// The workloads of one change that may roll at once, or 0 for all.
     pub(super) max_parallel: usize,
@@ -151,9 +153,7 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
     let restarted = controller.restarted_at.filter(|time| is_effective && *time <= member.now);
     if let Some(recorded) = recorded.filter(|it| it.started <= member.now + MAX_SKEW) {
         return Some(match restarted.filter(|time| recorded.started < *time) {
-            Some(started) => {
-                Attempt { started, method: controller.method, resumed: None, ..recorded.clone() }
-            }
+            Some(started) => Attempt::new(started, controller.method, recorded.inputs.clone()),
             None => recorded.clone(),
         });
     }
@@ -166,7 +166,7 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
     };
     let delivered = member.changes.iter().filter(|(input, it)| it.changed < started && matters(input));
     let inputs = delivered.map(|(input, _)| input.clone()).collect();
-    Some(Attempt { started, method: controller.method, resumed: None, inputs })
+    Some(Attempt::new(started, controller.method, inputs))
         .filter(|it| !it.inputs.is_empty())
 }
 

@@ -335,3 +335,23 @@ pub(super) fn a_restart_for_another_secret_counts_for_the_one_that_it_delivers(n
     operator.catch_up();
     assert_eq!(ns.restarted(), ["a"]);
 }
+
+pub(super) fn a_key_that_is_added_and_removed_restarts_only_its_holder(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    for name in ["a", "b"] {
+        ns.whole(&format!("deployments/{name}"), auto());
+    }
+    ns.sentinel();
+    ns.settle();
+    let operator = ns.operator("");
+    let _history = ns.cluster.history.read_recursive();
+    ns.change("secrets/db", &[("z", BAD)]);
+    until("the new pod", || ns.get("pods").to_string().contains("CrashLoopBackOff").then_some(()));
+    next_second();
+    ns.patch("secrets/db", &json!({"data": {"z": null}}));
+    until("the records to be removed", || {
+        (!ns.get("deployments").to_string().contains(r#""coffer.dev/restart":"#)).then_some(())
+    });
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["a"]);
+}

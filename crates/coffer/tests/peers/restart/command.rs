@@ -262,3 +262,35 @@ pub(super) fn another_secret_does_not_deliver_one_that_has_failed(ns: &Namespace
     assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked"]);
     assert_eq!(ns.restarted(), ["a"]);
 }
+
+pub(super) fn a_pod_that_fails_on_the_value_without_a_restart_stops_the_rollout(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "c"], &json!({}));
+    ns.rotate(BAD);
+    ns.delete("pods?labelSelector=app=c");
+    until("the new pod", || {
+        let pods = ns.get("pods?labelSelector=app=c").to_string();
+        pods.contains("CrashLoopBackOff").then_some(())
+    });
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked", "Deployment/c failed"]);
+    assert_eq!(ns.actions("secret/db --wait --exclude=deployment/a", 1), ["Deployment/c failed"]);
+    assert_eq!(ns.restarted(), [""; 0]);
+}
+
+pub(super) fn removing_a_key_repairs_the_restart_that_it_broke(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    for name in ["a", "b"] {
+        ns.whole(&format!("deployments/{name}"), json!({"metadata": {"labels": {"app": name}}}));
+    }
+    ns.settle();
+    ns.change("secrets/db", &[("a", NEW), ("z", UNREADY)]);
+    ns.restart("secret/db -l=app=a", 0);
+    until("a slow pod", || {
+        let output = ns.paste(&format!("coffer restart -n {} secret/db -l app=b --dry-run", ns.name));
+        output.stdout.contains("with which Deployment/a has not worked").then_some(())
+    });
+    ns.patch("secrets/db", &json!({"data": {"z": null}}));
+    assert_eq!(
+        ns.actions("secret/db --wait --timeout=2m", 0),
+        ["Deployment/a restarted", "Deployment/b restarted"]
+    );
+}

@@ -134,10 +134,19 @@ impl Kubelet {
             };
             let Some(value) = object["data"][text(&reference["key"])].as_str() else { return Ok(None) };
             values.push(match plural {
-                "secrets" => String::from_utf8(BASE64_STANDARD.decode(value).expect("base64")).expect("text"),
+                "secrets" => decode(value),
                 _ => value.to_owned(),
             });
         }
+        for source in items(&pod["spec"]["containers"][0]["envFrom"]) {
+            let path = format!("/api/v1/namespaces/{namespace}/secrets/{}", text(&source["secretRef"]["name"]));
+            let secret = request(&self.client, Method::GET, &path, &Value::Null).await?;
+            values.extend(secret["data"].as_object().into_iter().flatten().map(|(_, it)| decode(text(it))));
+        }
         Ok(Some(values))
     }
+}
+
+fn decode(value: &str) -> String {
+    String::from_utf8(BASE64_STANDARD.decode(value).expect("base64")).expect("text")
 }

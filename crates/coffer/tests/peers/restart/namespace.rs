@@ -93,6 +93,7 @@ impl<'a> Namespace<'a> {
         let mut container = json!({"name": "c", "image": "app", "env": env,
             "readinessProbe": {"exec": {"command": ["true"]}}});
         let template = &mut body["spec"]["template"];
+        container["envFrom"] = template["spec"]["containers"][0]["envFrom"].clone();
         if template["spec"]["volumes"].is_array() {
             container["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
         }
@@ -102,6 +103,12 @@ impl<'a> Namespace<'a> {
             body["spec"]["selector"]["matchLabels"]["app"] = name.into();
         }
         self.add(object, body)
+    }
+
+    /// Creates a workload with a variable for each key of the Secret `db`.
+    pub(super) fn whole(&self, object: &str, mut body: Value) {
+        body["spec"]["template"]["spec"]["containers"] = json!([{"envFrom": [{"secretRef": {"name": "db"}}]}]);
+        self.workload(object, &[], body);
     }
 
     /// Creates a StatefulSet of three pods that only evictions replace, with a budget that keeps two.

@@ -128,6 +128,7 @@ pub fn run_with(
         let rules = Rules {
             asked_at: None,
             spans_namespaces: false,
+            awaits_all: false,
             evict: *evict,
             max_parallel: *max_parallel,
             cooldown: *cooldown,

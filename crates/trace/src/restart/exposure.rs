@@ -1,0 +1,34 @@
+//! A change that has reached a workload without a restart, as after a drain or a release. Pure.
+//!
+//! Until one of the new pods works, it counts as a restart that is under way, and it can fail as one does.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::member::Member;
+use super::progress::GRACE;
+use super::record::Attempt;
+use super::stage::Stage;
+use crate::{Input, Verdict};
+
+/// The stage, and the attempt that the new pods amount to. Only the inputs that `matter` are considered.
+pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Attempt)> {
+    let (mut inputs, mut troubled) = (BTreeSet::new(), Vec::new());
+    for (input, change) in member.changes.iter().chain(&member.incidental) {
+        if !matter(input) || Some(change.changed) < member.proven(input) {
+            continue;
+        }
+        for pod in member.takers(input).filter(|pod| change.changed < pod.created && pod.health.has_images()) {
+            if let Some((verdict, symptom)) = pod.health.trouble(member.now, Duration::ZERO) {
+                inputs.insert(input.clone());
+                troubled.push((pod, verdict, symptom));
+            }
+        }
+    }
+    let started = troubled.iter().map(|(pod, ..)| pod.created).min()?;
+    let (pod, verdict, symptom) = troubled.into_iter().max_by_key(|(pod, verdict, _)| (*verdict, -pod.created))?;
+    let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
+    let state = format!("pod {}, which is newer than the change: {symptom}", pod.name);
+    let stage = if pod.created + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
+    Some((stage, Attempt::new(started, member.controller.method, inputs)))
+}

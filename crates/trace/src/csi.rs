@@ -17,7 +17,9 @@ use crate::text::count;
 use crate::{Options, Verdict};
 
 const DRIVER: &str = "secrets-store.csi.k8s.io";
-const POD_STATUSES: Resource = Resource::namespaced(
+pub(crate) const CLASSES: Resource =
+    Resource::namespaced("secrets-store.csi.x-k8s.io", "v1", "secretproviderclasses", "SecretProviderClass");
+pub(crate) const POD_STATUSES: Resource = Resource::namespaced(
     "secrets-store.csi.x-k8s.io",
     "v1",
     "secretproviderclasspodstatuses",
@@ -55,11 +57,15 @@ pub async fn classes(
     let mut classes = BTreeSet::new();
     for target in targets.iter().filter(|target| !target.is_one_secret() && target.input().is_none()) {
         let spec = target.pod_spec(client, namespace).await?;
-        let volumes = items(&spec["volumes"]).iter().map(|it| &it["csi"]).filter(|it| it["driver"] == DRIVER);
-        let names = volumes.filter_map(|it| filled(&it["volumeAttributes"]["secretProviderClass"]));
-        classes.extend(names.map(str::to_owned));
+        classes.extend(items(&spec["volumes"]).iter().filter_map(class).map(str::to_owned));
     }
     Ok(classes)
+}
+
+/// The SecretProviderClass that a pod's volume mounts.
+pub(crate) fn class(volume: &Json) -> Option<&str> {
+    filled(&volume["csi"]["volumeAttributes"]["secretProviderClass"])
+        .filter(|_| volume["csi"]["driver"] == DRIVER)
 }
 
 /// One result for each of `classes`. Failures are part of the result.

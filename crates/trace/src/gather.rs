@@ -336,7 +336,7 @@ impl Tracer<'_> {
         let (key, secret, timeline) = (&subject.key, subject.secret.as_ref(), subject.timeline.as_ref());
         let sources = match subject.kind {
             InputKind::Secret => source::check(self.client, self.options, self.inventory, subject).await,
-            InputKind::ConfigMap => Vec::new(),
+            InputKind::ConfigMap | InputKind::ProviderClass => Vec::new(),
         };
         let mut facts = Facts {
             secret: secret.zip(timeline).map(|(secret, timeline)| secret.facts(timeline)),

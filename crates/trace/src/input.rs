@@ -1,11 +1,11 @@
-//! The two kinds of object whose keys a pod can hold.
+//! The kinds of object whose keys a pod can hold.
 
 use std::fmt;
 
 use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde::{Deserialize, Serialize};
 
-/// Whether an [`Input`] is a Secret or a ConfigMap.
+/// The kind of an [`Input`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[non_exhaustive]
 pub enum InputKind {
@@ -14,15 +14,20 @@ pub enum InputKind {
     Secret,
     /// A ConfigMap.
     ConfigMap,
+    /// A SecretProviderClass, whose keys are the objects that it mounts. Only automatic restarts follow it.
+    ProviderClass,
 }
 
 impl InputKind {
+    /// Those whose values the API server has.
     pub(crate) const ALL: [Self; 2] = [Self::Secret, Self::ConfigMap];
+    pub(crate) const WITH_CLASSES: [Self; 3] = [Self::Secret, Self::ConfigMap, Self::ProviderClass];
 
     pub(crate) fn resource(self) -> &'static Resource {
         match self {
             Self::Secret => &SECRETS,
             Self::ConfigMap => &CONFIG_MAPS,
+            Self::ProviderClass => &crate::csi::CLASSES,
         }
     }
 
@@ -31,11 +36,12 @@ impl InputKind {
         match self {
             Self::Secret => "secret",
             Self::ConfigMap => "configmap",
+            Self::ProviderClass => "secretproviderclass",
         }
     }
 }
 
-/// `Secret` or `ConfigMap`.
+/// As in a manifest.
 impl fmt::Display for InputKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.resource().kind)
@@ -79,6 +85,6 @@ impl TryFrom<String> for Input {
             let name = text.strip_prefix(kind.lowercase())?.strip_prefix('/')?;
             crate::target::is_name(name).then(|| Self::new(kind, name))
         };
-        InputKind::ALL.into_iter().find_map(parse).ok_or("expected secret/NAME or configmap/NAME")
+        InputKind::WITH_CLASSES.into_iter().find_map(parse).ok_or("expected secret/NAME or configmap/NAME")
     }
 }

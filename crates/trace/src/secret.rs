@@ -126,6 +126,7 @@ impl Secret {
         let found = match kind {
             InputKind::Secret => list::get(client, &path).await,
             InputKind::ConfigMap => list::get::<ConfigMap>(client, &path).await.map(Self::from),
+            InputKind::ProviderClass => list::get(client, &path).await.map(|it| Self { kind, ..it }),
         };
         match found {
             Err(Error::Api(status)) if ApiError::from(Error::Api(status.clone())).is_not_found() => Ok(None),
@@ -150,6 +151,7 @@ impl Secret {
                 InputKind::ConfigMap => {
                     list::each(client, &path, &mut |it: ConfigMap| found = Some(it.into())).await
                 }
+                InputKind::ProviderClass => break,
             };
             if let Some(recent) = recent
                 && listed.as_ref().is_err_and(is_unreadable)

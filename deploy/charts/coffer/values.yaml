@@ -90,6 +90,8 @@ restarts:
   unannotated: false
   # Also for changes of ConfigMaps.
   configMaps: false
+  # Also for new versions in the mounts of the Secrets Store CSI driver.
+  csi: false
   # Evicts pods where a rolling restart would not replace them.
   evict: false
   # The workloads of one change that roll at once; 0 for all.

@@ -97,6 +97,10 @@ pub(crate) struct RestartFlags {
     #[arg(long, go_bool = false)]
     pub(crate) restart_config_maps: bool,
 
+    /// Also restart for new versions in the mounts of the Secrets Store CSI driver
+    #[arg(long, go_bool = false)]
+    pub(crate) restart_csi: bool,
+
     /// Evict pods one by one where a rolling restart would not replace them
     #[arg(long, go_bool = false)]
     pub(crate) restart_evict: bool,

@@ -35,8 +35,8 @@ pub(crate) struct Inventory {
     /// The API server's time before the lists.
     pub(crate) now: Timestamp,
     pub(crate) pods: Vec<Pod>,
-    /// Whether pods also have their uses of ConfigMaps, and controllers those of their templates.
-    all_uses: bool,
+    /// The kinds whose uses pods and the templates of controllers have. Without any, pods have those of Secrets.
+    inputs: &'static [InputKind],
     /// Indexes into `pods`.
     users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
     mentions: HashMap<ObjectKey, Vec<Mention>>,
@@ -67,17 +67,18 @@ impl Inventory {
 
     /// An empty inventory that will keep the uses of ConfigMaps and of templates too.
     pub(crate) fn with_all_uses() -> Self {
-        Self { all_uses: true, ..Self::default() }
+        Self { inputs: &InputKind::ALL, ..Self::default() }
     }
 
-    /// Reads each list with its query parameter, if it has one, and keeps all uses.
+    /// Reads each list with its query parameter, if it has one, and keeps the uses of `inputs`.
     pub(crate) async fn read_lists(
         client: &Client,
         clock: &dyn Clock,
         namespace: &str,
         lists: &[(Resource, Option<(&str, String)>)],
+        inputs: &'static [InputKind],
     ) -> Result<Self, ApiError> {
-        let (mut inventory, mut seen) = (Self::with_all_uses(), HashSet::new());
+        let (mut inventory, mut seen) = (Self { inputs, ..Self::default() }, HashSet::new());
         inventory.now = Discovery::read(client).await.and_then(|it| it.now).unwrap_or_else(|| clock.now());
         for (resource, parameter) in lists {
             let mut path = format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
@@ -141,14 +142,13 @@ impl Inventory {
         let key = || object.reference(resource.kind);
         match resource.kind {
             _ if kinds::CONTROLLERS.contains(resource) => {
-                let controller =
-                    Controller::new(*resource, object, if self.all_uses { &InputKind::ALL } else { &[] });
+                let controller = Controller::new(*resource, object, self.inputs);
                 self.controllers.insert(controller.object.clone(), controller);
             }
             "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
             _ => {}
         }
-        let inputs: &[_] = if self.all_uses { &InputKind::ALL } else { &[InputKind::Secret] };
+        let inputs = if self.inputs.is_empty() { &[InputKind::Secret] } else { self.inputs };
         self.insert(Reduced::with_uses(inputs, resource, object, self.now));
     }
 

@@ -6,7 +6,7 @@ use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde_json::Value as Json;
 
 use crate::cluster::object::{filled, items, members, string};
-use crate::{Input, InputKind};
+use crate::{Input, InputKind, csi};
 
 /// How a pod uses a Secret.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -55,6 +55,7 @@ pub(crate) struct Use {
     pub(crate) mount_path: String,
     /// The `subPath`, or the `subPathExpr` if `is_expression`.
     pub(crate) sub_path: String,
+    /// Also set for a CSI mount, because there too it is unknown which keys `sub_path` selects.
     pub(crate) is_expression: bool,
     /// The definitions that can affect it. Later ones override earlier ones.
     parts: Vec<Part>,
@@ -86,6 +87,15 @@ impl Part {
         }
     }
 
+    fn whole(kind: InputKind, name: &str) -> Self {
+        Self {
+            from: Some((kind.resource(), name.to_owned())),
+            key: None,
+            target: String::new(),
+            optional: false,
+        }
+    }
+
     fn name_of(&self, kind: InputKind) -> Option<&str> {
         self.from.as_ref().filter(|(resource, _)| *resource == kind.resource()).map(|(_, name)| name.as_str())
     }
@@ -94,17 +104,11 @@ impl Part {
 impl Use {
     /// A container that reads all of an input when it starts, by means that the pod spec does not show.
     pub(crate) fn implicit(Input { kind, name }: &Input, container: &str) -> Self {
-        let part = Part {
-            from: Some((kind.resource(), name.clone())),
-            key: None,
-            target: String::new(),
-            optional: false,
-        };
         Self {
             secret: name.clone(),
             from: *kind,
             container: container.to_owned(),
-            parts: vec![part],
+            parts: vec![Part::whole(*kind, name)],
             ..Self::default()
         }
     }
@@ -275,7 +279,8 @@ fn variables(container: &Json) -> Vec<Part> {
 }
 
 fn files(volume: &Json) -> Vec<Part> {
-    let mut parts = Vec::new();
+    let class = csi::class(volume).map(|name| Part::whole(InputKind::ProviderClass, name));
+    let mut parts = Vec::from_iter(class);
     for (kind, source) in [volume].into_iter().chain(items(&volume["projected"]["sources"])).flat_map(members)
     {
         let resource: &'static Resource = if kind == "secret" { &SECRETS } else { &CONFIG_MAPS };
@@ -307,7 +312,7 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[&Json], uses: &mut Vec<U
                 container: string(&container["name"]).to_owned(),
                 mount_path: string(&mount["mountPath"]).to_owned(),
                 sub_path: expression.unwrap_or(string(&mount["subPath"])).to_owned(),
-                is_expression: expression.is_some(),
+                is_expression: expression.is_some() || base.from == InputKind::ProviderClass,
                 ..base.clone()
             };
             if mounted.sub_path.is_empty() {

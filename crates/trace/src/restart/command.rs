@@ -352,7 +352,8 @@ impl Command<'_> {
                     // A write that only removes a key has no time, but it may be the cure.
                     let is_outdated = |it: &&Attempt| {
                         let versions = it.versions.get(input).zip(secret.as_ref());
-                        versions.is_some_and(|(old, now)| old != now.version()) && progress::doubt(member, it).is_some()
+                        versions.is_some_and(|(old, now)| old != now.version())
+                            && progress::doubt(member, it).is_some()
                     };
                     let outdated = member.controller.record.attempt.as_ref().filter(is_outdated);
                     change.changed = outdated.map_or(change.changed, |it| it.started.max(change.changed));
@@ -391,7 +392,8 @@ impl Command<'_> {
             let attempt =
                 member.controller.record.attempt.iter().filter(|it| progress::doubt(member, it).is_some());
             let is_repaired = |input: &Input| {
-                self.selects(inventory, &member.controller.object) && subjects.iter().any(|(own, _)| own == input)
+                self.selects(inventory, &member.controller.object)
+                    && subjects.iter().any(|(own, _)| own == input)
             };
             let others = attempt.flat_map(|it| &it.inputs).filter(|it| !is_repaired(it));
             found.extend(others.map(|input| (input.clone(), &member.controller.object)));

@@ -178,7 +178,8 @@ impl Engine {
             let (stage, attempt) = stage::of(member, self.written(controller).attempt.as_ref(), &self.rules);
             let pending = controller.record.pending.clone().into_iter().chain(self.unwritten(controller));
             let halts = pending.filter_map(|(input, it)| Some((input, it.halt?))).collect();
-            let (exposed, exposure) = attempt.is_none().then(|| exposure::of(member, matter)).flatten().unzip();
+            let (exposed, exposure) =
+                attempt.is_none().then(|| exposure::of(member, matter)).flatten().unzip();
             Assessed { stage: exposed.unwrap_or(stage), attempt, exposure, halts }
         };
         members.iter().map(assess).collect()
@@ -204,7 +205,8 @@ impl Engine {
                 let proof = check(method).await?;
                 let earlier = attempt.iter().flat_map(|it| &it.inputs);
                 let inputs = member.lacked().chain(earlier).cloned().collect();
-                let attempt = Attempt { versions: proof.versions(&inputs), ..Attempt::new(member.now, method, inputs) };
+                let attempt =
+                    Attempt { versions: proof.versions(&inputs), ..Attempt::new(member.now, method, inputs) };
                 if self.is_refused(&proof, member, &attempt).await {
                     return Err(Stage::Due { method, is_repair, deferral: Some(Deferral::Budget) });
                 }

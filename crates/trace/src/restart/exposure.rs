@@ -18,7 +18,8 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
         if !matter(input) || Some(change.changed) < member.proven(input) {
             continue;
         }
-        for pod in member.takers(input).filter(|pod| change.changed < pod.created && pod.health.has_images()) {
+        for pod in member.takers(input).filter(|pod| change.changed < pod.created && pod.health.has_images())
+        {
             if let Some((verdict, symptom)) = pod.health.trouble(member.now, Duration::ZERO) {
                 inputs.insert(input.clone());
                 troubled.push((pod, verdict, symptom));
@@ -26,9 +27,11 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
         }
     }
     let started = troubled.iter().map(|(pod, ..)| pod.created).min()?;
-    let (pod, verdict, symptom) = troubled.into_iter().max_by_key(|(pod, verdict, _)| (*verdict, -pod.created))?;
+    let (pod, verdict, symptom) =
+        troubled.into_iter().max_by_key(|(pod, verdict, _)| (*verdict, -pod.created))?;
     let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which is newer than the change: {symptom}", pod.name);
-    let stage = if pod.created + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
+    let stage =
+        if pod.created + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     Some((stage, Attempt::new(started, member.controller.method, inputs)))
 }

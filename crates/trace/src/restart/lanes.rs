@@ -30,26 +30,27 @@ pub(super) fn seats<'s>(
     let attempts = assessed.iter().filter_map(|it| it.attempt.as_ref());
     let open: BTreeSet<&Input> =
         members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
-    let seat = |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
-        let (controller, attempt) = (member.controller, attempt.as_ref().or(exposure.as_ref()));
-        let mut seat = Seat {
-            name: controller.name(rules.spans_namespaces),
-            stage: stage.clone(),
-            wave: controller.schedule.wave.unwrap_or_default(),
-            restarted: attempt.map(|it| it.started).or(controller.restarted_at),
-            doubt: attempt.and_then(|it| progress::doubt(member, it)),
-            wants: BTreeSet::new(),
-            carries: BTreeMap::new(),
-            proven: BTreeMap::new(),
-            changed: BTreeMap::new(),
-            halts: BTreeMap::new(),
+    let seat =
+        |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
+            let (controller, attempt) = (member.controller, attempt.as_ref().or(exposure.as_ref()));
+            let mut seat = Seat {
+                name: controller.name(rules.spans_namespaces),
+                stage: stage.clone(),
+                wave: controller.schedule.wave.unwrap_or_default(),
+                restarted: attempt.map(|it| it.started).or(controller.restarted_at),
+                doubt: attempt.and_then(|it| progress::doubt(member, it)),
+                wants: BTreeSet::new(),
+                carries: BTreeMap::new(),
+                proven: BTreeMap::new(),
+                changed: BTreeMap::new(),
+                halts: BTreeMap::new(),
+            };
+            match rules.asked_at {
+                Some(_) => in_command(&mut seat, member, halts, last_halt),
+                None => in_changes(&mut seat, member, attempt, halts, &open),
+            }
+            seat
         };
-        match rules.asked_at {
-            Some(_) => in_command(&mut seat, member, halts, last_halt),
-            None => in_changes(&mut seat, member, attempt, halts, &open),
-        }
-        seat
-    };
     members.iter().zip(assessed).map(seat).collect()
 }
 

@@ -93,7 +93,8 @@ impl<'a> Member<'a> {
 
     /// The creation of its newest pod that works and has a changed key of `input`.
     pub(super) fn proven(&self, input: &Input) -> Option<i64> {
-        let working = self.takers(input).filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
+        let working =
+            self.takers(input).filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
         working.map(|pod| pod.created).max()
     }
 

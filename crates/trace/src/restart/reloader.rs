@@ -40,6 +40,12 @@ const CONFIG_MAPS: Names = Names {
     exclude: "configmaps.exclude.reloader.stakater.com/reload",
 };
 
+const CLASSES: Names = Names {
+    auto: "secretproviderclass.reloader.stakater.com/auto",
+    reload: "secretproviderclass.reloader.stakater.com/reload",
+    exclude: "secretproviderclasses.exclude.reloader.stakater.com/reload",
+};
+
 /// What a workload's annotations say about one input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
@@ -57,8 +63,8 @@ pub(super) enum Choice {
 pub(super) struct Policy {
     own: BTreeMap<String, String>,
     template: BTreeMap<String, String>,
-    /// For Secrets and for ConfigMaps.
-    patterns: [OnceLock<Vec<Pattern>>; 2],
+    /// For each kind of input.
+    patterns: [OnceLock<Vec<Pattern>>; 3],
 }
 
 impl Policy {
@@ -79,6 +85,7 @@ impl Policy {
         let (names, patterns) = match kind {
             InputKind::Secret => (SECRETS, &self.patterns[0]),
             InputKind::ConfigMap => (CONFIG_MAPS, &self.patterns[1]),
+            InputKind::ProviderClass => (CLASSES, &self.patterns[2]),
         };
         // The pod template's annotations count only if the workload itself selects nothing of this kind.
         let selects = [AUTO, names.auto, names.reload, SEARCH].iter().any(|it| self.own.contains_key(*it));
@@ -136,6 +143,7 @@ mod tests {
     fn annotations_select_inputs_as_in_reloader() {
         select(InputKind::Secret, &SECRETS, &CONFIG_MAPS);
         select(InputKind::ConfigMap, &CONFIG_MAPS, &SECRETS);
+        select(InputKind::ProviderClass, &CLASSES, &SECRETS);
     }
 
     fn select(kind: InputKind, Names { auto, reload, exclude }: &Names, other: &Names) {

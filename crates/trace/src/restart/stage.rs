@@ -166,8 +166,7 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
     };
     let delivered = member.changes.iter().filter(|(input, it)| it.changed < started && matters(input));
     let inputs = delivered.map(|(input, _)| input.clone()).collect();
-    Some(Attempt::new(started, controller.method, inputs))
-        .filter(|it| !it.inputs.is_empty())
+    Some(Attempt::new(started, controller.method, inputs)).filter(|it| !it.inputs.is_empty())
 }
 
 fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {

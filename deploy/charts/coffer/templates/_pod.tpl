@@ -158,7 +158,7 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{/* Gives the operator or the restarter the flags of the values `restarts`, and their alerts. */}}
 {{- define "coffer.addRestarts" -}}
 {{- $v := .root.Values.restarts -}}
-{{- range $name, $value := dict "unannotated" $v.unannotated "config-maps" $v.configMaps "evict" $v.evict
+{{- range $name, $value := dict "unannotated" $v.unannotated "config-maps" $v.configMaps "csi" $v.csi "evict" $v.evict
   "max-parallel" (int $v.maxParallel | toString) "delay" $v.delay "interval" $v.interval "cooldown" $v.cooldown
   "namespace-selector" $v.namespaceSelector "resource-selector" $v.resourceSelector "ignore-namespaces" (join "," $v.ignoreNamespaces)
   "alert-format" (and $v.alerts.urlSecretName $v.alerts.format) -}}

@@ -89,6 +89,7 @@ impl Restarts {
         };
         let mut controls = Controls::default();
         (controls.config_maps, controls.evict) = (flags.restart_config_maps, flags.restart_evict);
+        controls.csi = flags.restart_csi;
         controls.max_parallel = flags.restart_max_parallel;
         controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
         controls.input_selector.clone_from(&flags.restart_resource_selector);

@@ -16,6 +16,7 @@ restarts:
   enabled: true
   unannotated: true
   configMaps: true
+  csi: true
   evict: true
   maxParallel: 0
   interval: 1s

@@ -4,7 +4,7 @@ use coffer_sim::peers::until;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::cluster::items;
+use super::cluster::{CSI, items};
 use super::command::PERMISSIONS;
 use super::kubelet::{BAD, UNREADY};
 use super::namespace::{Moment, NEW, Namespace, OLD, SENTINEL, content, mount, next_second};
@@ -354,4 +354,36 @@ pub(super) fn a_key_that_is_added_and_removed_restarts_only_its_holder(ns: &Name
     });
     operator.catch_up();
     assert_eq!(ns.restarted(), ["a"]);
+}
+
+pub(super) fn a_new_version_in_a_csi_mount_restarts_each_workload_once(ns: &Namespace<'_>) {
+    const EXCLUDE: &str = "secretproviderclasses.exclude.reloader.stakater.com/reload";
+    deploy(ns, &[]);
+    ns.add("secretproviderclasses/vault", json!({"apiVersion": CSI, "kind": "SecretProviderClass"}));
+    // Some providers use a digest as the version, so it is treated as a value.
+    let status = |word: &str| {
+        let version = &content("configmaps/", &[("a", word)])["data"]["a"];
+        json!({"apiVersion": CSI, "kind": "SecretProviderClassPodStatus",
+            "status": {"secretProviderClassName": "vault", "objects": [{"id": "secret/db", "version": version}]}})
+    };
+    let own =
+        json!({"metadata": {"annotations": {"secretproviderclass.reloader.stakater.com/auto": "true"}}});
+    for (name, mut body) in [("a", auto()), ("b", own), ("c", annotated(EXCLUDE, "vault")), ("d", json!({}))]
+    {
+        body["spec"]["template"]["spec"]["volumes"] = json!([{"name": "v",
+            "csi": {"driver": "secrets-store.csi.k8s.io", "volumeAttributes": {"secretProviderClass": "vault"}}}]);
+        ns.workload(&format!("deployments/{name}"), &[], body);
+        ns.add(&format!("secretproviderclasspodstatuses/{name}"), status(OLD));
+    }
+    let (start, operator) = (ns.settle(), ns.operator("--restart-csi"));
+    let watch = r#"coffer_restart_watch_current{resource="secretproviderclasspodstatuses"}"#;
+    until("the watch", || (operator.metric(watch) == [" 1"]).then_some(()));
+    ns.patch("secretproviderclasspodstatuses/b", &status(NEW));
+    until("the restarts", || (ns.turns(start) == ["a", "b"]).then_some(()));
+    ns.settle();
+    next_second();
+    ns.patch("secretproviderclasspodstatuses/c", &status(NEW));
+    operator.catch_up();
+    operator.catch_up();
+    assert_eq!(ns.turns(start), ["a", "b"]);
 }

@@ -15,6 +15,8 @@ use super::programs;
 
 const CONTROLLERS: &str = "--controllers=deployment,replicaset,statefulset,daemonset,job,disruption,garbagecollector,serviceaccount";
 
+pub(super) const CSI: &str = "secrets-store.csi.x-k8s.io/v1";
+
 pub(super) struct Cluster {
     client: Client,
     runtime: Runtime,
@@ -56,21 +58,24 @@ impl Cluster {
         cluster.send(Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": kubelet::NODE}}));
         let node = format!("/api/v1/nodes/{}", kubelet::NODE);
         cluster.send(Method::PATCH, &node, &json!({"spec": {"taints": null}}));
-        cluster.install_rollouts();
+        cluster.install("argoproj.io/v1alpha1", "rollouts", "Rollout", &json!({"status": {}}));
+        cluster.install(CSI, "secretproviderclasses", "SecretProviderClass", &Value::Null);
+        cluster.install(CSI, "secretproviderclasspodstatuses", "SecretProviderClassPodStatus", &Value::Null);
         programs::install_crds(&cluster);
         cluster
     }
 
-    /// Argo's kind, without its schema and its controller.
-    fn install_rollouts(&self) {
+    /// Another project's kind, without its schema and its controller.
+    fn install(&self, api_version: &str, plural: &str, kind: &str, subresources: &Value) {
+        let (group, version) = api_version.split_once('/').expect("GROUP/VERSION");
         let schema =
             json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
-        let definition = json!({"metadata": {"name": "rollouts.argoproj.io"},
-            "spec": {"group": "argoproj.io", "scope": "Namespaced", "names": {"plural": "rollouts", "kind": "Rollout"},
-                "versions": [{"name": "v1alpha1", "served": true, "storage": true, "schema": schema,
-                    "subresources": {"status": {}}}]}});
+        let definition = json!({"metadata": {"name": format!("{plural}.{group}")},
+            "spec": {"group": group, "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
+                "versions": [{"name": version, "served": true, "storage": true, "schema": schema,
+                    "subresources": subresources}]}});
         self.send(Method::POST, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition);
-        until("Rollouts", || self.try_get("/apis/argoproj.io/v1alpha1/rollouts").ok());
+        until(plural, || self.try_get(&format!("/apis/{api_version}/{plural}")).ok());
     }
 
     fn try_get(&self, path: &str) -> kube::Result<Value> {

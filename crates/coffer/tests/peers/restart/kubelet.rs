@@ -139,7 +139,8 @@ impl Kubelet {
             });
         }
         for source in items(&pod["spec"]["containers"][0]["envFrom"]) {
-            let path = format!("/api/v1/namespaces/{namespace}/secrets/{}", text(&source["secretRef"]["name"]));
+            let path =
+                format!("/api/v1/namespaces/{namespace}/secrets/{}", text(&source["secretRef"]["name"]));
             let secret = request(&self.client, Method::GET, &path, &Value::Null).await?;
             values.extend(secret["data"].as_object().into_iter().flatten().map(|(_, it)| decode(text(it))));
         }

@@ -31,6 +31,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("same", automatic::a_write_without_a_different_value_restarts_nothing),
     ("windows", automatic::a_closed_window_holds_its_workload_and_the_higher_waves),
     ("config-maps", automatic::config_maps_cause_restarts_only_with_their_flag),
+    ("csi", automatic::a_new_version_in_a_csi_mount_restarts_each_workload_once),
     ("selectors", automatic::only_selected_namespaces_and_secrets_cause_restarts),
     ("annotations", automatic::only_annotated_workloads_with_a_changed_key_are_restarted),
     ("operator-role", automatic::the_operator_evicts_within_the_budget_with_the_documented_permissions),

@@ -41,6 +41,9 @@ impl<'a> Namespace<'a> {
             "poddisruptionbudgets" => "apis/policy/v1",
             "roles" | "rolebindings" => "apis/rbac.authorization.k8s.io/v1",
             "rollouts" => "apis/argoproj.io/v1alpha1",
+            "secretproviderclasses" | "secretproviderclasspodstatuses" => {
+                "apis/secrets-store.csi.x-k8s.io/v1"
+            }
             _ => "api/v1",
         };
         format!("/{group}/namespaces/{}/{object}", self.name)
@@ -107,7 +110,8 @@ impl<'a> Namespace<'a> {
 
     /// Creates a workload with a variable for each key of the Secret `db`.
     pub(super) fn whole(&self, object: &str, mut body: Value) {
-        body["spec"]["template"]["spec"]["containers"] = json!([{"envFrom": [{"secretRef": {"name": "db"}}]}]);
+        body["spec"]["template"]["spec"]["containers"] =
+            json!([{"envFrom": [{"secretRef": {"name": "db"}}]}]);
         self.workload(object, &[], body);
     }
 

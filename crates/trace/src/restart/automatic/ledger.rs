@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use kube::api::DynamicObject;
+use kube::api::{DynamicObject, ObjectMeta};
 
-use crate::cluster::object::{members, string};
+use crate::cluster::object::{items, members, string};
 use crate::{Input, InputKind};
 
 /// Seconds for which a deleted object is compared with its successor.
@@ -26,16 +26,46 @@ impl Fingerprint {
         DynamicObject { metadata, data, .. }: &DynamicObject,
         hasher: &impl BuildHasher,
     ) -> Self {
-        let times = metadata.managed_fields.iter().flatten().filter_map(|it| it.time.as_ref());
         let values = members(&data["data"]).chain(members(&data["binaryData"]));
+        Self::of(metadata, values.map(|(key, value)| (key.as_str(), string(value))), hasher)
+    }
+
+    fn of<'a>(
+        metadata: &ObjectMeta,
+        values: impl Iterator<Item = (&'a str, &'a str)>,
+        hasher: &impl BuildHasher,
+    ) -> Self {
+        let times = metadata.managed_fields.iter().flatten().filter_map(|it| it.time.as_ref());
         Self {
             written: times.chain(&metadata.creation_timestamp).map(|time| time.0.as_second()).max(),
-            keys: values.map(|(key, value)| (key.as_str().into(), hasher.hash_one(string(value)))).collect(),
+            keys: values.map(|(key, value)| (key.into(), hasher.hash_one(value))).collect(),
         }
     }
 
     fn by_key(&self) -> BTreeMap<&str, u64> {
         self.keys.iter().map(|(key, hash)| (&**key, *hash)).collect()
+    }
+}
+
+/// The versions that the CSI driver has mounted in one pod.
+pub(super) struct Mount {
+    pub(super) class: String,
+    created: Option<i64>,
+    versions: Arc<Fingerprint>,
+}
+
+impl Mount {
+    pub(super) fn new(
+        DynamicObject { metadata, data, .. }: &DynamicObject,
+        hasher: &impl BuildHasher,
+    ) -> Self {
+        let status = &data["status"];
+        let versions = items(&status["objects"]).iter().map(|it| (string(&it["id"]), string(&it["version"])));
+        Self {
+            class: string(&status["secretProviderClassName"]).to_owned(),
+            created: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
+            versions: Arc::new(Fingerprint::of(metadata, versions, hasher)),
+        }
     }
 }
 
@@ -55,6 +85,8 @@ pub(super) struct Ledger {
     seen: BTreeMap<Key, Seen>,
     /// With the time of the deletion.
     deleted: HashMap<Key, (i64, Arc<Fingerprint>)>,
+    /// The versions to which a mount of each SecretProviderClass has last moved.
+    rotated: HashMap<Key, Arc<Fingerprint>>,
 }
 
 impl Ledger {
@@ -96,6 +128,21 @@ impl Ledger {
         true
     }
 
+    /// Returns whether an object of the class has a new version. The driver updates each pod at another time, and a
+    /// pod that only catches up is no change.
+    pub(super) fn rotate(&mut self, key: Key, old: &Mount, new: &Mount, now: i64) -> bool {
+        if old.created != new.created
+            || old.versions.keys.is_empty()
+            || old.versions.by_key() == new.versions.by_key()
+        {
+            return false;
+        }
+        let latest = self.rotated.insert(key.clone(), new.versions.clone());
+        let before =
+            latest.filter(|latest| old.created <= latest.written).unwrap_or_else(|| old.versions.clone());
+        self.write(key, Some(before), &new.versions, now)
+    }
+
     /// Without `last`, the object is forgotten at once.
     pub(super) fn delete(&mut self, key: Key, last: Option<Arc<Fingerprint>>, now: i64) {
         let Some(last) = last else { return drop(self.seen.remove(&key)) };
@@ -119,6 +166,26 @@ mod tests {
         let object = json!({"metadata": {"managedFields": [{"time": text::time(written)}]}, "data": data});
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         Arc::new(Fingerprint::new(&serde_json::from_value(object).unwrap(), &hasher))
+    }
+
+    #[test]
+    fn a_rotation_of_a_class_counts_once_for_all_its_pods() {
+        let (mut ledger, key) =
+            (Ledger::default(), (String::new(), Input::new(InputKind::ProviderClass, "db")));
+        let mut rotate = |created: i64, written: i64, [from, to]: [&str; 2]| {
+            let mount = |written, it| Mount {
+                class: String::new(),
+                created: Some(created),
+                versions: version(written, &json!({"a": it})),
+            };
+            ledger.rotate(key.clone(), &mount(created, from), &mount(written, to), 99);
+            ledger.seen(&key).changed.get("a").copied()
+        };
+        assert_eq!(rotate(1, 5, ["1", "1"]), None);
+        assert_eq!(rotate(1, 10, ["1", "2"]), Some(10));
+        assert_eq!(rotate(2, 20, ["1", "2"]), Some(10), "another pod catches up");
+        assert_eq!(rotate(30, 40, ["3", "2"]), Some(40), "only a later pod had version 3");
+        assert_eq!(rotate(2, 50, ["2", "4"]), Some(50));
     }
 
     #[test]

@@ -71,6 +71,8 @@ pub struct Settings {
 pub struct Controls {
     /// Whether changes of ConfigMaps cause restarts too.
     pub config_maps: bool,
+    /// Whether new versions in the mounts of the Secrets Store CSI driver cause restarts too.
+    pub csi: bool,
     /// Whether pods are evicted where their controller does not replace them.
     pub evict: bool,
     /// The workloads of one change that may roll at once, or 0 for all.
@@ -91,6 +93,7 @@ impl Default for Controls {
     fn default() -> Self {
         Self {
             config_maps: false,
+            csi: false,
             evict: false,
             max_parallel: 1,
             namespace_selector: None,
@@ -175,18 +178,25 @@ struct Restarter {
 
 #[derive(Default)]
 struct State {
-    /// Those that can be restarted or have a record, by namespace and UID.
-    workloads: HashMap<String, BTreeMap<String, Arc<Controller>>>,
+    workloads: Workloads,
     ledger: Ledger,
     open: Open,
 }
+
+/// Those that can be restarted or have a record, by namespace and UID.
+type Workloads = HashMap<String, BTreeMap<String, Arc<Controller>>>;
 
 /// The inputs to examine, by namespace, each with the end of its delay.
 type Open = HashMap<String, BTreeMap<Input, Duration>>;
 
 impl Restarter {
     fn kinds(&self) -> &'static [InputKind] {
-        if self.controls.config_maps { &InputKind::ALL } else { &[InputKind::Secret] }
+        match (self.controls.config_maps, self.controls.csi) {
+            (false, false) => &[InputKind::Secret],
+            (false, true) => &[InputKind::Secret, InputKind::ProviderClass],
+            (true, false) => &InputKind::ALL,
+            (true, true) => &InputKind::WITH_CLASSES,
+        }
     }
 
     fn choice(&self, controller: &Controller, input: &Input) -> Choice {
@@ -315,6 +325,7 @@ impl Restarter {
                 );
             }
         }
-        Inventory::read_lists(self.api.client(), &*self.options.clock, namespace, &lists).await
+        let inputs: &[_] = if self.controls.csi { &InputKind::WITH_CLASSES } else { &InputKind::ALL };
+        Inventory::read_lists(self.api.client(), &*self.options.clock, namespace, &lists, inputs).await
     }
 }

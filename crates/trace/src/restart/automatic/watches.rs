@@ -11,14 +11,14 @@ use kube::api::DynamicObject;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::ledger::Fingerprint;
-use super::{Open, Restarter, State};
+use super::ledger::{Fingerprint, Mount};
+use super::{Open, Restarter, State, Workloads};
 use crate::cluster::kinds;
 use crate::cluster::object::Object;
 use crate::cluster::watch::{self, Phase, Watch};
 use crate::restart::Controller;
 use crate::restart::reloader::Choice;
-use crate::{Input, InputKind};
+use crate::{Input, InputKind, csi};
 
 /// The events of a workload are collected for this time.
 const WAKE: Duration = Duration::from_secs(1);
@@ -30,7 +30,11 @@ pub(super) async fn run(restarter: &Restarter) {
         kinds::CONTROLLERS.into_iter().zip(&listed).map(|(it, listed)| restarter.watch_workloads(it, listed));
     let inputs = async {
         join_all(listed.iter().map(CancellationToken::cancelled)).await;
-        join_all(restarter.kinds().iter().map(|kind| restarter.watch_inputs(*kind))).await;
+        let watch = |kind: &InputKind| match kind {
+            InputKind::ProviderClass => restarter.watch_mounts(),
+            _ => restarter.watch_inputs(*kind),
+        };
+        join_all(restarter.kinds().iter().map(watch)).await;
     };
     tokio::join!(join_all(workloads), inputs);
 }
@@ -130,6 +134,33 @@ impl Restarter {
         })
     }
 
+    fn watch_mounts(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let hasher = RandomState::new();
+            let keep = |object: DynamicObject| watch::kept(object, |it| Mount::new(&it, &hasher));
+            let changed = |Change { key, old, new }: Change<'_, Mount>| {
+                let Some((old, new)) = old.zip(new) else { return };
+                let input = Input::new(InputKind::ProviderClass, &new.class);
+                let State { workloads, ledger, open } = &mut *self.state.lock();
+                let now = self.options.clock.now().as_second();
+                if self.is_wanted(workloads, &key.namespace, &input)
+                    && ledger.rotate((key.namespace.clone(), input.clone()), &old, &new, now)
+                {
+                    self.schedule(open, &key.namespace, input);
+                }
+            };
+            self.watch(csi::POD_STATUSES).run(keep, changed, self.reporter(csi::POD_STATUSES)).await;
+        })
+    }
+
+    fn is_wanted(&self, workloads: &Workloads, namespace: &str, input: &Input) -> bool {
+        workloads
+            .get(namespace)
+            .into_iter()
+            .flatten()
+            .any(|(_, it)| self.choice(it, input) != Choice::Excluded)
+    }
+
     /// Queues the namespaces in which an earlier leader has left a rollout.
     fn resume(&self) {
         for (namespace, workloads) in &self.state.lock().workloads {
@@ -147,10 +178,7 @@ impl Restarter {
     ) {
         let (clock, input) = (&self.options.clock, Input::new(kind, &key.name));
         let State { workloads, ledger, open } = &mut *self.state.lock();
-        let is_wanted = || {
-            let mut all = workloads.get(&key.namespace).into_iter().flatten();
-            all.any(|(_, it)| self.choice(it, &input) != Choice::Excluded)
-        };
+        let is_wanted = || self.is_wanted(workloads, &key.namespace, &input);
         let (entry, now) = ((key.namespace.clone(), input.clone()), clock.now().as_second());
         let is_news = match new {
             // Its history may prove a change that happened while no controller ran.

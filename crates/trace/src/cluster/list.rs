@@ -1,4 +1,4 @@
-//! Paged lists, with one page and one decoded object in memory at a time.
+//! Paged lists, with two pages and one decoded object in memory at a time.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::object::{filled, items, string};
 use crate::{Search, SearchResult};
@@ -48,16 +49,20 @@ pub(crate) async fn each<T: DeserializeOwned>(
     path: &str,
     visit: &mut (dyn FnMut(T) + Send),
 ) -> Result<(), Error> {
-    let mut next = path.to_owned();
+    let mut bytes = body(client, path).await?;
     loop {
-        let bytes = body(client, &next).await?;
         let page: Page<'_> = decode(bytes.expose())?;
+        // The server encodes the next page while this one is decoded.
+        let next = filled(&page.metadata["continue"]).map(|token| {
+            let (client, mut next) = (client.clone(), format!("{path}&continue="));
+            percent_encode(token, &mut next);
+            AbortOnDropHandle::new(tokio::spawn(async move { body(&client, &next).await }))
+        });
         for item in page.items.unwrap_or_default() {
             visit(decode(item.get().as_bytes())?);
         }
-        let Some(token) = filled(&page.metadata["continue"]) else { return Ok(()) };
-        next = format!("{path}&continue=");
-        percent_encode(token, &mut next);
+        let Some(next) = next else { return Ok(()) };
+        bytes = next.await.map_err(|error| Error::Service(error.into()))??;
     }
 }
 

@@ -54,6 +54,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) searched: Vec<Search>,
     /// The gaps that were noticed while gathering.
     pub(crate) not_checked: Vec<String>,
+    /// Whether an old value from a file has been found nowhere.
+    pub(crate) has_unfound_value: bool,
     /// Whether reading the containers was requested, even if none could be read.
     pub(crate) verify: bool,
 }

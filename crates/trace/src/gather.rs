@@ -19,6 +19,7 @@ use crate::copies::scan::Scan;
 use crate::copies::values::{self, Needles};
 use crate::copies::{CopyKind, OtherCopy, manifests, remote};
 use crate::facts::Facts;
+use crate::holders::literals::OldValues;
 use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Match, Matches};
 use crate::judge::Judge;
@@ -117,7 +118,12 @@ pub fn report<'a>(
         let followed =
             copies.iter().flatten().filter_map(|it| it.subject.as_ref()).filter(|_| options.follow_copies);
         let wanted = subjects.iter().chain(followed).map(|it| it.key.clone()).collect();
-        let values = Vec::from_iter(subjects.iter().map(|it| &it.key).zip(&needles));
+        let values = subjects.iter().map(|it| &it.key).zip(&needles);
+        let values = Vec::from_iter(values.map(|(key, needles)| OldValues {
+            key,
+            needles,
+            writers: inventory.writers(key),
+        }));
         let matches = holders::search(client, namespace, table, &wanted, &values).await;
         let tracer = Tracer { client, options, inventory: &inventory, matches: &matches, scan: &scan };
         let mut traces = Vec::new();
@@ -321,6 +327,7 @@ impl Tracer<'_> {
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
+        facts.has_unfound_value = needles.is_some_and(Needles::has_unfound_value);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
         facts.copies.extend(secret.and_then(|secret| manifests::last_applied(secret, options)));
@@ -503,23 +510,37 @@ impl Tracer<'_> {
         }
         let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
         let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::default() };
+        let is_deleted = subject.secret.is_none() && !subject.unreadable;
         if options.follow_copies {
-            let resources = [kinds::WORKLOADS, kinds::HEALTH, &[kinds::JOBS, kinds::CRON_JOBS]].concat();
+            let resources = match is_deleted && !is_config_map {
+                true => kinds::all(),
+                false => [kinds::WORKLOADS, kinds::HEALTH, &[kinds::JOBS, kinds::CRON_JOBS]].concat(),
+            };
             local = local.fill(client, &*options.clock, &subject.key.namespace, &resources).await;
         }
         let is_unused = local.users_of(subject.kind, &subject.key).iter().all(|pod| pod.finished)
             && local.failure(&kinds::PODS).is_none();
-        if subject.secret.is_none() && copy.kind == CopyKind::SameValue && is_unused {
+        let writers = if is_config_map { &[] } else { self.inventory.writers(&subject.key) };
+        let is_forgotten = is_unused
+            && writers.is_empty()
+            && local.references_to(subject.kind, &subject.key, None).is_empty()
+            && judge::failed(&local.searched).next().is_none();
+        if is_deleted && copy.kind == CopyKind::SameValue && is_forgotten {
+            // Such an object may write it again or start a pod with it. The others are holders already.
+            if let Some(Match { object, usage, .. }) =
+                self.matches_of(&subject).iter().find(|it| !it.holds && !is_config_map)
+            {
+                copy.add(Verdict::Unknown, &format!("it was deleted, and {object} still names it ({usage})"));
+            }
             return copy;
         }
         // No search covers the objects that name a ConfigMap.
-        if is_config_map && is_unused {
+        if is_config_map && is_unused && !is_deleted {
             copy.add(Verdict::Unknown, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
         // Only its store shows whether a merging ExternalSecret will undo an edit.
         let outline = subject.secret.as_ref().map(Secret::outline);
-        let writers = if is_config_map { &[] } else { self.inventory.writers(&subject.key) };
         let may_revert = writers.iter().any(|it| it.may_hide_edit(outline.as_ref()));
         let source = options.source.clone().filter(|_| is_sibling || may_revert);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };

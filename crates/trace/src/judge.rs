@@ -21,6 +21,9 @@ use crate::{
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
 const ACKNOWLEDGE: &str = "if it does not need the old value, add";
+/// A finished rotation and a wrong file look the same, so this does not affect the verdict.
+const UNFOUND: &str = "the given old value was found nowhere, not even in the Secret's history";
+pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
 pub(crate) const AT_REST: &str = "encryption at rest";
 
 pub(crate) struct Judge<'a> {
@@ -92,6 +95,9 @@ impl Judge<'_> {
         self.references(facts, found.of(Part::Elsewhere));
         self.copies(facts, found.of(Part::Elsewhere));
         self.unchecked(facts, found.of(Part::Elsewhere));
+        if facts.has_unfound_value {
+            found.add(Warning, UNFOUND.to_owned());
+        }
         let Findings { all: findings, mut not_checked, .. } = found;
         not_checked.extend(facts.not_checked.iter().cloned().chain(unsearched(&facts.searched)));
         let number = |severity| findings.iter().filter(|it| it.severity == severity).count();
@@ -103,6 +109,7 @@ impl Judge<'_> {
             (0, open) => (Verdict::Unknown, format!("Unknown: {} gave no result", count(open, "check"))),
             (problems, _) => (Verdict::Stale, format!("Found {}", count(problems, "problem"))),
         };
+        let result = qualified(result, &findings);
         Conclusion { summary: summary(&result, &not_checked), findings, not_checked, verdict }
     }
 
@@ -509,17 +516,26 @@ pub fn summarize(lives: &[Life]) -> String {
 fn summarize_all<'a>(objects: &str, lives: impl Iterator<Item = &'a Life> + Clone) -> String {
     let mut all = Findings::default();
     lives.clone().flat_map(|life| &life.not_checked).for_each(|part| all.skipped(part));
-    tally_of(objects, &lives.map(|life| life.verdict).collect::<Vec<_>>(), &all.not_checked)
+    let result = counts(objects, &Vec::from_iter(lives.clone().map(|life| life.verdict)));
+    summary(&qualified(result, lives.flat_map(|life| &life.findings)), &all.not_checked)
+}
+
+/// Keeps a wrong file from looking like a clean `result`.
+fn qualified<'a>(result: String, findings: impl IntoIterator<Item = &'a Finding>) -> String {
+    match findings.into_iter().any(|it| it.message == UNFOUND) {
+        true => format!("{result}, but {UNFOUND}. {CHECK_FILE}"),
+        false => result,
+    }
 }
 
 pub(crate) fn tally(verdicts: &[Verdict], not_checked: &[String]) -> String {
-    tally_of(&count(verdicts.len(), "Secret"), verdicts, not_checked)
+    summary(&counts(&count(verdicts.len(), "Secret"), verdicts), not_checked)
 }
 
-fn tally_of(objects: &str, verdicts: &[Verdict], not_checked: &[String]) -> String {
+fn counts(objects: &str, verdicts: &[Verdict]) -> String {
     let [stale, unknown, current] = [Verdict::Stale, Verdict::Unknown, Verdict::Current]
         .map(|wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count());
-    summary(&format!("{objects}: {stale} stale or broken, {unknown} unknown, {current} current"), not_checked)
+    format!("{objects}: {stale} stale or broken, {unknown} unknown, {current} current")
 }
 
 pub(crate) fn summary(result: &str, not_checked: &[String]) -> String {

@@ -2,7 +2,7 @@
 
 use coffer_runtime::api::{EVENTS, Resource, SERVICE_ACCOUNTS};
 
-const ESO: &str = "external-secrets.io";
+pub(crate) const ESO: &str = "external-secrets.io";
 pub(super) const GENERATORS: &str = "generators.external-secrets.io";
 
 pub(crate) const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");

@@ -10,6 +10,8 @@ use crate::holders::table::names_inner_credential;
 const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
 const QUOTES: [u8; 2] = *b"\"'";
+/// How a shell's single quotes are interrupted for a single quote.
+pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
 
 /// Each with the name that it is assigned to, or "" for the password of a login.
 pub(super) fn within(text: &[u8]) -> Vec<(String, SecretBytes)> {
@@ -50,8 +52,26 @@ fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     };
     // The place of a credential, or a template for it.
     let is_indirect = matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..]);
-    (!is_indirect)
-        .then(|| (name, if rest.starts_with(b"\"") { unescaped(value) } else { value.to_vec().into() }))
+    let value = match rest {
+        [b'"', ..] => unescaped(value),
+        _ => in_single_quotes(rest).unwrap_or_else(|| value.to_vec().into()),
+    };
+    (!is_indirect).then_some((name, value))
+}
+
+/// The content of the single quotes with which `text` starts, as a shell reads them.
+pub(super) fn in_single_quotes(mut text: &[u8]) -> Option<SecretBytes> {
+    let mut parts = Vec::new();
+    loop {
+        let part = in_quotes(text).filter(|_| text[0] == b'\'')?;
+        parts.push(part);
+        let end = &text[1 + part.len()..];
+        match SHELL_QUOTES.iter().find(|it| end.starts_with(it)) {
+            // Its last byte opens the next part.
+            Some(quote) => text = &end[quote.len() - 1..],
+            None => return Some(parts.join(&b'\'').into()),
+        }
+    }
 }
 
 /// The content of the quotes with which `text` starts.

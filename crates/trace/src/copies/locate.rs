@@ -1,17 +1,21 @@
-//! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps and pod specs that the caller may list.
+//! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps, pod specs and custom resources that the caller may list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use futures::future::BoxFuture;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use serde::Serialize;
+use serde_json::Value as Json;
 
 use super::manifests::{self, LAST_APPLIED};
-use super::scan::{self, HELM_RELEASE};
+use super::scan::{self, HELM_RELEASE, Revisions};
 use super::values::{MAX_UNPACKED, Value, Views};
+use crate::cluster::object::{members, string};
 use crate::cluster::{Inventory, kinds};
+use crate::holders::{self, literals};
 use crate::secret::Secret;
 use crate::text::count;
 use crate::{Options, Search, Verdict, judge};
@@ -41,7 +45,7 @@ pub struct Location {
     pub namespace: String,
     /// `KIND/NAME`.
     pub object: String,
-    /// The keys that contain it, and the name of kubectl's annotation if that does.
+    /// The keys or top-level fields that contain it, and the name of kubectl's annotation if that does.
     pub keys: Vec<String>,
     /// For a Secret, the workloads whose pods use it.
     pub workloads: Vec<String>,
@@ -69,8 +73,13 @@ pub fn locate<'a>(
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
-        let searched = scan::each(client, namespace, &mut visit).await;
+        let mut searched = scan::each(client, namespace, Revisions::All, &mut visit).await;
+        let mut custom =
+            |reference: ObjectRef, object: &Json| visit(&reference.kind, &as_secret(&reference, object));
+        let custom = holders::each_custom(client, namespace, &options.reference_table, &mut custom).await;
         unread.extend(judge::unsearched(&searched));
+        unread.extend(custom.iter().any(Search::is_incomplete).then(|| "some custom resources".to_owned()));
+        searched.extend(custom);
         let found =
             Vec::from_iter(found.into_iter().map(|((kind, key), keys)| (kind, key, Vec::from_iter(keys))));
         let mut locations = Vec::new();
@@ -85,13 +94,17 @@ pub fn locate<'a>(
         }
         locations.sort();
         let (verdict, result) = match locations.len() {
-            0 if unread.is_empty() => {
-                (Verdict::Current, "No Secret, ConfigMap or pod spec contains the value".to_owned())
-            }
+            0 if unread.is_empty() => (
+                Verdict::Current,
+                format!(
+                    "No Secret, ConfigMap, pod spec or custom resource contains the value. {}",
+                    judge::CHECK_FILE
+                ),
+            ),
             0 => (Verdict::Unknown, "Unknown: the value is not in what could be read".to_owned()),
             number => (Verdict::Stale, format!("Found the value in {}", count(number, "object"))),
         };
-        let always = ["other kinds of objects", "running processes", "external stores"].map(str::to_owned);
+        let always = ["other built-in kinds", "running processes", "external stores"].map(str::to_owned);
         let not_checked: Vec<String> = unread.into_iter().chain(not_checked).chain(always).collect();
         Locations {
             verdict,
@@ -101,6 +114,18 @@ pub fn locate<'a>(
             locations,
         }
     })
+}
+
+/// A custom resource with a key for each top-level field and each annotation.
+fn as_secret(ObjectRef { namespace, name, .. }: &ObjectRef, object: &Json) -> Secret {
+    let metadata =
+        ObjectMeta { namespace: namespace.clone(), name: Some(name.clone()), ..ObjectMeta::default() };
+    let fields = members(object).filter(|(field, _)| *field != "metadata");
+    let entries = fields.chain(members(&object["metadata"]["annotations"])).map(|(key, content)| {
+        let applied = serde_json::from_str(string(content)).ok().filter(|_: &Json| key == LAST_APPLIED);
+        (key.clone(), literals::text(applied.as_ref().unwrap_or(content)))
+    });
+    Secret::of(metadata, entries.collect())
 }
 
 /// Also whether a gzipped value was cut. `None` for a Helm revision that cannot be unpacked.

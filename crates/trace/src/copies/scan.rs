@@ -23,11 +23,19 @@ use crate::{ReferenceTable, Search, SearchResult, UseKind};
 const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
+/// Whether the ReplicaSets without pods are searched. A rollback brings their templates back, but nobody can edit them.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Revisions {
+    Active,
+    All,
+}
+
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
 /// under the name of its workload, which can therefore occur more than once.
 pub(super) async fn each(
     client: &Client,
     namespace: &str,
+    revisions: Revisions,
     visit: &mut (dyn FnMut(&str, &Secret) + Send),
 ) -> Vec<Search> {
     let mut secret = |secret: Secret| visit(SECRETS.kind, &secret);
@@ -44,7 +52,7 @@ pub(super) async fn each(
     // Deployments are listed before their ReplicaSets, and Jobs before their pods.
     let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
     for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS]) {
-        if resource == kinds::REPLICA_SETS && paused.is_empty() {
+        if resource == kinds::REPLICA_SETS && paused.is_empty() && revisions == Revisions::Active {
             break;
         }
         let mut program = |object: Object| {
@@ -67,6 +75,7 @@ pub(super) async fn each(
                 }
                 // A paused Deployment starts pods from the template of its last revision.
                 ("ReplicaSet", Some(owner)) if paused.get(&owner) == Some(revision) => owner,
+                ("ReplicaSet", _) if revisions == Revisions::All && object.spec["replicas"] == 0 => own,
                 ("ReplicaSet", _) => return,
                 _ => {
                     paused.extend((object.spec["paused"] == true).then(|| (own.clone(), revision.clone())));
@@ -156,7 +165,7 @@ impl Scan {
                 scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
             }
         };
-        let searched = each(client, namespace, &mut visit).await;
+        let searched = each(client, namespace, Revisions::Active, &mut visit).await;
         Self { searched, ..scan }
     }
 

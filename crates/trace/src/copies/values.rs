@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Read as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -13,7 +15,8 @@ use flate2::read::GzDecoder;
 use memchr::memmem;
 use parking_lot::Mutex;
 
-use super::{credentials, manifests};
+use super::credentials::{self, SHELL_QUOTES};
+use super::manifests;
 use crate::ReferenceTable;
 use crate::gather::Subject;
 use crate::holders::table::names_credential;
@@ -26,17 +29,28 @@ const MIN_WORD_BYTES: usize = 16;
 pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 /// Separates a key from the name of a credential inside its value. No key has it.
 const PART: char = ' ';
-/// How forms, YAML, SQL and variable expansions write a byte. Undoing these in a text would be ambiguous.
-const ESCAPES: [(u8, &[u8]); 4] = [(b' ', b"+"), (b'\'', b"''"), (b'"', b"\"\""), (b'$', b"$$")];
+/// How forms, YAML, SQL, shells and variable expansions write a byte. Undoing these in a text would be ambiguous.
+const ESCAPES: [(u8, &[u8]); 6] = [
+    (b' ', b"+"),
+    (b'\'', b"''"),
+    (b'\'', SHELL_QUOTES[0]),
+    (b'\'', SHELL_QUOTES[1]),
+    (b'"', b"\"\""),
+    (b'$', b"$$"),
+];
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The values that one file can list.
 const MAX_LINES: usize = 256;
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 
-/// A value to search for, without the white space around it and around its lines.
+/// A value that a person gave, in each form that its file can stand for.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Value(Vec<Needle>);
+
+/// Bytes to search for, without the white space around them and around their lines.
 #[derive(Clone, PartialEq)]
-pub struct Value(SecretBytes);
+struct Needle(SecretBytes);
 
 /// Why a value cannot be searched for.
 #[derive(Debug, thiserror::Error)]
@@ -56,12 +70,26 @@ pub enum InvalidValue {
 }
 
 impl Value {
-    /// The values that a file can stand for: its text with and without quotes and, if that is base64 as in a
-    /// manifest, the decoded bytes.
+    /// The values that a file lists, or its one value. That stands for the text with and without quotes and, if that
+    /// is base64 as in a manifest, for the decoded bytes.
     ///
     /// # Errors
     /// If the text is too short, lists too many values, or is a whole Secret.
     pub fn from_file(file: &[u8]) -> Result<Vec<Self>, InvalidValue> {
+        let (mut forms, mut lines) = Needle::from_file(file)?;
+        // The text of a list occurs only where each of its lines does.
+        forms.extend(lines.pop());
+        Ok(lines.into_iter().map(|line| Self(vec![line])).chain([Self(forms)]).collect())
+    }
+
+    pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
+        self.0.iter().any(|form| form.is_in(views))
+    }
+}
+
+impl Needle {
+    /// The forms of the whole text, and the values that it lists.
+    fn from_file(file: &[u8]) -> Result<(Vec<Self>, Vec<Self>), InvalidValue> {
         let text = match file {
             [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
             [0xff, 0xfe, rest @ ..] => {
@@ -83,12 +111,15 @@ impl Value {
         if let Some(inner) = text.unquoted() {
             forms.push(Self::new(inner)?);
             forms.extend(Self::new(unescaped(inner).expose()));
+            forms.extend(
+                credentials::in_single_quotes(text.0.expose()).and_then(|it| Self::new(it.expose()).ok()),
+            );
         }
         forms.dedup();
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
         let parts =
             forms.iter().flat_map(Self::parts).flat_map(|(_, part)| [part.decoded(), Some(part)]).flatten();
-        Ok(parts.chain(lines).chain(text.last_field()).chain(forms.iter().cloned()).collect())
+        Ok((parts.chain(text.last_field()).chain(forms.iter().cloned()).collect(), lines))
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -168,7 +199,7 @@ impl Value {
         })
     }
 
-    pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
+    fn is_in(&self, views: &Views<'_>) -> bool {
         let bytes = self.0.expose();
         let escaped = ESCAPES
             .iter()
@@ -222,7 +253,7 @@ fn is_manifest(text: &[u8]) -> bool {
     has_kind || data.is_ok_and(|data| !data.is_empty() && data.values().all(is_encoded))
 }
 
-impl fmt::Debug for Value {
+impl fmt::Debug for Needle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(formatter)
     }
@@ -336,7 +367,7 @@ pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
 
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
 pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
-    match Value::new(value.expose()) {
+    match Needle::new(value.expose()) {
         Ok(value) => copy.iter().any(|(_, views)| value.is_in(views)),
         Err(_) => copy.iter().any(|(_, views)| views.plain.trim_ascii() == value.expose().trim_ascii()),
     }
@@ -354,23 +385,34 @@ pub(crate) fn has_any(copy: &SecretMap, source: &SecretMap) -> bool {
 /// value after the API server has compacted its history.
 #[derive(Default)]
 pub struct ValueSearch {
-    given: Vec<Value>,
-    seen: Mutex<BTreeMap<ObjectKey, Vec<(String, Value)>>>,
+    given: Arc<[Given]>,
+    seen: Mutex<BTreeMap<ObjectKey, Vec<(String, Needle)>>>,
+}
+
+/// An old value from a file.
+struct Given {
+    value: Value,
+    /// Whether any object or version of a traced Secret has had it. Only that shows that the file is right.
+    was_found: AtomicBool,
 }
 
 impl ValueSearch {
     /// `old` are values that the traced Secrets had earlier.
     pub fn new(old: Vec<Value>) -> Self {
-        Self { given: old, ..Self::default() }
+        let given = old.into_iter().map(|value| Given { value, was_found: AtomicBool::new(false) });
+        Self { given: given.collect(), ..Self::default() }
     }
 
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
-        let mut needles = Needles::default();
+        let mut needles = Needles { given: self.given.clone(), ..Needles::default() };
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
         let seen = seen.entry(subject.key.clone()).or_default();
         let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
         for (age, data) in versions.enumerate() {
+            if needles.has_unfound_value() {
+                needles.note_given(&Views::of(data));
+            }
             for (key, bytes) in data.iter().filter(|(_, bytes)| !bytes.is_empty()) {
                 if table.is_public(key) {
                     let has_changed =
@@ -379,7 +421,7 @@ impl ValueSearch {
                     continue;
                 }
                 let is_current = age == 0 && subject.secret.is_some();
-                let Some(value) = Value::distinctive(bytes) else {
+                let Some(value) = Needle::distinctive(bytes) else {
                     needles.ignored.insert(key.clone());
                     continue;
                 };
@@ -393,14 +435,15 @@ impl ValueSearch {
             }
         }
         // A credential can change its place among those with its name.
-        let is_kept = |key: &str, value: &Value| {
+        let is_kept = |key: &str, value: &Needle| {
             needles.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(key))
         };
         let old = seen
             .iter()
             .filter(|(key, value)| needles.current.get(key) != Some(value) && !is_kept(key, value));
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
-        needles.old = old.chain(self.given.iter().map(|value| (None, value.clone()))).collect();
+        let given = self.given.iter().flat_map(|it| &it.value.0).map(|form| (None, form.clone()));
+        needles.old = old.chain(given).collect();
         needles
     }
 }
@@ -413,9 +456,10 @@ fn unnumbered(name: &str) -> &str {
 /// The values of one Secret that are searched for.
 #[derive(Default)]
 pub(crate) struct Needles {
-    current: BTreeMap<String, Value>,
+    current: BTreeMap<String, Needle>,
     /// With the key, unless a person gave the value.
-    old: Vec<(Option<String>, Value)>,
+    old: Vec<(Option<String>, Needle)>,
+    given: Arc<[Given]>,
     /// The keys with a value that is short or a word, and the public ones that have changed.
     pub(crate) ignored: BTreeSet<String>,
 }
@@ -430,6 +474,20 @@ pub(crate) struct Contained {
 impl Needles {
     pub(crate) fn knows_old_value(&self) -> bool {
         !self.old.is_empty()
+    }
+
+    /// Whether a person gave a value that no search has found so far.
+    pub(crate) fn has_unfound_value(&self) -> bool {
+        self.unfound().next().is_some()
+    }
+
+    fn unfound(&self) -> impl Iterator<Item = &Given> {
+        self.given.iter().filter(|it| !it.was_found.load(Ordering::Relaxed))
+    }
+
+    fn note_given(&self, entries: &[(&str, Views<'_>)]) {
+        let found = self.unfound().filter(|it| entries.iter().any(|(_, views)| it.value.is_in(views)));
+        found.for_each(|it| it.was_found.store(true, Ordering::Relaxed));
     }
 
     /// Whether a person gave a text in which the value may stand anywhere.
@@ -449,15 +507,16 @@ impl Needles {
 
     /// `entries` are those of one object.
     pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
-        let has = |value: &Value| entries.iter().any(|(_, views)| value.is_in(views));
+        self.note_given(entries);
+        let has = |value: &Needle| entries.iter().any(|(_, views)| value.is_in(views));
         let mut found = Contained::default();
         for (name, views) in entries {
-            let is_old = |(key, value): &(Option<String>, Value)| {
+            let is_old = |(key, value): &(Option<String>, Needle)| {
                 let successor = key.as_ref().map(|key| self.current.get(key));
                 // A value that moved to another key, such as `previous`, belongs into an up-to-date copy, but not
                 // under the key that it has left.
                 let has_new =
-                    |new: &Value| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
+                    |new: &Needle| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
                 // A whole value that is left inside another one has not moved there.
                 let is_part = key.as_ref().is_some_and(|key| key.contains(PART));
                 let has_moved = || {
@@ -472,9 +531,9 @@ impl Needles {
             };
             // A template can have put this credential into a longer value of the Secret.
             let part =
-                names_credential(name).then(|| Value::distinctive(&views.plain.to_vec().into())).flatten();
+                names_credential(name).then(|| Needle::distinctive(&views.plain.to_vec().into())).flatten();
             let encloses =
-                |whole: &Value| part.as_ref().is_some_and(|it| it != whole && it.is_a_word_of(whole));
+                |whole: &Needle| part.as_ref().is_some_and(|it| it != whole && it.is_a_word_of(whole));
             let is_current = self.current.values().any(|value| value.is_in(views) || encloses(value));
             if self.old.iter().any(|old| is_old(old) || (!is_current && encloses(&old.1))) {
                 found.old.push((*name).to_owned());
@@ -490,8 +549,36 @@ impl Needles {
 mod tests {
     use super::*;
 
-    fn value(text: &str) -> Value {
-        Value::new(text.as_bytes()).unwrap()
+    fn value(text: &str) -> Needle {
+        Needle::new(text.as_bytes()).unwrap()
+    }
+
+    fn forms(file: &[u8]) -> Result<Vec<Needle>, InvalidValue> {
+        Ok(Value::from_file(file)?.into_iter().flat_map(|it| it.0).collect())
+    }
+
+    #[test]
+    fn shell_quoting_hides_no_value() {
+        for quoted in [r#"'it'"'"'s a secret'"#, r"'it'\''s a secret'"] {
+            let script = format!("export PASSWORD={quoted}\nrun");
+            for text in [&script, &serde_json::json!([script]).to_string()] {
+                assert!(value("it's a secret").is_in(&Views::new(text.as_bytes())), "{text}");
+            }
+            for file in [quoted, &script] {
+                assert!(forms(file.as_bytes()).unwrap().contains(&value("it's a secret")), "{file}");
+            }
+        }
+    }
+
+    #[test]
+    fn each_given_value_has_to_be_found_once() {
+        let files = ["listed-001\nlisted-002", "'single-001'"];
+        let search = ValueSearch::new(files.map(|it| Value::from_file(it.as_bytes()).unwrap()).concat());
+        let needles = || search.needles(&Subject::absent(), &ReferenceTable::built_in());
+        for text in ["single-001", "listed-002", "listed-001"] {
+            assert!(needles().has_unfound_value() && needles().finds_old(text.as_bytes()), "{text}");
+        }
+        assert!(!needles().has_unfound_value());
     }
 
     #[test]
@@ -551,7 +638,7 @@ mod tests {
     fn a_file_can_come_from_windows_or_a_manifest() {
         let utf16 = Vec::from_iter("\u{feff}pässword\r\n".encode_utf16().flat_map(u16::to_le_bytes));
         for file in ["\u{feff}pässword\r\n".as_bytes(), &utf16, STANDARD.encode("pässword\n").as_bytes()] {
-            assert!(Value::from_file(file).unwrap().contains(&value("pässword")));
+            assert!(forms(file).unwrap().contains(&value("pässword")));
         }
     }
 
@@ -563,12 +650,12 @@ mod tests {
             format!(r#"{{"items":[{{"data":{{"a":"{encoded}"}},"kind": "Secret"}}]}}"#),
             format!(r#"{{"a":"{encoded}"}}"#),
         ] {
-            assert!(matches!(Value::from_file(file.as_bytes()), Err(InvalidValue::Manifest)), "{file}");
+            assert!(matches!(forms(file.as_bytes()), Err(InvalidValue::Manifest)), "{file}");
         }
         for file in
             [format!("  password: {encoded}\n"), r#"{"user":"app","password":"s3cret-001"}"#.to_owned()]
         {
-            assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value("s3cret-001")), "{file}");
+            assert!(forms(file.as_bytes()).unwrap().contains(&value("s3cret-001")), "{file}");
         }
     }
 
@@ -578,11 +665,11 @@ mod tests {
             "Bearer s3cret-001",
             "h:5432:db:app:s3cret-001",
             "id,key\nA1,s3cret-001",
-            "Key  Value\npassword  s3cret-001\n",
+            "Key  Needle\npassword  s3cret-001\n",
         ] {
-            let forms = Value::from_file(file.as_bytes()).unwrap();
+            let found = forms(file.as_bytes()).unwrap();
             assert!(
-                forms.contains(&value("s3cret-001")) && forms.iter().any(Value::has_unnamed_fields),
+                found.contains(&value("s3cret-001")) && found.iter().any(Needle::has_unnamed_fields),
                 "{file}"
             );
         }
@@ -591,9 +678,9 @@ mod tests {
     #[test]
     fn a_file_can_come_from_jq() {
         for file in [format!("\"{}\"\n", STANDARD.encode("pass\"word")), r#""pass\"word""#.to_owned()] {
-            assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value("pass\"word")), "{file}");
+            assert!(forms(file.as_bytes()).unwrap().contains(&value("pass\"word")), "{file}");
         }
-        assert!(Value::from_file(b"'hunter2'").is_err());
+        assert!(forms(b"'hunter2'").is_err());
     }
 
     #[test]
@@ -601,17 +688,17 @@ mod tests {
         for (file, part) in
             [("\"ab:cd@efgh1234\"", "ab:cd@efgh1234"), ("s3cret-001\ns3cret-002\n", "s3cret-002")]
         {
-            assert!(Value::from_file(file.as_bytes()).unwrap().contains(&value(part)), "{file}");
+            assert!(forms(file.as_bytes()).unwrap().contains(&value(part)), "{file}");
         }
         let key = "-----BEGIN PRIVATE KEY-----\nabcdefgh1\n-----END PRIVATE KEY-----";
         let wrapped = format!("{}\n{}", "Z".repeat(76), "B".repeat(11) + "A");
-        assert!(!Value::from_file(wrapped.as_bytes()).unwrap().contains(&value(&"Z".repeat(76))));
+        assert!(!forms(wrapped.as_bytes()).unwrap().contains(&value(&"Z".repeat(76))));
         let tokens = ["a1", "b2"].map(|it| it.repeat(32));
-        assert!(Value::from_file(tokens.join("\n").as_bytes()).unwrap().contains(&value(&tokens[0])));
+        assert!(forms(tokens.join("\n").as_bytes()).unwrap().contains(&value(&tokens[0])));
         let list = "s3cret-001\n".repeat(MAX_LINES + 1);
-        assert!(matches!(Value::from_file(list.as_bytes()), Err(InvalidValue::TooMany)));
+        assert!(matches!(forms(list.as_bytes()), Err(InvalidValue::TooMany)));
         for file in [key, "LOG_LEVEL=info\nREGION=europe"] {
-            assert_eq!(Value::from_file(file.as_bytes()).unwrap(), [value(file)]);
+            assert_eq!(forms(file.as_bytes()).unwrap(), [value(file)]);
         }
     }
 
@@ -623,7 +710,7 @@ mod tests {
             "app:p@ssw0rd@tcp(h:1)/a",
             "'p@ssw0rd'",
         ] {
-            assert!(Value::from_file(text.as_bytes()).unwrap().contains(&value("p@ssw0rd")), "{text}");
+            assert!(forms(text.as_bytes()).unwrap().contains(&value("p@ssw0rd")), "{text}");
         }
         assert!(
             ["https://example.com:8443/a@b", "pg://app:postgres@h"]
@@ -635,7 +722,7 @@ mod tests {
     #[test]
     fn short_values_and_words_are_ignored() {
         let searched = ["5432", "hunter2\n", "postgres", "PRODUCTION", "hunter22", "correcthorsebattery"]
-            .map(|text| Value::distinctive(&text.to_owned().into()).is_some());
+            .map(|text| Needle::distinctive(&text.to_owned().into()).is_some());
         assert_eq!(searched, [false, false, false, false, true, true]);
     }
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{ObjectKey, Resource};
-use coffer_types::SecretBytes;
+use coffer_runtime::api::Resource;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResourceList};
@@ -13,13 +12,13 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::literals::OldValues;
 use super::rbac::Grants;
 use super::table::ReferenceTable;
-use super::{Confidence, Match, Matches, Wanted, arguments, fields};
+use super::{Match, Matches, Wanted, arguments, fields};
 use crate::Search;
-use crate::cluster::object::{Object, items, members};
+use crate::cluster::object::{Object, items};
 use crate::cluster::{kinds, list};
-use crate::copies::values::Needles;
 
 /// Requests that run at once.
 const CONCURRENT: usize = 8;
@@ -41,7 +40,7 @@ pub(crate) fn search<'a>(
     namespace: &'a str,
     table: &'a ReferenceTable,
     wanted: &'a Wanted,
-    values: &'a [(&'a ObjectKey, &'a Needles)],
+    values: &'a [OldValues<'a>],
 ) -> BoxFuture<'a, Matches> {
     Box::pin(async move {
         let searcher = Searcher {
@@ -53,7 +52,9 @@ pub(crate) fn search<'a>(
             matches: Mutex::default(),
             grants: Mutex::default(),
         };
-        let (custom, undiscovered) = searcher.discover().await;
+        let (mut custom, undiscovered) = discover(client, table).await;
+        let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
+        custom.retain(|it| knows_old_value || !has_known_references(it));
         let groups = [
             (
                 "custom resources",
@@ -85,6 +86,33 @@ pub(crate) fn search<'a>(
     })
 }
 
+/// Passes every custom resource to `visit`. What may not be listed in all namespaces is listed in `namespace`.
+pub(crate) async fn each_custom(
+    client: &Client,
+    namespace: &str,
+    table: &ReferenceTable,
+    visit: &mut (dyn FnMut(ObjectRef, &Json) + Send),
+) -> Vec<Search> {
+    let (resources, mut searched) = discover(client, table).await;
+    for resource in resources {
+        let mut visit = |object: Json| visit(fields::reference(&resource, &object), &object);
+        searched.extend(
+            list::everywhere(client, full_name(&resource), &resource, namespace, "", &mut visit).await,
+        );
+    }
+    searched
+}
+
+/// Whether the inventory has the references of this kind, or of the objects that it creates.
+fn has_known_references(resource: &Resource) -> bool {
+    resource.group == kinds::ESO
+        || kinds::all().iter().any(|it| (it.group, it.plural) == (resource.group, resource.plural))
+}
+
+fn full_name(resource: &Resource) -> &'static str {
+    intern(&format!("{}.{}", resource.plural, resource.group))
+}
+
 /// [`Resource`] and [`Search`] have static names. A cluster has a bounded number of them, and each is kept once.
 fn intern(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
@@ -101,72 +129,79 @@ struct Groups {
     groups: Vec<APIGroup>,
 }
 
+/// The custom kinds that `table` does not skip, each in its preferred version, and the failures of discovery.
+async fn discover(client: &Client, table: &ReferenceTable) -> (Vec<Resource>, Vec<Search>) {
+    let groups = match list::get::<Groups>(client, "/apis").await {
+        Ok(list) => list.groups,
+        Err(error) => return (Vec::new(), vec![Search::new("API groups", "", Err(error))]),
+    };
+    let mut requests = Vec::new();
+    // A server lists the preferred version first. A kind can exist in another version alone.
+    for group in groups.iter().filter(|it| it.name.contains('.') && !table.skips(&it.name, None)) {
+        requests.extend(
+            group.versions.iter().map(|version| {
+                kinds_of(client, table, intern(&group.name), intern(&version.version)).boxed()
+            }),
+        );
+    }
+    let mut known = BTreeSet::new();
+    let (mut resources, mut failures) = (Vec::new(), Vec::new());
+    for result in futures::stream::iter(requests).buffered(CONCURRENT).collect::<Vec<_>>().await {
+        match result {
+            Ok(found) => resources.extend(found.into_iter().filter(|it| known.insert((it.group, it.plural)))),
+            Err(search) => failures.push(search),
+        }
+    }
+    (resources, failures)
+}
+
+async fn kinds_of(
+    client: &Client,
+    table: &ReferenceTable,
+    group: &'static str,
+    version: &'static str,
+) -> Result<Vec<Resource>, Search> {
+    let listed = list::get::<APIResourceList>(client, &format!("/apis/{group}/{version}")).await;
+    let resources = listed.map_err(|error| Search::new(group, "", Err(error)))?.resources.into_iter();
+    let searched = resources.filter(|it| {
+        it.verbs.iter().any(|verb| verb == "list")
+            && !it.name.contains('/')
+            && !table.skips(group, Some(&it.kind))
+    });
+    Ok(searched
+        .map(|it| Resource {
+            group,
+            version,
+            plural: intern(&it.name),
+            kind: intern(&it.kind),
+            namespaced: it.namespaced,
+        })
+        .collect())
+}
+
 struct Searcher<'a> {
     client: &'a Client,
     namespace: &'a str,
     table: &'a ReferenceTable,
     wanted: &'a Wanted,
-    values: &'a [(&'a ObjectKey, &'a Needles)],
+    values: &'a [OldValues<'a>],
     matches: Mutex<Matches>,
     grants: Mutex<Grants>,
 }
 
 impl Searcher<'_> {
-    /// The kinds that no other search covers, each in its preferred version, and the failures of discovery.
-    async fn discover(&self) -> (Vec<Resource>, Vec<Search>) {
-        let groups = match list::get::<Groups>(self.client, "/apis").await {
-            Ok(list) => list.groups,
-            Err(error) => return (Vec::new(), vec![Search::new("API groups", "", Err(error))]),
-        };
-        let mut requests = Vec::new();
-        // A server lists the preferred version first. A kind can exist in another version alone.
-        for group in groups.iter().filter(|it| it.name.contains('.') && !self.table.skips(&it.name, None)) {
-            requests.extend(
-                group
-                    .versions
-                    .iter()
-                    .map(|version| self.version(intern(&group.name), intern(&version.version)).boxed()),
-            );
-        }
-        let mut known: BTreeSet<_> = kinds::all().iter().map(|it| (it.group, it.plural)).collect();
-        let (mut resources, mut failures) = (Vec::new(), Vec::new());
-        for result in futures::stream::iter(requests).buffered(CONCURRENT).collect::<Vec<_>>().await {
-            match result {
-                Ok(found) => {
-                    resources.extend(found.into_iter().filter(|it| known.insert((it.group, it.plural))))
-                }
-                Err(search) => failures.push(search),
-            }
-        }
-        (resources, failures)
-    }
-
-    async fn version(&self, group: &'static str, version: &'static str) -> Result<Vec<Resource>, Search> {
-        let listed = list::get::<APIResourceList>(self.client, &format!("/apis/{group}/{version}")).await;
-        let resources = listed.map_err(|error| Search::new(group, "", Err(error)))?.resources.into_iter();
-        let searched = resources.filter(|it| {
-            it.verbs.iter().any(|verb| verb == "list")
-                && !it.name.contains('/')
-                && !self.table.skips(group, Some(&it.kind))
-        });
-        Ok(searched
-            .map(|it| Resource {
-                group,
-                version,
-                plural: intern(&it.name),
-                kind: intern(&it.kind),
-                namespaced: it.namespaced,
-            })
-            .collect())
-    }
-
     async fn custom(&self, resource: Resource) -> Vec<Search> {
-        let (name, rules) =
-            (intern(&format!("{}.{}", resource.plural, resource.group)), self.table.fields_of(&resource));
-        let mut found = Vec::new();
+        let (name, rules) = (full_name(&resource), self.table.fields_of(&resource));
+        let (mut found, is_known) = (Vec::new(), has_known_references(&resource));
         let mut visit = |object: Json| {
-            found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
-            self.old_values(&resource, &object);
+            if !is_known {
+                found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
+            }
+            for values @ OldValues { key, .. } in self.values {
+                for holder in values.find(&resource, &object) {
+                    self.matches.lock().add(self.wanted, &key.namespace, &key.name, holder);
+                }
+            }
         };
         let mut searches =
             list::everywhere(self.client, name, &resource, self.namespace, "", &mut visit).await;
@@ -185,19 +220,6 @@ impl Searcher<'_> {
             }
         }
         searches
-    }
-
-    fn old_values(&self, resource: &Resource, object: &Json) {
-        let fields = members(object).filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status"));
-        for (field, content) in fields.filter(|_| self.values.iter().any(|(_, it)| it.knows_old_value())) {
-            let text = SecretBytes::from(content.to_string());
-            for (key, _) in self.values.iter().filter(|(_, it)| it.finds_old(text.expose())) {
-                let (object, usage) =
-                    (fields::reference(resource, object), format!("an old value is in its {field}"));
-                let found = Match { object, usage, confidence: Confidence::Certain, holds: true };
-                self.matches.lock().add(self.wanted, &key.namespace, &key.name, found);
-            }
-        }
     }
 
     async fn programs(&self, resource: Resource) -> Vec<Search> {

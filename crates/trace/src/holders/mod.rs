@@ -2,11 +2,12 @@
 //! arguments, RBAC rules and conventions. Only strings that equal the name of a wanted Secret are kept.
 //!
 //! `lists` makes the requests. `fields`, `arguments` and `rbac` interpret the objects, with the special cases of
-//! `table`. `unchecked` reports the objects that may hold the value.
+//! `table`. `literals` finds values instead of names. `unchecked` reports the objects that may hold the value.
 
 mod arguments;
 mod fields;
 mod lists;
+pub(crate) mod literals;
 mod rbac;
 pub(crate) mod table;
 pub(crate) mod unchecked;
@@ -19,7 +20,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::{NAMESPACES, ObjectKey};
 use serde::Serialize;
 
-pub(crate) use self::lists::search;
+pub(crate) use self::lists::{each_custom, search};
 use self::table::ReferenceTable;
 use crate::cluster::kinds::EXTERNAL_SECRETS;
 use crate::secret::{Owner, Secret};

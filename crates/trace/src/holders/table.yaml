@@ -59,10 +59,9 @@ skip:
 - {group: scheduling.k8s.io}
 - {group: storage.k8s.io}
 - {group: storagemigration.k8s.io}
-# The parents and records of objects whose references trace knows.
-- {group: external-secrets.io}
+# The records of objects whose references trace knows.
 - {group: generators.external-secrets.io, kind: GeneratorState}
-- {group: secrets-store.csi.x-k8s.io}
+- {group: secrets-store.csi.x-k8s.io, kind: SecretProviderClassPodStatus}
 - {group: cert-manager.io, kind: CertificateRequest}
 # Measurements and reports, which are numerous and use no Secret.
 - {group: metrics.k8s.io}

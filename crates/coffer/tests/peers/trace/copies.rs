@@ -54,6 +54,11 @@ fn copies_are_found_and_followed_to_their_consumers() {
         behind_the_kubernetes_provider,
         with_a_cron_job_that_lacks_its_key,
         inside_a_custom_resource,
+        inside_the_resources_of_eso,
+        in_the_history_of_a_fake_source,
+        deleted_while_it_is_required_or_written,
+        with_a_file_that_hides_the_value,
+        in_an_old_replica_set,
     ];
     std::thread::scope(|scope| {
         for scenario in scenarios {
@@ -136,7 +141,7 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     waiting.shows("pod web (environment c) holds an older value");
     spoke.kubectl("delete pod web --force");
     waiting.passes();
-    hub.expect(&leaked, 0, &["No Secret, ConfigMap or pod spec contains the value"]);
+    hub.expect(&leaked, 0, &["No Secret, ConfigMap, pod spec or custom resource contains the value"]);
 }
 
 /// The changing value is too short for the search by value.
@@ -404,13 +409,18 @@ fn with_a_cron_job_that_lacks_its_key(hub: &Namespace<'_>, spoke: &Namespace<'_>
     waiting.passes();
 }
 
-fn inside_a_custom_resource(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+fn define(ns: &Namespace<'_>, group: &str, kind: &str) {
+    let plural = kind.to_lowercase() + "s";
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
-    hub.apply(&json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": {"name": "apps.example.com"},
-        "spec": {"group": "example.com", "scope": "Namespaced", "names": {"kind": "App", "plural": "apps"},
+    ns.apply(&json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": format!("{plural}.{group}")},
+        "spec": {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
-    hub.kubectl("wait --for=condition=Established crd/apps.example.com");
+    ns.kubectl(&format!("wait --for=condition=Established crd/{plural}.{group}"));
+}
+
+fn inside_a_custom_resource(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    define(hub, "example.com", "App");
     let app = |value: &str| {
         spoke.apply(&json!({"apiVersion": "example.com/v1", "kind": "App", "metadata": {"name": "shop"},
             "spec": {"login": [value]}}))
@@ -519,4 +529,133 @@ fn with_a_previous_password_in_the_same_file(hub: &Namespace<'_>, spoke: &Namesp
     write(spoke, "overlap", "pg://u:overlap-001@h", json!({}));
     write(hub, "overlap", r#"{"password": "overlap-002", "old_password": "overlap-001"}"#, json!({}));
     assert_eq!(copies(hub, "overlap"), ["spoke Secret/overlap oldValue stale"]);
+}
+
+fn file_with(text: &str) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, text).expect("written");
+    file
+}
+
+/// The objects and keys in which `--value-file` finds `value`.
+fn locations(ns: &Namespace<'_>, value: &str) -> Vec<String> {
+    let file = file_with(value);
+    rows(
+        &ns.json(&format!("trace --value-file {}", file.path().display()), 1)["locations"],
+        &["object", "keys"],
+    )
+}
+
+fn inside_the_resources_of_eso(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let applied = "kubectl.kubernetes.io/last-applied-configuration";
+    let (old, group) = ("eso\"0001", "external-secrets.io");
+    let webhook = json!({"url": "http://127.0.0.1:1", "headers": {"Authorization": format!("Bearer {old}")}, "result": {}});
+    let external =
+        json!({"target": {"template": {"data": {"a": old}}}, "dataFrom": [{"extract": {"key": "none"}}]});
+    let fake = json!({"data": [{"key": "k", "version": "1", "value": json!({"a": old}).to_string()}]});
+    let objects = [
+        ("ClusterExternalSecret", "", "v1", json!({"externalSecretSpec": external})),
+        ("ClusterSecretStore", "", "v1", json!({"provider": {"fake": fake}})),
+        ("ExternalSecret", "", "v1", external),
+        ("SecretStore", "", "v1", json!({"provider": {"webhook": webhook}})),
+        ("Webhook", "generators.", "v1alpha1", webhook),
+    ];
+    let names =
+        Vec::from_iter(objects.iter().map(|(kind, prefix, ..)| format!("{kind}.{prefix}{group}/eso")));
+    for (kind, prefix, version, spec) in objects {
+        let mut object =
+            json!({"apiVersion": format!("{prefix}{group}/{version}"), "kind": kind, "spec": spec});
+        object["metadata"] = json!({"name": "eso"});
+        let output =
+            spoke.server.kubectl().run_with_input(&["apply", "-f-", "-n", spoke.name], &object.to_string());
+        assert_eq!(output.code, 0, "{}", output.stderr);
+    }
+    write(hub, "token", old, json!({}));
+    write(hub, "token", "eso-0002", json!({}));
+    assert_eq!(rows(&hub.json("trace token", 0)["uncheckedHolders"], &["object"]), names);
+    assert_eq!(
+        locations(hub, old),
+        Vec::from_iter(names.iter().map(|it| format!(r#"{it} ["{applied}","spec"]"#)))
+    );
+    names[..4].iter().for_each(|name| drop(spoke.kubectl(&format!("delete {name}"))));
+    let waiting = hub.wait("token", &names[4]);
+    // The value stays in kubectl's annotation.
+    spoke.kubectl(&format!(r#"patch {} --type=merge -p {{"spec":{{"headers":null}}}}"#, names[4]));
+    waiting.passes();
+    assert_eq!(locations(hub, old), [format!(r#"{} ["{applied}"]"#, names[4])]);
+}
+
+fn in_the_history_of_a_fake_source(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let entry = |key: &str, version: &str, value: &str| json!({"key": key, "version": version, "value": json!({"a": value}).to_string()});
+    let backend = |key: &str| {
+        store(
+            hub,
+            "own",
+            json!({"fake": {"data": [entry(key, "1", "faked-001"), entry("own", "", "faked-002")]}}),
+        );
+    };
+    backend("another");
+    synced(hub, "faked", "own", "own", "faked-001");
+    write(hub, "faked", "faked-002", json!({}));
+    let waiting = hub.wait("faked", "ClusterSecretStore.external-secrets.io/own may hold an old value");
+    backend("own");
+    waiting.passes();
+}
+
+fn deleted_while_it_is_required_or_written(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    define(hub, "bitnami.com", "SealedSecret");
+    spoke.apply(
+        &json!({"apiVersion": "bitnami.com/v1", "kind": "SealedSecret", "metadata": {"name": "sealed"}}),
+    );
+    let mut pod = variable(&["needed"], "a");
+    pod["restartPolicy"] = "Never".into();
+    spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "needed"},
+        "spec": {"schedule": "@yearly", "jobTemplate": {"spec": {"template": {"spec": pod}}}}}));
+    synced(spoke, "written", "elsewhere", "written", "written-001");
+    for (name, kind, obstacle) in [
+        ("needed", "cronjob", "secret spoke/needed does not exist"),
+        ("written", "externalsecret", "secret spoke/written does not exist"),
+        ("sealed", "sealedsecret", "SealedSecret.bitnami.com/sealed still names it"),
+    ] {
+        for (ns, version) in [(spoke, 1), (hub, 1), (hub, 2)] {
+            write(ns, name, &format!("{name}-00{version}"), json!({}));
+        }
+        let waiting = hub.wait(name, "an old value is in key a");
+        spoke.kubectl(&format!("delete secret {name}"));
+        waiting.shows(obstacle);
+        spoke.kubectl(&format!("delete {kind} {name}"));
+        waiting.passes();
+    }
+}
+
+fn with_a_file_that_hides_the_value(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    write(hub, "hidden", "hidden-001", json!({}));
+    write(hub, "hidden", "hidden-002", json!({}));
+    write(hub, "beside", "1", json!({}));
+    let right = file_with("hidden-001");
+    for (names, text, is_found) in [
+        ("hidden", "hidden-001\n", true),
+        ("beside hidden", "hidden-001\n", true),
+        ("hidden", "hidden-001%\n", false),
+        ("hidden", "map[a:aGlkZGVuLTAwMQ==]", false),
+        ("beside hidden", "DATABASE_CRED=hidden-001\nUSER=app\n", false),
+    ] {
+        let file = file_with(text);
+        let flags = [&right, &file].map(|it| format!("--old-value-file {}", it.path().display())).join(" ");
+        let report = hub.expect(&format!("trace {names} --wait {flags}"), 0, &[]);
+        let last = report.lines().last().expect("a line");
+        assert_eq!(last.contains("the given old value was found nowhere"), !is_found, "{text}: {report}");
+    }
+}
+
+fn in_an_old_replica_set(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "undone", "undone-001", json!({}));
+    write(hub, "undone", "undone-002", json!({}));
+    let labels = json!({"app": "undone"});
+    spoke.apply(&json!({"apiVersion": "apps/v1", "kind": "ReplicaSet",
+        "metadata": {"name": "undone-1", "ownerReferences": owned_by("apps/v1", "Deployment", "undone")},
+        "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels},
+            "spec": {"containers": [{"name": "c", "image": "app", "args": ["undone-001"]}]}}}}));
+    hub.expect("trace undone --wait", 0, &[]);
+    assert_eq!(locations(hub, "undone-001"), [r#"ReplicaSet/undone-1 ["c/args"]"#]);
 }

@@ -126,6 +126,7 @@ fn the_monitors_gauges_equal_trace_through_a_rotation_and_an_outage() {
     let monitor = Monitor::start(&ns, &[]);
     a_rotation(&ns, &monitor);
     other_problems(&ns, &monitor);
+    a_lagging_mirror(&Namespace { name: "kube-node-lease", shares_values: false, ..ns.clone() }, &monitor);
     metadata_only(&ns);
     a_forbidden_watch(&ns);
     assert_eq!(Namespace { name: "misspelt", ..ns }.run("monitor --metrics-addr=0 --healthz-addr=0").code, 3);
@@ -188,6 +189,21 @@ fn other_problems(ns: &Namespace<'_>, monitor: &Monitor) {
         "metadata": {"name": "tls"}, "stringData": {"tls.crt": certificate.pem()}}));
     monitor.await_agreement(ns, "expiring_certificates{namespace=kube-public}");
     monitor.await_agreement(ns, "secret_sync_problem{namespace=default,secret=synced,reason=failed}");
+}
+
+/// Only a trace by name compares it with its source.
+fn a_lagging_mirror(ns: &Namespace<'_>, monitor: &Monitor) {
+    let reflects = json!({"reflector.v1.k8s.emberstack.com/reflects": format!("{}/origin", ns.name)});
+    for (name, annotations, value) in [("origin", json!({}), "2"), ("mirror", reflects, "1")] {
+        ns.apply(&json!({"apiVersion": "v1", "kind": "Secret",
+            "metadata": {"name": name, "annotations": annotations}, "stringData": {"a": value}}));
+    }
+    let current = format!("secrets{{namespace={},verdict=current}}", ns.name);
+    until("both Secrets", || (monitor.series().get(&current) == Some(&2)).then_some(()));
+    monitor.await_agreement(ns, &current);
+    ns.expect("trace --all", 0, &["2 current. Not checked:", "copies"]);
+    ns.expect("trace mirror", 1, &["which differs in key a"]);
+    ns.expect("trace origin", 1, &["it lacks the current value of key a"]);
 }
 
 fn metadata_only(ns: &Namespace<'_>) {

@@ -34,6 +34,9 @@ pub struct Record {
     /// Whether a periodic refresh was going to replace the values.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rotates: bool,
+    /// Whether an edit has stopped that periodic refresh since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
 }
 
 impl Record {

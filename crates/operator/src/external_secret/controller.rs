@@ -89,6 +89,13 @@ impl Memory {
         }
     }
 
+    /// Whether the provenance annotation had a running interval when it was last seen.
+    pub(super) fn saw_interval(&self) -> bool {
+        let record =
+            self.provenance.as_deref().and_then(|text| serde_json::from_str::<Provenance>(text).ok());
+        record.is_some_and(|record| record.has_interval())
+    }
+
     /// `secret` with the annotation that it has lost, as with `kubectl replace`, if it still has the generated values.
     pub(super) fn with_provenance(&self, owner: &ExternalSecret, spec: &Spec, secret: Secret) -> Secret {
         let name = provenance::annotation(owner);
@@ -192,6 +199,7 @@ impl Controller {
             self.patch_metadata(object, None).await?;
             Box::pin(self.anchor(object)).await?;
             Box::pin(self.end_restore(object)).await?;
+            Box::pin(self.suspend_interval(object)).await?;
         }
         Ok(outcome)
     }

@@ -189,17 +189,34 @@ impl Provenance {
         }
     }
 
-    /// Whether its values were meant to last, and `spec` replaces them periodically.
+    /// Whether no interval runs for its values, and `spec` replaces them periodically.
     pub(crate) fn gets_interval(&self, spec: &Spec) -> bool {
-        !self.rotates && rotates(spec)
+        !self.has_interval() && rotates(spec)
+    }
+
+    pub(crate) fn has_interval(&self) -> bool {
+        self.rotates && !self.suspended
+    }
+
+    /// Notes in the record of `owner` in `secret` that its interval has stopped. Returns whether it was running.
+    pub(crate) fn suspend_interval(owner: &ExternalSecret, secret: &mut Secret) -> bool {
+        let Some(mut record) = Self::of(secret, owner).filter(Self::has_interval) else { return false };
+        record.0.suspended = true;
+        record.annotate(owner, secret);
+        true
     }
 
     /// Makes the record of `owner` in `secret` count the interval of `spec` from `time`.
     pub(crate) fn start_interval(owner: &ExternalSecret, spec: &Spec, time: Timestamp, secret: &mut Secret) {
         let Some(Self(mut record)) = Self::of(secret, owner) else { return };
         spec.digest.as_deref().unwrap_or_default().clone_into(&mut record.spec);
-        (record.version, record.time, record.rotates) = (owner.current(), time.to_string(), true);
-        let text = serde_json::to_string(&record).unwrap_or_default();
+        (record.version, record.time) = (owner.current(), time.to_string());
+        (record.rotates, record.suspended) = (true, false);
+        Self(record).annotate(owner, secret);
+    }
+
+    fn annotate(&self, owner: &ExternalSecret, secret: &mut Secret) {
+        let text = serde_json::to_string(self).unwrap_or_default();
         secret.metadata.annotations.get_or_insert_default().insert(annotation(owner), text);
     }
 

@@ -4,6 +4,7 @@
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_resolver::managed;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
@@ -24,7 +25,7 @@ pub(super) struct Evidence {
     record: Option<Provenance>,
     /// The time of the refresh that the status lacks.
     pub(super) completed: Option<Timestamp>,
-    /// Whether an edit has set the first interval, which then counts from `completed`.
+    /// Whether an edit has started or resumed the interval, which then counts from `completed`.
     starts_interval: bool,
     /// Whether generated values that are still there must stay.
     keeps_values: bool,
@@ -133,6 +134,25 @@ impl Controller {
             return failed(Ending::SweepFailed, error.message);
         }
         End::written(&key.name)
+    }
+
+    /// Records that an edit has stopped the periodic refresh. Otherwise the values would seem overdue to the edit
+    /// that resumes it.
+    pub(super) async fn suspend_interval(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        let is_stopped = |spec: &Spec| {
+            !spec.is_periodic() && spec.has_generators() && spec.target.creation != CreationPolicy::None
+        };
+        if !object.spec.as_deref().is_ok_and(is_stopped) || !self.remember(object, |it| it.saw_interval()) {
+            return Ok(());
+        }
+        let (api, key) = (&self.shared.api, object.target());
+        let Some(mut secret) = api.get::<Secret>(&SECRETS, &key).await? else { return Ok(()) };
+        if Provenance::suspend_interval(object, &mut secret) {
+            let manager = managed::field_manager(object, Some(&secret));
+            let _: Secret = api.update(&SECRETS, &key, &secret, &manager).await?;
+        }
+        self.remember(object, |memory| memory.saw_provenance(object, &secret));
+        Ok(())
     }
 }
 

@@ -612,3 +612,29 @@ async fn an_interval_replaces_no_lasting_password_without_the_annotation() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn an_interval_that_was_suspended_counts_from_the_edit_that_resumes_it() {
+    for (field, off, on) in [
+        ("refreshInterval", "0s", "1h"),
+        ("refreshPolicy", "OnChange", "Periodic"),
+        ("refreshPolicy", "CreatedOnce", "Periodic"),
+    ] {
+        for creation in ["Owner", "Orphan", "CreateOrMerge"] {
+            let (world, tokens) = setting();
+            let object = with(generated("Token", "t", "1h"), "target", json!({"creationPolicy": creation}));
+            world.api.put(ES, "ns", "es", object);
+            let operator = world.start("first", |_| {}).await;
+            world.api.edit(ES, "ns", "es", |es| es["spec"][field] = off.into());
+            world.pass(seconds(9000)).await;
+            operator.end().await;
+            world.api.edit(ES, "ns", "es", |es| es["spec"][field] = on.into());
+            let operator = world.start("second", |_| {}).await;
+            world.pass(seconds(3000)).await;
+            assert_eq!(tokens.0.lock().issued, 1, "{off} {creation}");
+            world.pass(seconds(700)).await;
+            assert_eq!(tokens.0.lock().issued, 2, "{off} {creation}");
+            operator.end().await;
+        }
+    }
+}

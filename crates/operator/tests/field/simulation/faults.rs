@@ -20,6 +20,7 @@ pub(super) enum Mistake {
     SkipsInspection,
     LosesReceipts,
     ComparesStoreNames,
+    LosesVersions,
 }
 
 #[derive(Default)]

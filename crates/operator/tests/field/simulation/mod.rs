@@ -54,6 +54,7 @@ fn planted_mistakes_are_caught() {
         (Mistake::SkipsInspection, 0, "a foreign value was"),
         (Mistake::LosesReceipts, 6, "was never cleaned up"),
         (Mistake::ComparesStoreNames, 2, "a wanted value was deleted"),
+        (Mistake::LosesVersions, 0, "was never cleaned up"),
     ] {
         let caught = (first..first + 200)
             .any(|seed| run(seed, Some(mistake)).is_err_and(|found| found.contains(expected)));

@@ -26,6 +26,7 @@ const UNVERSIONED: &str = "other";
 /// The key that a PushSecret in another cluster has written. It is foreign, but has the marker.
 pub(super) const ELSEWHERE: &str = "elsewhere";
 
+#[derive(Default)]
 pub(super) struct Cell {
     pub(super) value: String,
     pub(super) foreign: bool,
@@ -33,13 +34,22 @@ pub(super) struct Cell {
     pub(super) doubtful: bool,
     /// Whether it is a whole value of which a property was wanted. It then stays, as the rest of a shared secret.
     pub(super) shared: bool,
+    /// Whether a push that writes only once may have written it or found it equal.
+    pub(super) seeded: bool,
+    /// Whether nothing kept that push from recording its version.
+    pub(super) versioned: bool,
+    /// Present if it was seeded, lacked a version and differed from the source when it was last inspected, as it is
+    /// before a deletion. It then stays. The number is how many tokens had been issued by then.
+    pub(super) unproven: Option<usize>,
 }
 
 #[derive(Default)]
 pub(super) struct Outside {
     pub(super) cells: BTreeMap<Address, Cell>,
-    /// The addresses that had a record of a value that is written once, but not its version. Such a value may stay.
-    pub(super) unproven: BTreeSet<Address>,
+    /// What the PushSecrets want under IfNotExists, in any spec that the operator may be acting on.
+    pub(super) wanted_once: Vec<Address>,
+    /// The cells that were seeded in a backend with versions since this was last cleared.
+    pub(super) seeded: Vec<Address>,
     /// The values by property of each remote secret, in each state that a reader has seen.
     versions: BTreeMap<Address, Vec<Json>>,
     /// The cells that were created since this was last cleared.
@@ -56,6 +66,23 @@ pub(super) struct Outside {
 }
 
 impl Outside {
+    fn seed(&mut self, address: &Address) {
+        let cell = self.cells.get_mut(address).filter(|cell| !cell.seeded);
+        if let Some(cell) = cell.filter(|_| self.wanted_once.contains(address)) {
+            cell.seeded = true;
+            self.seeded.extend((address.backend != UNVERSIONED).then(|| address.clone()));
+        }
+    }
+
+    fn compare(&mut self, address: &Address, source: &str) {
+        let Some(cell) = self.cells.get_mut(address) else { return };
+        let differs = cell.value != source;
+        cell.unproven = (cell.seeded && !cell.versioned && differs).then_some(self.issued.len());
+        if !differs {
+            self.seed(address);
+        }
+    }
+
     fn remove(&mut self, address: &Address, verb: &str) -> Vec<Address> {
         let removed: Vec<_> = self.cells.extract_if(.., |other, _| other.overlaps(address)).collect();
         if removed.iter().any(|(_, cell)| cell.foreign) {
@@ -177,7 +204,8 @@ fn text(push: &Push<'_>) -> Option<String> {
 #[async_trait]
 impl SecretWriter for Client {
     fn version_prefix(&self) -> Option<&'static str> {
-        (self.backend != UNVERSIONED).then_some("")
+        (self.backend != UNVERSIONED && self.services.link.mistake != Some(Mistake::LosesVersions))
+            .then_some("")
     }
 
     async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {
@@ -190,7 +218,9 @@ impl SecretWriter for Client {
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
         let address = self.locate(push.remote);
+        let source = data(&self.services.api.get(SECRETS, "ns", "source").unwrap());
         let inspect = |outside: &mut Outside| {
+            outside.compare(&address, &source["value"]);
             let cells: Vec<_> = outside.cells.iter().filter(|(other, _)| other.overlaps(&address)).collect();
             let equal = cells
                 .iter()
@@ -217,10 +247,9 @@ impl SecretWriter for Client {
             if outside.remove(&address, "overwritten") != [address.clone()] {
                 outside.created.push(address.clone());
             }
-            outside.cells.insert(
-                address.clone(),
-                Cell { value: text(push).unwrap(), foreign: false, doubtful, shared },
-            );
+            let cell = Cell { value: text(push).unwrap(), doubtful, shared, ..Cell::default() };
+            outside.cells.insert(address.clone(), cell);
+            outside.seed(&address);
         };
         self.services.call(&self.backend, write).await
     }

@@ -75,8 +75,7 @@ impl Run {
         for (name, backend) in BACKENDS {
             world.api.put(STORES, "ns", name, json!({"spec": {"provider": {backend: {"name": name}}}}));
             for (key, part) in [("theirs", ""), (ELSEWHERE, ""), ("shared", "theirs")] {
-                let cell =
-                    Cell { value: "by hand".to_owned(), foreign: true, doubtful: false, shared: false };
+                let cell = Cell { value: "by hand".to_owned(), foreign: true, ..Cell::default() };
                 outside.cells.insert(Address::new(backend, key, part), cell);
             }
         }
@@ -222,7 +221,12 @@ impl Run {
 
     /// The addresses in the specs of the PushSecrets that are not being deleted.
     fn wanted(&self) -> Vec<Address> {
-        let pushes = self.world.api.all(PUSHES);
+        self.wanted_under(&["Replace", "IfNotExists"])
+    }
+
+    fn wanted_under(&self, policies: &[&str]) -> Vec<Address> {
+        let mut pushes = self.world.api.all(PUSHES);
+        pushes.retain(|object| policies.iter().any(|policy| object["spec"]["updatePolicy"] == *policy));
         let alive = pushes.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_null());
         let addresses = alive.flat_map(|object| {
             let remote = &object["spec"]["data"][0]["match"]["remoteRef"];
@@ -240,8 +244,8 @@ impl Run {
         addresses.collect()
     }
 
-    /// The addresses of the records that pass `test`. They lag behind the spec while pushes fail.
-    fn recorded(&self, test: impl Fn(&Json) -> bool) -> Vec<Address> {
+    /// The addresses that the status of a PushSecret still wants. It lags behind the spec while pushes fail.
+    fn recorded(&self) -> Vec<Address> {
         let members =
             |json: &Json| Vec::from_iter(json.as_object().into_iter().flatten().map(|it| it.1.clone()));
         let pushes = self.world.api.all(PUSHES);
@@ -250,15 +254,13 @@ impl Run {
             .flat_map(|store| members(&store))
             .flat_map(|entry| entry["metadata"]["coffer.dev/receipts"].as_array().unwrap().clone());
         records
-            .filter(test)
+            .filter(|record| record["stale"].is_null())
             .map(|record| serde_json::from_value(record["address"].clone()).unwrap())
             .collect()
     }
 
-    fn note_values_that_may_stay(&self) {
-        self.services.outside.lock().unproven.extend(self.recorded(|record| record["version"] == ""));
-        let current = self.recorded(|record| record["stale"].is_null());
-        for address in self.wanted().into_iter().chain(current).filter(|it| !it.part.is_empty()) {
+    fn note_shared_values(&self) {
+        for address in self.wanted().into_iter().chain(self.recorded()).filter(|it| !it.part.is_empty()) {
             let whole = Address::new(&address.backend, &address.object, "");
             self.services.outside.lock().cells.entry(whole).and_modify(|cell| cell.shared = true);
         }
@@ -297,13 +299,15 @@ impl Run {
     async fn pass(&mut self, time: u64) -> Result<(), String> {
         self.history.push(format!("{time} s"));
         self.services.outside.lock().wanted = if self.lags { Vec::new() } else { self.wanted() };
+        let once = self.wanted_under(&["IfNotExists"]);
+        self.services.outside.lock().wanted_once.extend(once.clone());
         for time in [0, time] {
             if self.operator.is_none() {
                 self.start().await;
             }
-            self.note_values_that_may_stay();
+            self.note_shared_values();
             self.world.pass_collecting(seconds(time)).await;
-            self.note_values_that_may_stay();
+            self.note_shared_values();
             crate::role::check(&self.world.api.take())?;
             if self.services.link.weather.lock().killed {
                 self.operator.take().unwrap().kill().await;
@@ -311,6 +315,9 @@ impl Run {
                 self.history.push("killed".to_owned());
             }
             self.check()?;
+        }
+        if !self.lags {
+            self.services.outside.lock().wanted_once = once;
         }
         Ok(())
     }
@@ -323,6 +330,9 @@ impl Run {
             if let Some(cell) = outside.cells.get_mut(&address) {
                 cell.doubtful = disturbed && address.backend != MARKED;
             }
+        }
+        for address in std::mem::take(&mut outside.seeded) {
+            outside.cells.entry(address).and_modify(|cell| cell.versioned = !disturbed);
         }
         let states = self.world.api.all(STATES);
         let issued = &outside.issued[std::mem::replace(&mut self.issued, outside.issued.len())..];
@@ -392,17 +402,28 @@ impl Run {
         }
         self.pass(CALM).await?;
         let outside = self.services.outside.lock();
-        // The records of a PushSecret stay while a store may have one of its tokens.
-        let is_left = outside.cells.values().any(|cell| cell.doubtful && cell.value.starts_with("token-"))
-            || outside.unproven.iter().any(|at| ["t0", "t1"].contains(&at.object.as_str()));
         let states = self.world.api.all(STATES);
-        let (kept, stuck): (Vec<_>, Vec<_>) = states
-            .into_iter()
-            .partition(|state| is_left && state["metadata"]["ownerReferences"][0]["kind"] == "PushSecret");
-        let objects = [self.world.api.all(ES), self.world.api.all(PUSHES), stuck].concat();
-        let cells = outside.cells.iter().filter(|(at, cell)| {
-            !cell.foreign && !cell.doubtful && !cell.shared && !outside.unproven.contains(at)
+        let owner = |token: &str| {
+            let state = states.iter().find(|state| state["spec"]["state"] == token)?;
+            Some(&state["metadata"]["ownerReferences"][0]).filter(|owner| owner["kind"] == "PushSecret")
+        };
+        // A PushSecret does not record which of its tokens is where, so it keeps those that a value may be.
+        let may_be_in = |cell: &Cell, token: &str| match cell.unproven {
+            _ if cell.doubtful => cell.value.starts_with("token-"),
+            Some(issued) => {
+                owner(&cell.value) == owner(token) && outside.issued[..issued].iter().any(|it| it == token)
+            }
+            None => false,
+        };
+        let (kept, stuck): (Vec<_>, Vec<_>) = states.iter().cloned().partition(|state| {
+            let token = state["spec"]["state"].as_str().unwrap_or_default();
+            owner(token).is_some() && outside.cells.values().any(|cell| may_be_in(cell, token))
         });
+        let objects = [self.world.api.all(ES), self.world.api.all(PUSHES), stuck].concat();
+        let cells = outside
+            .cells
+            .iter()
+            .filter(|(_, cell)| !cell.foreign && !cell.doubtful && !cell.shared && cell.unproven.is_none());
         let tokens = outside
             .live
             .difference(&outside.doubtful)

@@ -31,16 +31,14 @@ pub(super) async fn obstacle(
         return Ok(Some(format!("the source has no data, so {id} keeps its value")));
     } else if !write.entry.route.secret_key.is_empty() {
         "the new value is empty".to_owned()
-    } else if let Some(stored) = remote.members(&write.entry).await? {
+    } else {
+        // A store that returns no keys may not keep this one at all, as a certificate store drops `ca.crt`.
+        let stored = remote.members(&write.entry).await?.unwrap_or_default();
         // The kubernetes provider returns the members of a property as JSON.
         let is_filled =
             |key: &&String| stored.get(*key).is_some_and(|it| !matches!(it.expose(), b"" | b"\"\""));
         let Some(key) = empty_keys(write).find(is_filled) else { return Ok(None) };
         format!("the new value of its key {key} is empty")
-    } else if is_proven {
-        "a new value is empty, and the store does not return the keys that it has".to_owned()
-    } else {
-        return Ok(None);
     };
     Ok(Some(format!("{cause}, so {id} keeps its value; to erase it, set {ADOPT}: \"true\"")))
 }

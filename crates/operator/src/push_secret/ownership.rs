@@ -211,7 +211,8 @@ pub(super) enum Reason {
     #[error("a PushSecret in another namespace wants the address, but has not been able to push to it")]
     Contested,
     #[error(
-        "another PushSecret wants the address, but its source may return; remove the entry to pass it on"
+        "another PushSecret wants the address, but its source may return; to pass it on, delete this PushSecret, or \
+         restore the source and remove the entry"
     )]
     SourceMayReturn,
     #[error("its marker was removed")]

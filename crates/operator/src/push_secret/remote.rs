@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
-    Address, Capabilities, Destination, Document, Found, Leftover, Provider, ProviderError, Push, PushRef,
-    Receipt, RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
+    Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt,
+    RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
 };
 use coffer_resolver::stores::Writable;
 use serde_json::Value as Json;
@@ -129,18 +129,16 @@ impl Remote {
     pub(super) async fn members(&self, entry: &Entry) -> Result<Option<SecretMap>, String> {
         let Some(reader) = self.reader(entry).await? else { return Ok(None) };
         let remote = reference(entry, String::new());
-        let document = self.fetch(&*reader, &remote).await?;
-        Ok(document.and_then(|document| reader.map(&document, &remote)).ok())
+        Ok(self.read(reader.get_secret_map(&remote)).await?.ok())
     }
 
     /// The inner error is lasting, like that of a version that was disabled.
-    async fn fetch(
+    async fn read<T>(
         &self,
-        reader: &dyn SecretsClient,
-        from: &RemoteRef,
-    ) -> Result<Result<Document, ProviderError>, String> {
+        call: impl Future<Output = Result<T, ProviderError>>,
+    ) -> Result<Result<T, ProviderError>, String> {
         self.check()?;
-        match until(&self.stop, reader.fetch(&from.remote)).await? {
+        match until(&self.stop, call).await? {
             Err(error) if !matches!(error, ProviderError::Retryable(_)) => Ok(Err(error)),
             result => {
                 self.count(result).map(Ok).map_err(|error| format!("could not read the value: {error}"))
@@ -170,7 +168,7 @@ impl Remote {
         };
         let read = async |version: String| {
             let remote = reference(entry, version);
-            let document = self.fetch(&*reader, &remote).await?;
+            let document = self.read(reader.fetch(&remote.remote)).await?;
             Ok::<_, String>(document.map(|it| (it.version.clone(), reader.value(&it, &remote).ok())))
         };
         let value = match read(String::new()).await? {

@@ -165,7 +165,7 @@ impl<'a> Review<'a> {
             Fate::Forget => return Ok(Verdict::Forget),
             Fate::Leave(reason) => return Ok(Verdict::Leave(reason)),
             Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
-            Fate::Wanted(_) if source_may_return(survey, record) => {
+            Fate::Wanted(_) if self.source_may_return(survey, record, routes) => {
                 return Ok(hold(survey, record, Reason::SourceMayReturn));
             }
             Fate::Wanted(index) if is_refused(&others[index - own]) => {
@@ -218,12 +218,23 @@ impl<'a> Review<'a> {
         if !survey.object.seeds() || !survey.is_pushing {
             return false;
         }
-        let has_key = |source: &SourceSecret| {
-            Write::new(&record.entry, &source.data).is_ok_and(|it| it.check_key().is_ok())
-        };
         survey.object.origin.is_some()
-            || self.sources.iter().any(has_key)
-                && self.inspect(remote, record).await.map_or(true, ownership::differs)
+            || self.has_key(record) && self.inspect(remote, record).await.map_or(true, ownership::differs)
+    }
+
+    /// Whether `record` is stale only because its source or a key of that is missing, as while it is created again.
+    fn source_may_return(&self, survey: &Survey<'_>, record: &Record, routes: &Routes) -> bool {
+        let (object, input) = (survey.object, record.input.as_ref());
+        let is_missing = !survey.is_pushing
+            || object.selects_by_label() && input.is_none_or(|it| !survey.versions.contains_key(&it.secret));
+        let is_unedited = input.is_some_and(|it| it.generation == object.meta.generation);
+        !survey.is_ending && (is_missing || is_unedited && !self.has_key(record)) && is_routed(survey, routes)
+    }
+
+    /// Whether a source has a value for the entry of `record`.
+    fn has_key(&self, record: &Record) -> bool {
+        let mut writes = self.sources.iter().flat_map(|source| Write::new(&record.entry, &source.data));
+        writes.any(|write| write.check_key().is_ok())
     }
 
     /// What other PushSecrets want of remote objects with the name of that at `location`.
@@ -273,13 +284,11 @@ async fn predict<T>(
     if budget.exceeded() == Some(Limit::Wait) { Err(Limit::Wait.into()) } else { result }
 }
 
-/// Whether `record` is stale only because its source or a key of that is missing, as while it is created again.
-fn source_may_return(survey: &Survey<'_>, record: &Record) -> bool {
-    let (object, input) = (survey.object, record.input.as_ref());
-    let is_missing =
-        object.selects_by_label() && input.is_none_or(|it| !survey.versions.contains_key(&it.secret));
-    let is_unedited = input.is_some_and(|it| it.generation == object.meta.generation);
-    !survey.is_ending && (!survey.is_pushing || is_missing || is_unedited)
+/// Whether a store that the spec selects may still be among `routes`.
+fn is_routed(survey: &Survey<'_>, routes: &Routes) -> bool {
+    let Ok(routes) = routes else { return true };
+    let mut selected = survey.object.spec.iter().flat_map(|spec| survey.stores(spec).0);
+    selected.any(|store| routes.iter().any(|remote| remote.id == store_id(&store.key)))
 }
 
 fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coffer_providers::contract::SourceSecret;
+use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
 
 use super::entries::Write;
 use super::ledger::{Location, Record};
-use super::ownership::differs;
 use super::remote::Remote;
 use super::seed::Seed;
 use super::survey::Survey;
@@ -33,7 +32,7 @@ fn is_fresh(left: i64, now: Timestamp) -> bool {
     now.as_second().abs_diff(left) < LIFETIME.as_secs()
 }
 
-/// Takes the receipt for `location` from the shelf, and restores it unless the value may have become someone else's.
+/// Takes the receipt for `location` from the shelf, and restores it if the store shows that the value is still ours.
 pub(super) async fn resume(
     survey: &mut Survey<'_>,
     cache: &Informer<PushSecret>,
@@ -46,7 +45,7 @@ pub(super) async fn resume(
     if is_needed
         && is_fresh(left, survey.view.clock.now())
         && conflict::held(cache, survey.object, location).is_none()
-        && !may_be_replaced(survey, remote, (source, write), &record).await?
+        && is_ours(survey, remote, (source, write), &record).await?
     {
         survey.ledger.put(Record { store: remote.id.clone(), ..record });
     }
@@ -54,21 +53,27 @@ pub(super) async fn resume(
     Ok(())
 }
 
-async fn may_be_replaced(
+/// Nothing kept others from the address meanwhile, so the receipt alone proves nothing.
+async fn is_ours(
     survey: &Survey<'_>,
     remote: &Remote,
     (source, write): (&SourceSecret, &Write<'_>),
     record: &Record,
 ) -> Result<bool, String> {
-    // Such a push overwrites nothing, and its deletion checks the version.
-    if survey.object.seeds() || !differs(remote.inspect(source, write).await?) {
-        return Ok(false);
+    let found = remote.inspect(source, write).await?;
+    if matches!(found, Found::Absent | Found::Equal | Found::Marked { equal: true }) {
+        return Ok(true);
     }
     if let Some(version) = &record.version {
-        return Ok(remote.compare(&record.entry, version).await? != Seed::Ours);
+        let seed = remote.compare(&record.entry, version).await?;
+        // A push that overwrites nothing may go by the marker, and its deletion checks the version again.
+        if seed != Seed::Unknown || !survey.object.seeds() {
+            return Ok(seed == Seed::Ours);
+        }
     }
+    // An edit in the store can keep the marker.
     let now = survey.input(source);
-    let has_same_source =
-        record.input.as_ref().is_some_and(|it| (&it.secret, &it.version) == (&now.secret, &now.version));
-    Ok(has_same_source && !now.secret.is_empty())
+    let is_edited = !now.secret.is_empty()
+        && record.input.as_ref().is_some_and(|it| (&it.secret, &it.version) == (&now.secret, &now.version));
+    Ok(matches!(found, Found::Marked { .. }) && !is_edited)
 }

@@ -523,3 +523,23 @@ async fn a_whole_push_empties_a_key_only_with_the_annotation() {
         assert!(!test.backends.shown().contains("filled"), "{data}");
     }
 }
+
+#[tokio::test]
+async fn an_empty_key_holds_up_a_whole_push_only_if_the_store_shows_a_value_for_it() {
+    for (keys, is_protected) in [("never", false), ("separately", true)] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"keys": keys, "marker": true}));
+        test.source("");
+        test.start().await;
+        test.apply("p", push_secret(&[">k"])).await;
+        let renew = |secret: &mut Json| secret["data"]["b"] = crate::world::encode("renewed").into();
+        test.world.api.edit(SECRETS, "ns", "source", renew);
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), "main/k#a= main/k#b=renewed", "{keys}");
+        for value in ["filled", ""] {
+            test.source(value);
+            test.world.pass(seconds(60)).await;
+        }
+        assert_eq!(test.backends.shown().contains("filled"), is_protected, "{keys}");
+    }
+}

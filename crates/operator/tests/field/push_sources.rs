@@ -549,7 +549,7 @@ async fn a_source_that_is_created_again_keeps_its_address_from_a_blocked_neighbo
         }
         test.world.pass(seconds(4000)).await;
         assert_eq!(value(), "1", "{is_partial}");
-        test.expect_event("p", "its source may return");
+        test.expect_event("p", "its source may return; to pass it on, delete this PushSecret");
         test.source("rotated");
         test.world.pass(seconds(60)).await;
         test.expect_message("p", "synced successfully");
@@ -557,5 +557,40 @@ async fn a_source_that_is_created_again_keeps_its_address_from_a_blocked_neighbo
         test.delete("p").await;
         test.world.pass(seconds(60)).await;
         assert_eq!(value(), "staging");
+    }
+}
+
+#[tokio::test]
+async fn an_address_passes_to_a_neighbour_when_its_store_is_repointed_or_deselected() {
+    for (backend, label, has_source) in
+        [("moved", "yes", true), ("main", "no", true), ("moved", "yes", false)]
+    {
+        let test = Pushing::new();
+        let api = &test.world.api;
+        let store = |name: &str, backend: &str, label: &str| {
+            let spec = json!({"provider": {"memory": {"backend": backend}}});
+            api.put(
+                crate::world::STORES,
+                "ns",
+                name,
+                json!({"metadata": {"labels": {"push": label}}, "spec": spec}),
+            );
+        };
+        store("t", "main", "yes");
+        store("u", "other", "yes");
+        test.start().await;
+        let selected = json!([{"labelSelector": {"matchLabels": {"push": "yes"}}}]);
+        test.apply("p", with(push_secret(&["a>k"]), "secretStoreRefs", selected)).await;
+        test.apply("q", push_secret(&["b>k"])).await;
+        test.expect_message("q", "holds a different value from PushSecret p");
+        if !has_source {
+            api.put(SECRETS, "ns", "own", json!({"data": {"b": encode("2")}}));
+            test.edit("q", "selector", json!({"secret": {"name": "own"}})).await;
+            api.delete_object(SECRETS, "ns", "source");
+        }
+        store("t", backend, label);
+        test.world.pass(seconds(4000)).await;
+        assert!(test.backends.shown().starts_with("main/k=2"), "{backend} {label} {has_source}");
+        test.expect_message("q", "synced successfully");
     }
 }

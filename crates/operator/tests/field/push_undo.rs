@@ -10,10 +10,10 @@ use crate::writable::{Fault, Verb};
 async fn mistyped(object: Json) -> Pushing {
     let test = Pushing::new();
     test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
-    test.store("s", json!({"versions": "all"}));
+    test.store("s", json!({"versions": "all", "marker": true}));
     let (_, operator) = test.start().await;
     test.apply("p", object).await;
-    test.store("s", json!({"versions": "all", "backend": "typo"}));
+    test.store("s", json!({"versions": "all", "marker": true, "backend": "typo"}));
     test.world.pass(seconds(60)).await;
     operator.abort();
     test.start().await;
@@ -21,7 +21,7 @@ async fn mistyped(object: Json) -> Pushing {
 }
 
 async fn undo(test: &Pushing) {
-    test.store("s", json!({"versions": "all"}));
+    test.store("s", json!({"versions": "all", "marker": true}));
     test.world.pass(seconds(60)).await;
 }
 
@@ -48,6 +48,7 @@ async fn a_receipt_returns_when_a_typo_in_the_store_is_undone() {
 async fn a_receipt_returns_when_a_typo_in_the_spec_is_undone() {
     for (field, typo) in [("secretStoreRefs", json!([{"name": "t"}])), ("data", entries(&["a>typo"]))] {
         let (test, object) = (Pushing::new(), with(push_secret(&["a>k"]), "deletionPolicy", json!("None")));
+        test.store("s", json!({"marker": true}));
         test.store("t", json!({"backend": "other"}));
         test.start().await;
         test.apply("p", object.clone()).await;
@@ -69,7 +70,7 @@ async fn a_receipt_does_not_return_for_what_may_be_another_writers_value() {
         let test = mistyped(with(push_secret(&["a>k"]), "refreshInterval", json!(interval))).await;
         match case {
             "adopted" => {
-                test.store("t", json!({}));
+                test.store("t", json!({"marker": true}));
                 test.apply("q", with(push_secret(&["b>k"]), "secretStoreRefs", json!([{"name": "t"}]))).await;
                 test.adopt("q").await;
                 test.edit("q", "refreshInterval", json!("0s")).await;
@@ -88,6 +89,49 @@ async fn a_receipt_does_not_return_for_what_may_be_another_writers_value() {
             (before, "False Errored"),
             "{case}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_does_not_return_without_proof() {
+    let generator = json!({"generatorRef": {"kind": "Password", "name": "g"}});
+    let generated = with(push_secret(&[]), "selector", generator);
+    for (object, key, policy) in [
+        (push_secret(&[]), "a", "Replace"),
+        (generated, "password", "Replace"),
+        (push_secret(&[]), "a", "IfNotExists"),
+    ] {
+        let test = Pushing::new();
+        let [both, one] = [&["j", "k"][..], &["j"]].map(|remotes| {
+            remotes.iter().map(|remote| entries(&[&format!("{key}>{remote}")])[0].take()).collect::<Json>()
+        });
+        test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
+        test.start().await;
+        test.apply("p", with(with(object, "deletionPolicy", json!("None")), "data", both.clone())).await;
+        test.edit("p", "data", one).await;
+        test.backends.set("main/k", "", "theirs");
+        test.source("new");
+        test.edit("p", "updatePolicy", json!(policy)).await;
+        test.edit("p", "data", both).await;
+        test.edit("p", "updatePolicy", json!("Replace")).await;
+        assert!(test.backends.shown().ends_with("main/k=theirs"), "{key} {policy}");
+        test.expect_message("p", "coffer.dev/adopt");
+    }
+}
+
+#[tokio::test]
+async fn an_equal_value_or_version_brings_a_receipt_back_without_a_marker() {
+    for (interval, value) in [("1h", "1"), ("0s", "new")] {
+        let test = Pushing::new();
+        test.store("s", json!({"versions": "all"}));
+        test.start().await;
+        let object = with(push_secret(&["a>k"]), "deletionPolicy", json!("None"));
+        test.apply("p", with(object, "refreshInterval", json!(interval))).await;
+        test.edit("p", "data", entries(&["a>typo"])).await;
+        test.source(value);
+        test.edit("p", "data", entries(&["a>k"])).await;
+        assert_eq!(test.standings("p"), "k:created", "{interval}");
+        assert_eq!(test.backends.shown(), format!("main/k={value} main/typo=1"));
     }
 }
 

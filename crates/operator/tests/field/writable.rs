@@ -76,6 +76,7 @@ impl Backends {
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
     /// - `identities`: whether it tells a secret from an earlier one of that name.
+    /// - `keys`: "never" if it cannot return the keys of a secret, and "separately" if a document does not show them.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
     /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
@@ -246,9 +247,19 @@ impl SecretsClient for Writer {
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
-        let fields: BTreeMap<String, String> = serde_json::from_slice(self.value(document, remote)?.expose())
-            .map_err(|_| ProviderError::Config("not an object".to_owned()))?;
-        Ok(fields.into_iter().map(|(key, value)| (key, value.into())).collect())
+        if self.spec["keys"].is_string() {
+            return Err(ProviderError::Config("unsupported".to_owned()));
+        }
+        members(&self.value(document, remote)?)
+    }
+
+    async fn get_secret_map(&self, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
+        let document = self.fetch(&remote.remote).await?;
+        if self.spec["keys"] == "separately" {
+            members(&document.content)
+        } else {
+            self.map(&document, remote)
+        }
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap, ProviderError> {
@@ -258,6 +269,12 @@ impl SecretsClient for Writer {
     async fn validate(&self) -> Result<Validation, ProviderError> {
         Ok(Validation::Ready)
     }
+}
+
+fn members(object: &SecretBytes) -> Result<SecretMap, ProviderError> {
+    let fields: BTreeMap<String, String> = serde_json::from_slice(object.expose())
+        .map_err(|_| ProviderError::Config("not an object".to_owned()))?;
+    Ok(fields.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
 /// The fields that `push` writes, or `None` if its source lacks them.

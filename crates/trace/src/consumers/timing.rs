@@ -12,7 +12,7 @@
 use super::Finding;
 use crate::secret::{Period, Timeline};
 use crate::text::span;
-use crate::{Evidence, State};
+use crate::{Evidence, InputKind, State};
 
 /// Seconds by which the kubelet's read of a variable may precede the container's start, including clock skew.
 pub(super) const START_MARGIN: i64 = 5;
@@ -64,6 +64,7 @@ impl Read {
                 && pair[1].since.is_some_and(|start| self.follows(start, secret))
         });
         let event = match evidence {
+            _ if secret.kind == InputKind::ProviderClass => format!("{key} got a new version"),
             _ if !secret.keys.contains(key) => format!("key {key} was removed"),
             _ if changed == secret.created => format!("the {} was created", secret.kind),
             Evidence::ManagedFields | Evidence::History if periods.len() == 1 => {

@@ -355,7 +355,9 @@ impl Command<'_> {
                         versions.is_some_and(|(old, now)| old != now.version())
                             && progress::doubt(member, it).is_some()
                     };
-                    let outdated = member.controller.record.attempt.as_ref().filter(is_outdated);
+                    let earlier = member.controller.record.attempt.as_ref();
+                    let outdated =
+                        earlier.filter(|_| !tally.started.contains_key(*workload)).filter(is_outdated);
                     change.changed = outdated.map_or(change.changed, |it| it.started.max(change.changed));
                     member.changes.insert(input.clone(), change);
                     member.last_write = member.last_write.max(times.values().copied().max());

@@ -170,11 +170,14 @@ impl Engine {
         round
     }
 
-    fn assess<'a>(&self, members: &[Member<'a>]) -> Vec<Assessed<'a>> {
-        let lacked: BTreeSet<&Input> = members.iter().flat_map(|it| &it.stale).collect();
-        let matter = |input: &Input| self.rules.awaits_all || lacked.contains(input);
+    fn assess<'a, 'm>(&self, members: &'m [Member<'a>]) -> Vec<Assessed<'a>> {
+        let stale =
+            |it: &'m Member<'a>| it.stale.iter().map(|input| (&it.controller.object.namespace, input));
+        let lacked = BTreeSet::from_iter(members.iter().flat_map(stale));
         let assess = |member: &Member<'a>| {
             let controller = member.controller;
+            let matter =
+                |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
             let (stage, attempt) = stage::of(member, self.written(controller).attempt.as_ref(), &self.rules);
             let pending = controller.record.pending.clone().into_iter().chain(self.unwritten(controller));
             let halts = pending.filter_map(|(input, it)| Some((input, it.halt?))).collect();
@@ -213,9 +216,13 @@ impl Engine {
                 if !self.has_turn(true) {
                     return Err(later());
                 }
-                self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None))
-                    .await
-                    .map(|()| Status::Started(method == Method::Eviction))
+                let started =
+                    self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None)).await;
+                // A workload that is refused in every round would otherwise take every turn.
+                if started.as_ref().is_err_and(is_refusal) {
+                    *self.last_start.lock() = None;
+                }
+                started.map(|()| Status::Started(method == Method::Eviction))
             }
             Stage::Rolling(ref state, Some(pod)) => {
                 let proof = check(Method::Eviction).await?;
@@ -226,9 +233,7 @@ impl Engine {
         };
         match result {
             Ok(status) => Ok(status),
-            Err(error) if matches!(error.code, 400 | 401 | 403 | 405 | 422) => {
-                Err(Stage::Stuck(Hindrance::Rejected, error.message))
-            }
+            Err(error) if is_refusal(&error) => Err(Stage::Stuck(Hindrance::Rejected, error.message)),
             // The write may have happened, or somebody else's, so the workload keeps its place.
             Err(error) => Ok(Status::Retrying(error.message)),
         }
@@ -337,6 +342,10 @@ impl Engine {
         let result = self.api.create::<IgnoredAny>(&PODS, &key, "eviction", &eviction, FIELD_MANAGER).await;
         result.map(drop).map_err(|error| ApiError { message: format!("pod {}: {error}", pod.name), ..error })
     }
+}
+
+fn is_refusal(error: &ApiError) -> bool {
+    matches!(error.code, 400 | 401 | 403 | 405 | 422)
 }
 
 fn status(member: &Member<'_>, stage: &Stage<'_>, order: Order, attempt: Option<&Attempt>) -> Status {

@@ -3,16 +3,22 @@
 //! Until one of the new pods works, it counts as a restart that is under way, and it can fail as one does.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::member::Member;
 use super::progress::GRACE;
 use super::record::Attempt;
 use super::stage::Stage;
-use crate::{Input, Verdict};
+use crate::{Input, Verdict, wait};
 
-/// The stage, and the attempt that the new pods amount to. Only the inputs that `matter` are considered.
-pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Attempt)> {
+pub(super) struct Exposure {
+    /// What the new pods amount to. It is not recorded.
+    pub(super) attempt: Attempt,
+    /// Describes one that crashes. A slow one is no doubt, because drains and autoscalers often remove those.
+    pub(super) doubt: Option<String>,
+}
+
+/// Only the inputs that `matter` are considered.
+pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Exposure)> {
     let (mut inputs, mut troubled) = (BTreeSet::new(), Vec::new());
     for (input, change) in member.changes.iter().chain(&member.incidental) {
         if !matter(input) || Some(change.changed) < member.proven(input) {
@@ -20,7 +26,7 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
         }
         for pod in member.takers(input).filter(|pod| change.changed < pod.created && pod.health.has_images())
         {
-            if let Some((verdict, symptom)) = pod.health.trouble(member.now, Duration::ZERO) {
+            if let Some((verdict, symptom)) = pod.health.trouble(member.now, wait::PROBATION) {
                 inputs.insert(input.clone());
                 troubled.push((pod, verdict, symptom));
             }
@@ -31,7 +37,8 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
         troubled.into_iter().max_by_key(|(pod, verdict, _)| (*verdict, -pod.created))?;
     let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which is newer than the change: {symptom}", pod.name);
+    let doubt = (verdict == Verdict::Stale).then(|| state.clone());
     let stage =
         if pod.created + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
-    Some((stage, Attempt::new(started, member.controller.method, inputs)))
+    Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::exposure::Exposure;
 use super::halts::Recorded;
 use super::machine::{Lane, Seat};
 use super::member::Member;
@@ -14,8 +15,8 @@ use crate::Input;
 pub(super) struct Assessed<'a> {
     pub(super) stage: Stage<'a>,
     pub(super) attempt: Option<Attempt>,
-    /// Stands in for `attempt` if the change has reached new pods without a restart. It is not recorded.
-    pub(super) exposure: Option<Attempt>,
+    /// Only without an attempt.
+    pub(super) exposure: Option<Exposure>,
     /// Those of earlier rounds.
     pub(super) halts: BTreeMap<Input, Halt>,
 }
@@ -32,13 +33,15 @@ pub(super) fn seats<'s>(
         members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
     let seat =
         |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
-            let (controller, attempt) = (member.controller, attempt.as_ref().or(exposure.as_ref()));
+            let doubt = attempt.as_ref().and_then(|it| progress::doubt(member, it));
+            let (controller, exposure) = (member.controller, exposure.as_ref());
+            let attempt = attempt.as_ref().or(exposure.map(|it| &it.attempt));
             let mut seat = Seat {
                 name: controller.name(rules.spans_namespaces),
                 stage: stage.clone(),
                 wave: controller.schedule.wave.unwrap_or_default(),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
-                doubt: attempt.and_then(|it| progress::doubt(member, it)),
+                doubt: doubt.or_else(|| exposure?.doubt.clone()),
                 wants: BTreeSet::new(),
                 carries: BTreeMap::new(),
                 proven: BTreeMap::new(),

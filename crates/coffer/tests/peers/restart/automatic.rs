@@ -380,6 +380,8 @@ pub(super) fn a_new_version_in_a_csi_mount_restarts_each_workload_once(ns: &Name
     until("the watch", || (operator.metric(watch) == [" 1"]).then_some(()));
     ns.patch("secretproviderclasspodstatuses/b", &status(NEW));
     until("the restarts", || (ns.turns(start) == ["a", "b"]).then_some(()));
+    let message = until("the event", || ns.event("a", "Restarted"));
+    assert!(message.contains("secret/db got a new version (SecretProviderClass vault)"), "{message}");
     ns.settle();
     next_second();
     ns.patch("secretproviderclasspodstatuses/c", &status(NEW));

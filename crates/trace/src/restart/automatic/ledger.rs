@@ -50,7 +50,7 @@ impl Fingerprint {
 /// The versions that the CSI driver has mounted in one pod.
 pub(super) struct Mount {
     pub(super) class: String,
-    created: Option<i64>,
+    uid: Option<String>,
     versions: Arc<Fingerprint>,
 }
 
@@ -63,7 +63,7 @@ impl Mount {
         let versions = items(&status["objects"]).iter().map(|it| (string(&it["id"]), string(&it["version"])));
         Self {
             class: string(&status["secretProviderClassName"]).to_owned(),
-            created: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
+            uid: metadata.uid.clone(),
             versions: Arc::new(Fingerprint::of(metadata, versions, hasher)),
         }
     }
@@ -85,8 +85,6 @@ pub(super) struct Ledger {
     seen: BTreeMap<Key, Seen>,
     /// With the time of the deletion.
     deleted: HashMap<Key, (i64, Arc<Fingerprint>)>,
-    /// The versions to which a mount of each SecretProviderClass has last moved.
-    rotated: HashMap<Key, Arc<Fingerprint>>,
 }
 
 impl Ledger {
@@ -128,19 +126,21 @@ impl Ledger {
         true
     }
 
-    /// Returns whether an object of the class has a new version. The driver updates each pod at another time, and a
-    /// pod that only catches up is no change.
-    pub(super) fn rotate(&mut self, key: Key, old: &Mount, new: &Mount, now: i64) -> bool {
-        if old.created != new.created
-            || old.versions.keys.is_empty()
-            || old.versions.by_key() == new.versions.by_key()
-        {
-            return false;
-        }
-        let latest = self.rotated.insert(key.clone(), new.versions.clone());
-        let before =
-            latest.filter(|latest| old.created <= latest.written).unwrap_or_else(|| old.versions.clone());
-        self.write(key, Some(before), &new.versions, now)
+    /// Returns whether an object of the class has a new version. `recorded` is its last change in any workload's record.
+    ///
+    /// The driver updates each pod at another time, and a mount that is older than the last change only catches up.
+    pub(super) fn rotate(
+        &mut self,
+        key: Key,
+        [old, new]: [&Mount; 2],
+        recorded: Option<i64>,
+        now: i64,
+    ) -> bool {
+        let last = self.seen(&key).changed.into_values().chain(recorded).max();
+        let catches_up = old.versions.written.is_some_and(|written| Some(written) < last);
+        old.uid == new.uid
+            && !(catches_up || old.versions.keys.is_empty())
+            && self.write(key, Some(old.versions.clone()), &new.versions, now)
     }
 
     /// Without `last`, the object is forgotten at once.
@@ -172,20 +172,20 @@ mod tests {
     fn a_rotation_of_a_class_counts_once_for_all_its_pods() {
         let (mut ledger, key) =
             (Ledger::default(), (String::new(), Input::new(InputKind::ProviderClass, "db")));
-        let mut rotate = |created: i64, written: i64, [from, to]: [&str; 2]| {
-            let mount = |written, it| Mount {
+        let mut rotate = |old: (i64, &str), new: (i64, &str), recorded| {
+            let mount = |(written, it)| Mount {
                 class: String::new(),
-                created: Some(created),
+                uid: None,
                 versions: version(written, &json!({"a": it})),
             };
-            ledger.rotate(key.clone(), &mount(created, from), &mount(written, to), 99);
+            ledger.rotate(key.clone(), [&mount(old), &mount(new)], recorded, 99);
             ledger.seen(&key).changed.get("a").copied()
         };
-        assert_eq!(rotate(1, 5, ["1", "1"]), None);
-        assert_eq!(rotate(1, 10, ["1", "2"]), Some(10));
-        assert_eq!(rotate(2, 20, ["1", "2"]), Some(10), "another pod catches up");
-        assert_eq!(rotate(30, 40, ["3", "2"]), Some(40), "only a later pod had version 3");
-        assert_eq!(rotate(2, 50, ["2", "4"]), Some(50));
+        assert_eq!(rotate((1, "1"), (5, "1"), None), None);
+        assert_eq!(rotate((1, "0"), (5, "1"), Some(3)), None, "an earlier leader has seen it");
+        assert_eq!(rotate((5, "1"), (10, "2"), Some(3)), Some(10));
+        assert_eq!(rotate((2, "1"), (20, "2"), None), Some(10), "another pod catches up");
+        assert_eq!(rotate((20, "2"), (40, "3"), None), Some(40));
     }
 
     #[test]

@@ -272,9 +272,10 @@ impl Restarter {
                     | Status::Deferred(Deferral::Moment)
             )
         };
-        let outcome = match round.is_unrecorded || round.statuses.iter().any(moves) {
+        let is_idle = round.statuses.iter().all(|it| *it == Status::Idle);
+        let outcome = match round.statuses.iter().any(moves) {
             true => Outcome::After(POLL),
-            false if open.is_empty() && round.statuses.iter().all(|it| *it == Status::Idle) => Outcome::Done,
+            false if open.is_empty() && is_idle && !round.is_unrecorded => Outcome::Done,
             false => Outcome::After(RETRY),
         };
         Ok((outcome, open))

@@ -143,8 +143,11 @@ impl Restarter {
                 let input = Input::new(InputKind::ProviderClass, &new.class);
                 let State { workloads, ledger, open } = &mut *self.state.lock();
                 let now = self.options.clock.now().as_second();
+                let all = workloads.get(&key.namespace).into_iter().flatten();
+                let recorded =
+                    all.filter_map(|(_, it)| Some(it.record.pending.get(&input)?.change.changed)).max();
                 if self.is_wanted(workloads, &key.namespace, &input)
-                    && ledger.rotate((key.namespace.clone(), input.clone()), &old, &new, now)
+                    && ledger.rotate((key.namespace.clone(), input.clone()), [&old, &new], recorded, now)
                 {
                     self.schedule(open, &key.namespace, input);
                 }

@@ -65,7 +65,7 @@ pub(super) struct Cluster {
     pub(super) writes: Vec<Write>,
     /// The next write fails: before it is applied, or after.
     pub(super) fault: Option<bool>,
-    /// The workloads whose patches fail.
+    /// The workloads whose patches are refused.
     pub(super) refusing: Vec<&'static str>,
     serial: u64,
 }
@@ -163,7 +163,7 @@ impl Cluster {
             _ if fault == Some(false) => 500,
             ["pods", _, "eviction"] if body["deleteOptions"]["dryRun"].is_array() => 201,
             ["pods", pod, "eviction"] => self.evict(pod),
-            [_, name] if self.refusing.contains(&name) => 500,
+            [_, name] if self.refusing.contains(&name) => 403,
             [_, name] => self.patch(name, body),
             _ => 404,
         };

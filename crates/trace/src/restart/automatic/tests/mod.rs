@@ -1,4 +1,4 @@
-//! Automatic restarts among good and bad values, labels, failed writes, deleted workloads and new leaders.
+//! Automatic restarts among good and bad values, labels, failed writes, drains, deleted workloads and new leaders.
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
@@ -42,7 +42,7 @@ struct Run {
     log: Vec<String>,
 }
 
-fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options) -> Engine {
+fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration) -> Engine {
     let cluster = cluster.clone();
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let cluster = cluster.clone();
@@ -55,7 +55,13 @@ fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options) -> Engine {
             Ok::<_, Infallible>(response.unwrap())
         }
     });
-    let rules = Rules { evict: true, max_parallel: 1, cooldown: Duration::from_secs(20), ..Rules::default() };
+    let rules = Rules {
+        evict: true,
+        max_parallel: 1,
+        cooldown: Duration::from_secs(20),
+        interval,
+        ..Rules::default()
+    };
     Engine::new(Api::new(kube::Client::new(service, "n")), options.clock.clone(), rules)
 }
 
@@ -82,7 +88,7 @@ impl Run {
         (0..=REPLICAS).for_each(|_| cluster.tick(100));
         let options = Options::new(Arc::new(SimClock::new(Timestamp::UNIX_EPOCH)));
         let cluster = Arc::new(Mutex::new(cluster));
-        let engine = engine(&cluster, &options);
+        let engine = engine(&cluster, &options, Duration::ZERO);
         Self {
             seed,
             random,
@@ -117,7 +123,7 @@ impl Run {
             3 | 4 => drop(self.cluster.lock().touched.insert(name, now + 1)),
             5..=9 => self.cluster.lock().fault = Some(self.random.one_in(2)),
             10..=13 => {
-                self.engine = engine(&self.cluster, &self.options);
+                self.engine = engine(&self.cluster, &self.options, Duration::ZERO);
                 self.seen.retain(|_, changed| now < *changed + 30);
                 self.log.push(format!("{now}: a new leader"));
             }
@@ -136,6 +142,14 @@ impl Run {
                 if let Some(name) = victim.filter(is_told) {
                     workloads.remove(&name);
                     self.log.push(format!("{now}: {name} is deleted"));
+                }
+            }
+            21 | 22 => {
+                let name = ["a", "b", "c", "d", "e"][self.random.below(5) as usize];
+                let workloads = &mut self.cluster.lock().workloads;
+                if let Some(it) = workloads.get_mut(name).filter(|it| it.ready() == REPLICAS) {
+                    it.pods.remove(0);
+                    self.log.push(format!("{now}: a pod of {name} is drained"));
                 }
             }
             _ => {}
@@ -267,9 +281,9 @@ async fn a_bad_value_reaches_one_workload_and_a_good_one_reaches_all() {
     assert!(0 < exposures, "no bad value was rolled");
 }
 
-/// Five Deployments, of which `a` and those in `others` use the Secret `db`. After it, `a` fails on a bad value.
-async fn failing(others: &[&str], refusing: &[&'static str]) -> Run {
-    let mut run = Run::new(0);
+/// Five Deployments, of which `a` and those in `others` use the Secret `db`.
+fn sharing(others: &[&str], refusing: &[&'static str]) -> Run {
+    let run = Run::new(0);
     {
         let mut cluster = run.cluster.lock();
         for (name, it) in &mut cluster.workloads {
@@ -278,6 +292,11 @@ async fn failing(others: &[&str], refusing: &[&'static str]) -> Run {
         }
         cluster.refusing = refusing.to_vec();
     }
+    run
+}
+
+/// Gives `a` a bad value.
+async fn failing(mut run: Run) -> Run {
     run.write("db", true);
     while !run.cluster.lock().workloads["a"].pods.iter().any(|it| it.started.is_some() && !it.is_ready()) {
         run.round().await;
@@ -301,12 +320,12 @@ async fn assert_halt_outlasts_the_failed_workload(mut run: Run) {
 
 #[tokio::test]
 async fn a_halt_that_cannot_be_written_still_holds() {
-    assert_halt_outlasts_the_failed_workload(failing(&["e"], &["e"]).await).await;
+    assert_halt_outlasts_the_failed_workload(failing(sharing(&["e"], &["e"])).await).await;
 }
 
 #[tokio::test]
 async fn only_workloads_that_can_record_a_provisional_halt_count_as_its_witnesses() {
-    let mut run = failing(&["e"], &[]).await;
+    let mut run = failing(sharing(&["e"], &[])).await;
     // The three others are busy with a change of their own when the halt is recorded again.
     run.write("api", false);
     run.round().await;
@@ -316,6 +335,25 @@ async fn only_workloads_that_can_record_a_provisional_halt_count_as_its_witnesse
         "{}",
         run.log.join("\n")
     );
-    run.engine = engine(&run.cluster, &run.options);
+    run.engine = engine(&run.cluster, &run.options, Duration::ZERO);
     assert_halt_outlasts_the_failed_workload(run).await;
+}
+
+#[tokio::test]
+async fn a_drained_pod_that_fails_on_the_value_halts_the_change() {
+    let mut run = sharing(&["e"], &[]);
+    run.write("db", true);
+    run.cluster.lock().workloads.get_mut("a").unwrap().pods.clear();
+    (0..3).for_each(|_| run.cluster.lock().tick(TICK));
+    run.round().await;
+    assert_halt_outlasts_the_failed_workload(run).await;
+}
+
+#[tokio::test]
+async fn a_refused_restart_gives_its_turn_to_the_next() {
+    let mut run = sharing(&["e"], &["a"]);
+    run.engine = engine(&run.cluster, &run.options, Duration::from_secs(5));
+    run.write("db", false);
+    run.round().await;
+    assert!(run.cluster.lock().workloads["e"].restarted_at.is_string(), "{}", run.log.join("\n"));
 }

@@ -351,6 +351,17 @@ impl Timeline {
         })
     }
 
+    /// Takes the periods that a watch has seen, unless the history has an earlier or a later one.
+    pub(crate) fn note_periods(&mut self, key: &str, seen: &[(i64, bool)]) {
+        let periods = self.periods.entry(key.to_owned()).or_default();
+        let is_covered = |time| seen.iter().any(|it| it.0 <= time) && seen.iter().any(|it| time <= it.0);
+        if periods.iter().filter_map(|it| it.since).all(is_covered) {
+            let period =
+                |&(since, current)| Period { since: Some(since), current, evidence: Evidence::History };
+            *periods = seen.iter().map(period).collect();
+        }
+    }
+
     /// Adds a change that a watch has seen.
     pub(crate) fn note_change(&mut self, key: &str, time: i64) {
         let periods = self.periods.entry(key.to_owned()).or_default();

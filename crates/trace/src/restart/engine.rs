@@ -23,6 +23,8 @@ use crate::consumers::pod::Pod;
 use crate::{Input, text};
 
 const FIELD_MANAGER: &str = "coffer-restart";
+/// How often a removed record is written again. `kubectl replace` removes it once, but an owner would never stop.
+const RESTORES: usize = 3;
 
 /// A workload after a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +60,8 @@ pub(super) struct Engine {
     clock: Arc<dyn Clock>,
     rules: Rules,
     /// The last record that was written or confirmed, by the workload's UID. An owner can remove the annotation.
-    written: Mutex<HashMap<String, Record>>,
+    /// It comes with the number of times that it was written again.
+    written: Mutex<HashMap<String, (Record, usize)>>,
     /// The halts that a workload's record lacks because a write has failed, by its UID.
     unwritten: Mutex<HashMap<String, BTreeMap<Input, Pending>>>,
     /// By the monotonic clock.
@@ -89,12 +92,8 @@ impl Engine {
     /// All that is known of the workload's part in a rollout.
     pub(super) fn record(&self, controller: &Controller) -> Record {
         let mut record = self.written(controller);
-        record.pending.extend(self.unwritten(controller));
+        record.pending.extend(self.unwritten.lock().get(&controller.uid).cloned().unwrap_or_default());
         record
-    }
-
-    fn unwritten(&self, controller: &Controller) -> BTreeMap<Input, Pending> {
-        self.unwritten.lock().get(&controller.uid).cloned().unwrap_or_default()
     }
 
     /// The workload's record, or the one that an owner or `kubectl rollout undo` has removed from it.
@@ -102,7 +101,13 @@ impl Engine {
         let started = |record: &Record| record.attempt.as_ref().map(|it| it.started);
         let is_lost =
             |it: &&Record| controller.record.is_empty() || started(&controller.record) < started(it);
-        self.written.lock().get(&controller.uid).filter(is_lost).unwrap_or(&controller.record).clone()
+        self.written
+            .lock()
+            .get(&controller.uid)
+            .map(|it| &it.0)
+            .filter(is_lost)
+            .unwrap_or(&controller.record)
+            .clone()
     }
 
     /// What [`Self::advance`] would do if every restart succeeded.
@@ -178,9 +183,9 @@ impl Engine {
             let controller = member.controller;
             let matter =
                 |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
-            let (stage, attempt) = stage::of(member, self.written(controller).attempt.as_ref(), &self.rules);
-            let pending = controller.record.pending.clone().into_iter().chain(self.unwritten(controller));
-            let halts = pending.filter_map(|(input, it)| Some((input, it.halt?))).collect();
+            let Record { attempt, pending } = self.record(controller);
+            let (stage, attempt) = stage::of(member, attempt.as_ref(), &self.rules);
+            let halts = pending.into_iter().filter_map(|(input, it)| Some((input, it.halt?))).collect();
             let (exposed, exposure) =
                 attempt.is_none().then(|| exposure::of(member, matter)).flatten().unzip();
             Assessed { stage: exposed.unwrap_or(stage), attempt, exposure, halts }
@@ -267,9 +272,8 @@ impl Engine {
     ) -> bool {
         let (controller, record) =
             (member.controller, lanes::record(&self.rules, member, attempt, Some(halts)));
-        // An owner that has removed this record would do so again.
-        if record == controller.record || (controller.record.is_empty() && record == self.written(controller))
-        {
+        let is_removed = controller.record.is_empty() && record == self.written(controller);
+        if record == controller.record || (is_removed && !self.may_restore(controller)) {
             self.remember(controller, record);
             return true;
         }
@@ -281,6 +285,13 @@ impl Engine {
         halted.retain(|_, it| it.halt.is_some());
         self.unwritten.lock().insert(controller.uid.clone(), halted);
         false
+    }
+
+    fn may_restore(&self, controller: &Controller) -> bool {
+        self.written.lock().get_mut(&controller.uid).is_some_and(|(_, times)| {
+            *times += 1;
+            *times <= RESTORES
+        })
     }
 
     /// An eviction that comes so late that its successor would miss the deadline is recorded first.
@@ -328,9 +339,11 @@ impl Engine {
 
     fn remember(&self, controller: &Controller, record: Record) {
         self.unwritten.lock().remove(&controller.uid);
-        match record.is_empty() {
-            true => drop(self.written.lock().remove(&controller.uid)),
-            false => drop(self.written.lock().insert(controller.uid.clone(), record)),
+        let mut written = self.written.lock();
+        if record.is_empty() {
+            written.remove(&controller.uid);
+        } else if written.get(&controller.uid).is_none_or(|it| it.0 != record) {
+            written.insert(controller.uid.clone(), (record, 0));
         }
     }
 

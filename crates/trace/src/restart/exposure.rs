@@ -24,7 +24,7 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
         if !matter(input) || Some(change.changed) < member.proven(input) {
             continue;
         }
-        for pod in member.takers(input).filter(|pod| change.changed < pod.created && pod.health.has_images())
+        for pod in member.takers(input).filter(|pod| change.changed <= pod.created && pod.health.has_images())
         {
             if let Some((verdict, symptom)) = pod.health.trouble(member.now, wait::PROBATION) {
                 inputs.insert(input.clone());
@@ -36,7 +36,7 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
     let (pod, verdict, symptom) =
         troubled.into_iter().max_by_key(|(pod, verdict, _)| (*verdict, -pod.created))?;
     let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
-    let state = format!("pod {}, which is newer than the change: {symptom}", pod.name);
+    let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
     let stage =
         if pod.created + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };

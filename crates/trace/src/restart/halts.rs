@@ -31,7 +31,10 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
         recorded().filter(|(lane, it)| has_newer(lane, &it.halt)).map(|(_, it)| &*it.halt.by).collect();
     let mut halts = BTreeMap::<_, Halt>::new();
     let mut add = |lane: Lane<'a>, halt: Halt| {
-        if halts.get(&lane).is_none_or(|known| known.provisional && !halt.provisional) {
+        // A later halt holds more workloads.
+        let is_stronger =
+            |known: &Halt| !halt.provisional && (known.provisional || known.started < halt.started);
+        if halts.get(&lane).is_none_or(is_stronger) {
             halts.insert(lane, halt);
         }
     };

@@ -42,6 +42,7 @@ pub(super) fn seats<'s>(
                 wave: controller.schedule.wave.unwrap_or_default(),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),
+                oldest: member.live().map(|pod| pod.created).min(),
                 wants: BTreeSet::new(),
                 carries: BTreeMap::new(),
                 proven: BTreeMap::new(),

@@ -100,6 +100,24 @@ pub(super) fn the_command_resumes_a_halted_change(ns: &Namespace<'_>) {
     ns.restart("secret/db --exclude=deployment/a --wait", 0);
     ns.wait_for(&["b", "c"], NEW);
     assert_eq!(ns.turns(start), ["a", "b", "c"]);
+    // The failure of `a` no longer concerns them.
+    ns.change("secrets/db", &[("b", "third")]);
+    ns.wait_for(&["b", "c"], "third");
+}
+
+pub(super) fn a_value_that_returns_with_a_new_secret_restarts_only_the_failed_workload(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"]);
+    let operator = ns.operator("");
+    ns.rotate(BAD);
+    halt(ns);
+    ns.delete("secrets/db");
+    ns.input("secrets/db");
+    ns.wait_for(&["a"], OLD);
+    until("the records to be removed", || {
+        (!ns.get("deployments").to_string().contains(r#""coffer.dev/restart":"#)).then_some(())
+    });
+    operator.catch_up();
+    assert_eq!(ns.restarted(), ["a"]);
 }
 
 pub(super) fn a_halted_change_delays_no_other(ns: &Namespace<'_>) {

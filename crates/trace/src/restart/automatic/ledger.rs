@@ -13,6 +13,8 @@ use crate::{Input, InputKind};
 
 /// Seconds for which a deleted object is compared with its successor.
 const MEMORY: i64 = 86_400;
+/// The values of one key that are remembered.
+const MAX_VALUES: usize = 8;
 
 /// One version of a Secret or ConfigMap.
 pub(super) struct Fingerprint {
@@ -75,6 +77,33 @@ pub(super) struct Seen {
     pub(super) changed: BTreeMap<String, i64>,
     /// The keys of an object without a known predecessor. They are news only to an optional use.
     pub(super) created: BTreeMap<String, i64>,
+    /// For the keys that have had their present value before, each period's start and whether it had that value.
+    /// The newest comes first.
+    pub(super) returned: BTreeMap<String, Vec<(i64, bool)>>,
+}
+
+/// What is known of one object.
+#[derive(Default)]
+struct Entry {
+    seen: Seen,
+    /// The time of the earliest version that was replaced. A key that has not changed is at least that old.
+    first: Option<i64>,
+    /// The hashes of each changed key with their times, newest first. An absent key has none.
+    values: BTreeMap<String, Vec<(i64, Option<u64>)>>,
+}
+
+impl Entry {
+    fn note(&mut self, name: &str, time: i64, [old, new]: [Option<u64>; 2]) {
+        let first = || Vec::from_iter(self.first.map(|time| (time, old)));
+        let values = self.values.entry(name.to_owned()).or_insert_with(first);
+        values.insert(0, (time, new));
+        values.truncate(MAX_VALUES);
+        let periods = Vec::from_iter(values.iter().map(|(time, hash)| (*time, *hash == new)));
+        match periods[1..].iter().any(|(_, is_present)| *is_present) {
+            true => self.seen.returned.insert(name.to_owned(), periods),
+            false => self.seen.returned.remove(name),
+        };
+    }
 }
 
 /// With its namespace.
@@ -82,14 +111,14 @@ type Key = (String, Input);
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    seen: BTreeMap<Key, Seen>,
+    seen: BTreeMap<Key, Entry>,
     /// With the time of the deletion.
     deleted: HashMap<Key, (i64, Arc<Fingerprint>)>,
 }
 
 impl Ledger {
     pub(super) fn seen(&self, key: &Key) -> Seen {
-        self.seen.get(key).cloned().unwrap_or_default()
+        self.seen.get(key).map(|it| it.seen.clone()).unwrap_or_default()
     }
 
     /// The inputs of a namespace that have changed.
@@ -106,6 +135,7 @@ impl Ledger {
         new: &Fingerprint,
         now: i64,
     ) -> bool {
+        let is_new = old.is_none();
         let old = old.or_else(|| Some(self.deleted.remove(&key)?.1));
         // A write that only removes a key moves no time.
         let time = new
@@ -116,13 +146,23 @@ impl Ledger {
         let differing =
             before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name));
         let times: BTreeMap<String, i64> = differing.map(|name| ((*name).to_owned(), time)).collect();
+        // The successor's own times no longer show how old its values are.
+        if let Some(old) = old.as_ref().filter(|_| is_new || !times.is_empty()) {
+            let entry = self.seen.entry(key.clone()).or_default();
+            entry.first = entry.first.or(old.written);
+            for name in times.keys() {
+                entry.note(name, time, [&before, &after].map(|it| it.get(name.as_str()).copied()));
+            }
+        }
         if times.is_empty() {
             return false;
         }
-        let seen = self.seen.entry(key).or_default();
+        let Entry { seen, values, .. } = self.seen.entry(key).or_default();
+        if old.is_some() { &mut seen.changed } else { &mut seen.created }.extend(times);
         // Some objects keep getting keys with new names.
         seen.changed.retain(|name, time| after.contains_key(name.as_str()) || now < *time + MEMORY);
-        if old.is_some() { &mut seen.changed } else { &mut seen.created }.extend(times);
+        seen.returned.retain(|name, _| seen.changed.contains_key(name));
+        values.retain(|name, _| seen.changed.contains_key(name));
         true
     }
 
@@ -199,14 +239,11 @@ mod tests {
         assert!(ledger.write(key.clone(), None, &version(4, &rotated), 50));
         assert!(ledger.write(key.clone(), Some(version(4, &rotated)), &version(4, &json!({"a": "2"})), 50));
         let changed = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 50)]);
-        assert_eq!(ledger.seen(&key), Seen { changed, created: BTreeMap::new() });
+        assert_eq!(ledger.seen(&key), Seen { changed, ..Seen::default() });
 
         ledger.delete(key.clone(), Some(version(4, &rotated)), 50);
         ledger.delete(("other".to_owned(), key.1.clone()), Some(version(4, &rotated)), 50 + MEMORY);
         assert!(ledger.write(key.clone(), None, &version(9, &json!({"a": "2"})), 50 + MEMORY));
-        assert_eq!(
-            ledger.seen(&key),
-            Seen { changed: BTreeMap::new(), created: [("a".to_owned(), 9)].into() }
-        );
+        assert_eq!(ledger.seen(&key), Seen { created: [("a".to_owned(), 9)].into(), ..Seen::default() });
     }
 }

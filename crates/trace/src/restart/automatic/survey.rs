@@ -30,6 +30,7 @@ impl Proven {
             let from_history =
                 Vec::from_iter(timeline.proven_changes().map(|(key, time)| (key.clone(), time)));
             seen.changed.iter().for_each(|(key, time)| timeline.note_change(key, *time));
+            seen.returned.iter().for_each(|(key, periods)| timeline.note_periods(key, periods));
             for (key, time) in from_history {
                 seen.changed.entry(key).and_modify(|known| *known = time.max(*known)).or_insert(time);
             }

@@ -357,3 +357,25 @@ async fn a_refused_restart_gives_its_turn_to_the_next() {
     run.round().await;
     assert!(run.cluster.lock().workloads["e"].restarted_at.is_string(), "{}", run.log.join("\n"));
 }
+
+#[tokio::test]
+async fn a_release_in_the_second_of_the_change_counts_as_its_first_restart() {
+    let mut run = sharing(&["e"], &[]);
+    run.write("db", true);
+    run.cluster.lock().workloads.get_mut("e").unwrap().pods.pop();
+    run.cluster.lock().tick(1);
+    for _ in 0..10 {
+        run.round().await;
+    }
+    assert!(run.cluster.lock().workloads["a"].restarted_at.is_null(), "{}", run.log.join("\n"));
+}
+
+#[tokio::test]
+async fn replacing_all_manifests_does_not_end_a_halt() {
+    let mut run = failing(sharing(&["e"], &[])).await;
+    run.cluster.lock().workloads.values_mut().for_each(|it| it.record = Value::Null);
+    run.cluster.lock().workloads.remove("a");
+    run.round().await;
+    run.engine = engine(&run.cluster, &run.options, Duration::ZERO);
+    assert_halt_outlasts_the_failed_workload(run).await;
+}

@@ -3,7 +3,7 @@
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
-use super::values::unescaped;
+use super::views::unescaped;
 use crate::holders::table::names_inner_credential;
 
 /// The logins and the assignments that are taken from one text.

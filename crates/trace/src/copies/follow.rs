@@ -11,7 +11,8 @@ use kube::Client;
 
 use super::remote::{self, Reader};
 use super::scan::Scan;
-use super::values::{self, Views};
+use super::values;
+use super::views::Views;
 use super::{CopyKind, OtherCopy};
 use crate::cluster::Inventory;
 use crate::cluster::references::{Push, Usage};

@@ -12,7 +12,8 @@ use serde_json::Value as Json;
 
 use super::manifests::{self, LAST_APPLIED};
 use super::scan::{self, HELM_RELEASE, Revisions};
-use super::values::{MAX_UNPACKED, Value, Views};
+use super::values::Value;
+use super::views::{self, Views};
 use crate::cluster::object::{members, string};
 use crate::cluster::{Inventory, kinds};
 use crate::holders::{self, literals};
@@ -65,10 +66,9 @@ pub fn locate<'a>(
             let Some((keys, is_cut)) = keys_with(values, object) else {
                 return unread.push(format!("the Helm revision {key}"));
             };
-            unread
-                .extend(is_cut.then(|| {
-                    format!("the gzipped values of {kind} {key} beyond {} MiB", MAX_UNPACKED >> 20)
-                }));
+            unread.extend(
+                is_cut.then(|| format!("the gzipped values of {kind} {key} beyond {}", views::limits())),
+            );
             if !keys.is_empty() {
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }

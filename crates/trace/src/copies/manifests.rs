@@ -10,7 +10,7 @@ use kube::Client;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::values::gunzipped;
+use super::views::gunzipped;
 use super::{CopyKind, OtherCopy};
 use crate::cluster::list;
 use crate::cluster::object::{filled, items, members, string};

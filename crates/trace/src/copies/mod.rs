@@ -1,7 +1,7 @@
 //! Other locations of a Secret's values.
 //!
-//! `scan` compares the `values` with all Secrets and ConfigMaps. `remote` finds the Secrets that stores connect with
-//! this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
+//! `scan` compares the `values` with the decoded `views` of all Secrets and ConfigMaps. `remote` finds the Secrets
+//! that stores connect with this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
 //! `memory` carries the copies from one attempt of a wait to the next.
 
 mod credentials;
@@ -12,6 +12,7 @@ pub(crate) mod memory;
 pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod values;
+mod views;
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};

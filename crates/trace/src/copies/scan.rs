@@ -11,7 +11,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use serde_json::Value as Json;
 
-use super::values::{Contained, MAX_UNPACKED, Needles, Views};
+use super::values::{Contained, Needles};
+use super::views::{self, Views};
 use crate::cluster::object::{Object, items, members, string};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::{Pod, Run};
@@ -102,7 +103,8 @@ fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
     let mut data = SecretMap::from_iter(
         (!texts.is_empty()).then(|| ("annotations".to_owned(), texts.join("\n").into())),
     );
-    for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
+    let lists = ["initContainers", "containers", "ephemeralContainers"];
+    for container in lists.into_iter().flat_map(|list| items(&pod_spec[list])) {
         let line =
             Vec::from_iter(items(&container["command"]).iter().chain(items(&container["args"])).map(string))
                 .join(" ");
@@ -173,7 +175,7 @@ impl Scan {
     pub(crate) fn unsearched(&self) -> impl Iterator<Item = Match> {
         self.cut.iter().map(|object| Match {
             object: object.clone(),
-            usage: format!("its gzipped values exceed {} MiB", MAX_UNPACKED >> 20),
+            usage: format!("its gzipped values exceed {}", views::limits()),
             confidence: Confidence::Possible,
             holds: true,
         })

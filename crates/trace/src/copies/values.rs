@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::io::Read as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,12 +10,12 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
-use flate2::read::GzDecoder;
 use memchr::memmem;
 use parking_lot::Mutex;
 
 use super::credentials::{self, SHELL_QUOTES};
 use super::manifests;
+use super::views::{Views, unescaped, unindented};
 use crate::ReferenceTable;
 use crate::gather::Subject;
 use crate::holders::table::names_credential;
@@ -25,18 +24,17 @@ use crate::holders::table::names_credential;
 pub(super) const MIN_BYTES: usize = 8;
 /// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
 const MIN_WORD_BYTES: usize = 16;
-/// The bytes that are unpacked from all gzipped values of one object.
-pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 /// Separates a key from the name of a credential inside its value. No key has it.
 const PART: char = ' ';
 /// How forms, YAML, SQL, shells and variable expansions write a byte. Undoing these in a text would be ambiguous.
-const ESCAPES: [(u8, &[u8]); 6] = [
+const ESCAPES: [(u8, &[u8]); 7] = [
     (b' ', b"+"),
     (b'\'', b"''"),
     (b'\'', SHELL_QUOTES[0]),
     (b'\'', SHELL_QUOTES[1]),
     (b'"', b"\"\""),
     (b'$', b"$$"),
+    (b'%', b"%%"),
 ];
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The values that one file can list.
@@ -259,112 +257,6 @@ impl fmt::Debug for Needle {
     }
 }
 
-/// A text, and what it says after gzip, percent-encoding, backslash escapes, XML's entities, base64 or indentation is undone.
-pub(super) struct Views<'a> {
-    plain: &'a [u8],
-    decoded: Vec<SecretBytes>,
-    /// Whether only the start of it was unpacked.
-    pub(super) is_cut: bool,
-}
-
-impl<'a> Views<'a> {
-    pub(super) fn new(plain: &'a [u8]) -> Self {
-        Self::within(plain, &mut { MAX_UNPACKED })
-    }
-
-    /// The values of one object, by key.
-    pub(super) fn of(data: &'a SecretMap) -> Vec<(&'a str, Self)> {
-        let mut budget = MAX_UNPACKED;
-        data.iter().map(|(key, value)| (key.as_str(), Self::within(value.expose(), &mut budget))).collect()
-    }
-
-    fn within(plain: &'a [u8], budget: &mut u64) -> Self {
-        let unpacked = gunzipped(plain, *budget + 1);
-        let size = unpacked.as_ref().map_or(0, |it| it.len() as u64);
-        let is_cut = *budget < size;
-        *budget = budget.saturating_sub(size);
-        let text = unpacked.as_ref().map_or(plain, SecretBytes::expose);
-        let unquoted = text.contains(&b'\\').then(|| unescaped(text));
-        let runs = unquoted
-            .as_ref()
-            .map_or(text, SecretBytes::expose)
-            .split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
-        let runs =
-            runs.filter(|run| MIN_BYTES < run.len()).filter_map(|run| STANDARD_NO_PAD.decode(run).ok());
-        let mut decoded: Vec<SecretBytes> = runs.map(SecretBytes::new).collect();
-        decoded.extend(
-            text.contains(&b'%').then(|| Vec::from_iter(percent_encoding::percent_decode(text)).into()),
-        );
-        decoded.extend(without_entities(text));
-        decoded.extend(unpacked.into_iter().chain(unquoted));
-        let mut views = Self { plain, decoded, is_cut };
-        let lines = Vec::from_iter(views.all().filter(|view| view.contains(&b'\n')).map(unindented));
-        views.decoded.extend(lines);
-        views
-    }
-
-    fn all(&self) -> impl Iterator<Item = &[u8]> {
-        [self.plain].into_iter().chain(self.decoded.iter().map(SecretBytes::expose))
-    }
-}
-
-/// The first `limit` bytes of a gzip stream, or as many as are intact.
-pub(super) fn gunzipped(bytes: &[u8], limit: u64) -> Option<SecretBytes> {
-    let mut plain = Vec::new();
-    let read = bytes
-        .starts_with(&[0x1f, 0x8b])
-        .then(|| GzDecoder::new(bytes).take(limit).read_to_end(&mut plain))?;
-    (read.is_ok() || !plain.is_empty()).then(|| plain.into())
-}
-
-/// Undoes the escapes of XML, if the text has any.
-fn without_entities(text: &[u8]) -> Option<SecretBytes> {
-    const ENTITIES: [(&[u8], u8); 5] =
-        [(b"amp;", b'&'), (b"lt;", b'<'), (b"gt;", b'>'), (b"quot;", b'"'), (b"apos;", b'\'')];
-    let mut parts = text.split(|byte| *byte == b'&');
-    let first = parts.next().filter(|first| first.len() < text.len())?;
-    let mut bytes = Vec::with_capacity(text.len());
-    bytes.extend(first);
-    for part in parts {
-        let entity = ENTITIES.iter().find_map(|(name, byte)| Some((*byte, part.strip_prefix(*name)?)));
-        let (byte, rest) = entity.unwrap_or((b'&', part));
-        bytes.push(byte);
-        bytes.extend(rest);
-    }
-    Some(bytes.into())
-}
-
-fn unindented(text: &[u8]) -> SecretBytes {
-    Vec::from_iter(text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii)).join(&b'\n').into()
-}
-
-/// Undoes the escapes of JSON and of YAML's double quotes.
-pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
-    let mut bytes = Vec::with_capacity(rest.len());
-    loop {
-        let code =
-            |digits: &[u8]| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?);
-        let (byte, length) = match rest {
-            [] => return bytes.into(),
-            [b'\\', b'u', tail @ ..] => match tail.get(..4).and_then(code) {
-                Some(character) => {
-                    bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
-                    rest = &tail[4..];
-                    continue;
-                }
-                None => (b'u', 2),
-            },
-            [b'\\', b'n', ..] => (b'\n', 2),
-            [b'\\', b'r', ..] => (b'\r', 2),
-            [b'\\', b't', ..] => (b'\t', 2),
-            [b'\\', byte, ..] => (*byte, 2),
-            [byte, ..] => (*byte, 1),
-        };
-        bytes.push(byte);
-        rest = &rest[length..];
-    }
-}
-
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
 pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     match Needle::new(value.expose()) {
@@ -547,7 +439,10 @@ impl Needles {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read as _;
+
     use super::*;
+    use crate::copies::views::MAX_UNPACKED;
 
     fn value(text: &str) -> Needle {
         Needle::new(text.as_bytes()).unwrap()
@@ -600,6 +495,30 @@ mod tests {
         for text in ["p@ss&\"w0r", "\\", "\\u12", "%", ""] {
             assert!(!password.is_in(&Views::new(text.as_bytes())), "{text}");
         }
+    }
+
+    #[test]
+    fn a_value_is_found_under_three_encodings() {
+        let is_found = |text: &str| value("Ab12&x@Q9%z").is_in(&Views::new(text.as_bytes()));
+        let (url, encoded) = ("pg://u:Ab12&x%40Q9%25z@h/db", |text: &str| STANDARD.encode(text));
+        let go = format!(r#"{{"dsn":"{}"}}"#, url.replace('&', r"\u0026"));
+        let long = encoded(&format!("{}Ab12&x@Q9%z", "-".repeat(51)));
+        for text in [
+            go.clone(),
+            encoded(url),
+            encoded(&go),
+            encoded(&encoded(url)),
+            serde_json::json!([go]).to_string(),
+            format!("[alembic]\nurl = {}\n", url.replace('%', "%%")),
+            "password = Ab12&x@Q9%%z".to_owned(),
+            format!("a: |\n  {}\n  {}\n", &long[..76], &long[76..]),
+            url.replace('&', "&amp;"),
+            url.replace('&', "&#38;"),
+            url.replace('&', "&#x26;"),
+        ] {
+            assert!(is_found(&text), "{text}");
+        }
+        assert!(!is_found(&encoded(&encoded(&go))));
     }
 
     #[test]

@@ -1,0 +1,225 @@
+//! What a text says once its encodings are undone. Pure.
+
+use std::io::Read as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use coffer_providers::contract::SecretMap;
+use coffer_types::SecretBytes;
+use flate2::read::GzDecoder;
+use memchr::memchr;
+
+use super::values::MIN_BYTES;
+
+/// The bytes that are unpacked from all gzipped values of one object.
+pub(super) const MAX_UNPACKED: u64 = 16 << 20;
+/// The bytes that are decoded below the first encoding in one object. Only unpacked values can have so many.
+const MAX_NESTED: usize = 256 << 20;
+/// The encodings that are undone one inside another, as for a URL in JSON in base64.
+const MAX_DEPTH: usize = 3;
+/// Each decoder of escapes, with the byte that starts them.
+const ESCAPES: [(u8, Decoder); 3] = [(b'\\', unescaped), (b'%', without_percents), (b'&', without_entities)];
+
+type Decoder = fn(&[u8]) -> SecretBytes;
+
+/// A text, and what it says after gzip, percent-encoding, backslash escapes, XML's entities, base64 or indentation is undone.
+pub(super) struct Views<'a> {
+    pub(super) plain: &'a [u8],
+    decoded: Vec<SecretBytes>,
+    /// Whether one of the [`limits`] has left out a part of it.
+    pub(super) is_cut: bool,
+}
+
+/// The bytes that are left for one object.
+struct Budget {
+    unpacked: u64,
+    nested: usize,
+}
+
+impl Budget {
+    const FULL: Self = Self { unpacked: MAX_UNPACKED, nested: MAX_NESTED };
+}
+
+/// The limits for one object, in words.
+pub(super) fn limits() -> String {
+    format!("{} MiB, or {} MiB in nested encodings", MAX_UNPACKED >> 20, MAX_NESTED >> 20)
+}
+
+impl<'a> Views<'a> {
+    pub(super) fn new(plain: &'a [u8]) -> Self {
+        Self::within(plain, &mut { Budget::FULL })
+    }
+
+    /// The values of one object, by key.
+    pub(super) fn of(data: &'a SecretMap) -> Vec<(&'a str, Self)> {
+        let mut budget = Budget::FULL;
+        data.iter().map(|(key, value)| (key.as_str(), Self::within(value.expose(), &mut budget))).collect()
+    }
+
+    fn within(plain: &'a [u8], budget: &mut Budget) -> Self {
+        let unpacked = gunzipped(plain, budget.unpacked + 1);
+        let size = unpacked.as_ref().map_or(0, |it| it.len() as u64);
+        let mut views = Self { plain, decoded: Vec::from_iter(unpacked), is_cut: budget.unpacked < size };
+        budget.unpacked = budget.unpacked.saturating_sub(size);
+        // Positions in `all`.
+        let mut layer = views.decoded.len()..views.decoded.len() + 1;
+        for depth in 0..MAX_DEPTH {
+            for position in layer.clone() {
+                let text = views.all().nth(position).unwrap_or_default();
+                for view in decodings(text, 0 < depth) {
+                    if view.len() < MIN_BYTES || views.all().any(|known| known == view.expose()) {
+                        continue;
+                    }
+                    match budget.nested.checked_sub(if 0 < depth { view.len() } else { 0 }) {
+                        Some(left) => {
+                            budget.nested = left;
+                            views.decoded.push(view);
+                        }
+                        None => views.is_cut = true,
+                    }
+                }
+            }
+            layer = layer.end..views.decoded.len() + 1;
+        }
+        let is_indented = |view: &&[u8]| {
+            memchr(b'\n', view).is_some() && lines(view).any(|line| line.trim_ascii().len() < line.len())
+        };
+        let trimmed = Vec::from_iter(views.all().filter(is_indented).map(unindented));
+        views.decoded.extend(trimmed);
+        views
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &[u8]> {
+        [self.plain].into_iter().chain(self.decoded.iter().map(SecretBytes::expose))
+    }
+}
+
+/// `text` without one encoding, for each that it may have. Of a nested text, only the lines with an escape are kept,
+/// so that a few escapes do not multiply a large file.
+fn decodings(text: &[u8], is_nested: bool) -> Vec<SecretBytes> {
+    let present = ESCAPES.iter().filter(|(start, _)| memchr(*start, text).is_some());
+    let decoded = present.filter_map(|(start, decode)| {
+        let kept = is_nested.then(|| {
+            let escaped = lines(text).filter(|line| memchr(*start, line).is_some());
+            SecretBytes::new(Vec::from_iter(escaped).join(&b'\n'))
+        });
+        let text = kept.as_ref().map_or(text, SecretBytes::expose);
+        Some(decode(text)).filter(|it| it.expose() != text)
+    });
+    decoded.chain([from_base64(text)]).collect()
+}
+
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| *byte == b'\n')
+}
+
+/// Every run of base64 in `text`, decoded on a line of its own. The lines of wrapped base64 are joined.
+fn from_base64(text: &[u8]) -> SecretBytes {
+    const WRAPPED: [usize; 3] = [60, 64, 76];
+    let (mut bytes, mut continues) = (Vec::with_capacity(text.len() + 3), false);
+    let runs = text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
+    for run in runs.filter(|run| !run.is_empty()) {
+        if continues || MIN_BYTES < run.len() {
+            let start = bytes.len();
+            let is_valid = STANDARD_NO_PAD.decode_vec(run, &mut bytes).is_ok();
+            continues = is_valid && WRAPPED.contains(&run.len());
+            if !is_valid {
+                bytes.truncate(start);
+            } else if !continues {
+                bytes.push(b'\n');
+            }
+        }
+    }
+    bytes.into()
+}
+
+/// The first `limit` bytes of a gzip stream, or as many as are intact.
+pub(super) fn gunzipped(bytes: &[u8], limit: u64) -> Option<SecretBytes> {
+    let mut plain = Vec::new();
+    let read = bytes
+        .starts_with(&[0x1f, 0x8b])
+        .then(|| GzDecoder::new(bytes).take(limit).read_to_end(&mut plain))?;
+    (read.is_ok() || !plain.is_empty()).then(|| plain.into())
+}
+
+/// Undoes percent-encoding, also where an INI file has doubled its sign.
+fn without_percents(text: &[u8]) -> SecretBytes {
+    let mut single = text.to_vec();
+    single.dedup_by(|one, other| (*one, *other) == (b'%', b'%'));
+    let mut bytes = Vec::with_capacity(text.len());
+    bytes.extend(percent_encoding::percent_decode(SecretBytes::new(single).expose()));
+    bytes.into()
+}
+
+/// Undoes the escapes of XML.
+fn without_entities(text: &[u8]) -> SecretBytes {
+    /// As in `#x10FFFF;`.
+    const LONGEST: usize = 9;
+    let entity = |part: &[u8]| {
+        let end = part.iter().take(LONGEST).position(|byte| *byte == b';')?;
+        let character = match str::from_utf8(&part[..end]).ok()? {
+            "amp" => '&',
+            "lt" => '<',
+            "gt" => '>',
+            "quot" => '"',
+            "apos" => '\'',
+            name => char::from_u32(match name.strip_prefix("#x") {
+                Some(digits) => u32::from_str_radix(digits, 16).ok()?,
+                None => name.strip_prefix('#')?.parse().ok()?,
+            })?,
+        };
+        Some((character, end + 1))
+    };
+    let mut parts = text.split(|byte| *byte == b'&');
+    let mut bytes = Vec::with_capacity(text.len());
+    bytes.extend(parts.next().unwrap_or_default());
+    for part in parts {
+        let (character, length) = entity(part).unwrap_or(('&', 0));
+        bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
+        bytes.extend(&part[length..]);
+    }
+    bytes.into()
+}
+
+pub(super) fn unindented(text: &[u8]) -> SecretBytes {
+    Vec::from_iter(lines(text).map(<[u8]>::trim_ascii)).join(&b'\n').into()
+}
+
+/// Undoes the escapes of JSON and of YAML's double quotes.
+pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
+    let mut bytes = Vec::with_capacity(rest.len());
+    loop {
+        let code =
+            |digits: &[u8]| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?);
+        let (byte, length) = match rest {
+            [] => return bytes.into(),
+            [b'\\', b'u', tail @ ..] => match tail.get(..4).and_then(code) {
+                Some(character) => {
+                    bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
+                    rest = &tail[4..];
+                    continue;
+                }
+                None => (b'u', 2),
+            },
+            [b'\\', b'n', ..] => (b'\n', 2),
+            [b'\\', b'r', ..] => (b'\r', 2),
+            [b'\\', b't', ..] => (b'\t', 2),
+            [b'\\', byte, ..] => (*byte, 2),
+            [byte, ..] => (*byte, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nested_encodings_beyond_the_limit_are_reported() {
+        let within = |nested| Views::within(b"password%2540", &mut Budget { nested, ..Budget::FULL });
+        assert!(!within(9).is_cut && within(9).all().any(|view| view == b"password@"));
+        assert!(within(8).is_cut);
+    }
+}

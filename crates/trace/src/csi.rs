@@ -48,7 +48,7 @@ impl fmt::Display for Mount {
 /// because a rotation replaces pods.
 ///
 /// # Errors
-/// If a workload cannot be read.
+/// If a workload or its pods cannot be read.
 pub async fn classes(
     client: &Client,
     namespace: &str,
@@ -56,8 +56,10 @@ pub async fn classes(
 ) -> Result<BTreeSet<String>, Error> {
     let mut classes = BTreeSet::new();
     for target in targets.iter().filter(|target| !target.is_one_secret() && target.input().is_none()) {
-        let spec = target.pod_spec(client, namespace).await?;
-        classes.extend(items(&spec["volumes"]).iter().filter_map(class).map(str::to_owned));
+        let specs = target.pod_specs(client, namespace).await?;
+        classes.extend(
+            specs.iter().flat_map(|spec| items(&spec["volumes"])).filter_map(class).map(str::to_owned),
+        );
     }
     Ok(classes)
 }

@@ -521,6 +521,12 @@ impl Tracer<'_> {
         let is_unused = local.users_of(subject.kind, &subject.key).iter().all(|pod| pod.finished)
             && local.failure(&kinds::PODS).is_none();
         let writers = if is_config_map { &[] } else { self.inventory.writers(&subject.key) };
+        if let Some(writer) = self.inventory.config_map_writers.get(&subject.key)
+            && is_config_map
+            && is_deleted
+        {
+            copy.add(Verdict::Stale, &format!("it was deleted, and {writer} still writes it"));
+        }
         let is_forgotten = is_unused
             && writers.is_empty()
             && local.references_to(subject.kind, &subject.key, None).is_empty()

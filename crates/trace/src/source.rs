@@ -86,6 +86,13 @@ pub(crate) fn target_name(external: &Object) -> String {
     target_of(external, &spec).to_owned()
 }
 
+/// The ConfigMap that an ExternalSecret writes through `target.manifest`.
+pub(crate) fn config_map_target(external: &Object) -> Option<ObjectKey> {
+    let target = &external.spec["target"];
+    let writes = target["manifest"]["kind"] == "ConfigMap" && target["creationPolicy"] != "None";
+    writes.then(|| ObjectKey::new(&external.metadata.namespace, target_name(external)))
+}
+
 /// An invalid spec is still reported, without the fields that cannot be decoded. The report shows no rewrite,
 /// so one that another release accepts must not hide its entry.
 fn salvaged(external: &Object) -> Spec {

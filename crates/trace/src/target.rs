@@ -1,6 +1,6 @@
 //! Resolves arguments in kubectl's spellings to the names of Secrets and ConfigMaps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_model::ObjectRef;
@@ -9,7 +9,7 @@ use kube::core::Status;
 use kube::{Client, Error};
 use serde_json::Value as Json;
 
-use crate::cluster::object::Object;
+use crate::cluster::object::{Object, string};
 use crate::cluster::{kinds, list};
 use crate::consumers::uses;
 use crate::{Input, InputKind, source};
@@ -63,10 +63,57 @@ impl Target {
         list::get(client, &self.resource.path(namespace, &self.name, "")).await
     }
 
-    /// The spec of a pod, or of a workload's pods.
-    pub(crate) async fn pod_spec(&self, client: &Client, namespace: &str) -> Result<Json, Error> {
+    /// The spec of a pod, or those of a workload's template and of what still runs from earlier templates.
+    pub(crate) async fn pod_specs(&self, client: &Client, namespace: &str) -> Result<Vec<Json>, Error> {
         let object = self.read(client, namespace).await?;
-        Ok(if self.resource == kinds::PODS { object.spec } else { object.template()["spec"].clone() })
+        if self.resource == kinds::PODS {
+            return Ok(vec![object.spec]);
+        }
+        let mut specs = vec![object.template()["spec"].clone()];
+        let path = |resource: &Resource| format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
+        let (between, mut is_own) = (self.intermediate(), BTreeMap::new());
+        if let Some(resource) = &between {
+            let mut visit = |child: Object| {
+                let is_child = child.controller().is_some_and(|owner| self.is(&owner));
+                if is_child && child.spec["replicas"] != 0 && !child.has_finished() {
+                    specs.push(child.template()["spec"].clone());
+                }
+                is_own.insert(child.metadata.name, is_child);
+            };
+            match list::each(client, &path(resource), &mut visit).await {
+                Err(Error::Api(status)) if [403, 404].contains(&status.code) => {}
+                listed => listed?,
+            }
+        }
+        // The name decides for a ReplicaSet or Job that is deleted or may not be listed.
+        let is_child = |owner: &ObjectRef| {
+            let is_named = || owner.name.rsplit_once('-').is_some_and(|(name, _)| name == self.name);
+            between.is_some_and(|it| it.kind == owner.kind)
+                && is_own.get(&owner.name).copied().unwrap_or_else(is_named)
+        };
+        let mut visit = |pod: Object| {
+            if pod.controller().is_some_and(|owner| self.is(&owner) || is_child(&owner))
+                && !matches!(string(&pod.status["phase"]), "Succeeded" | "Failed")
+            {
+                specs.push(pod.spec);
+            }
+        };
+        list::each(client, &path(&kinds::PODS), &mut visit).await.map_err(|mut error| {
+            if let Error::Api(status) = &mut error {
+                status.message = format!("the Secrets of {self} are unknown: {}", status.message);
+            }
+            error
+        })?;
+        Ok(specs)
+    }
+
+    /// The kind through which it controls its pods.
+    fn intermediate(&self) -> Option<Resource> {
+        match self.resource.kind {
+            "Deployment" | "Rollout" => Some(kinds::REPLICA_SETS),
+            "CronJob" => Some(kinds::JOBS),
+            _ => None,
+        }
     }
 }
 
@@ -107,7 +154,8 @@ fn resource(spelling: &str) -> Option<Resource> {
 /// The sorted names of the Secrets that `targets` are, write or use.
 ///
 /// # Errors
-/// If a target is a ConfigMap, which only [`inputs`] takes, or an object other than a Secret cannot be read.
+/// If a target is a ConfigMap, which only [`inputs`] takes, an object other than a Secret cannot be read, or
+/// a workload's pods cannot be listed.
 pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<String>, Error> {
     let mut names = BTreeSet::new();
     for target in targets {
@@ -119,8 +167,8 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
             let message = format!("{target} is not a Secret, and neither writes nor uses one");
             return Err(Error::Api(Status::failure(&message, "BadRequest").with_code(400).boxed()));
         } else {
-            let spec = target.pod_spec(client, namespace).await?;
-            names.extend(uses::of(&spec).into_iter().map(|usage| usage.secret));
+            let specs = target.pod_specs(client, namespace).await?;
+            names.extend(specs.iter().flat_map(uses::of).map(|usage| usage.secret));
         }
     }
     Ok(names.into_iter().collect())
@@ -129,7 +177,7 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
 /// The ConfigMaps among `targets`, and the Secrets that they are, write or use.
 ///
 /// # Errors
-/// If an object other than a Secret or ConfigMap cannot be read.
+/// If an object other than a Secret or ConfigMap cannot be read, or a workload's pods cannot be listed.
 pub async fn inputs(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<Input>, Error> {
     let indirect = Vec::from_iter(targets.iter().filter(|it| it.input().is_none()).cloned());
     let secrets = secrets(client, namespace, &indirect)

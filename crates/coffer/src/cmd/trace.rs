@@ -48,6 +48,12 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let (client, namespace) = (&server.client, server.client.default_namespace());
     let inputs =
         target::inputs(client, namespace, &targets).await.map_err(|error| failed(&server, &error))?;
+    if !flags.old_value_file.is_empty() && !inputs.iter().any(|it| it.kind == InputKind::Secret) {
+        return Err(Failure::usage("--old-value-file needs a Secret to trace, and no target is or uses one")
+            .next(
+                "name the Secret that had the value, or search for it with: coffer trace --value-file FILE",
+            ));
+    }
     if flags.wait {
         (options.follow_copies, options.probation) = (true, wait::PROBATION);
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
@@ -200,6 +206,10 @@ impl Request<'_> {
         let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
         traces.add_csi_mounts(mounts);
         let text = match self.global.output {
+            Output::Table if self.flags.wait && traces.items.is_empty() && traces.csi_mounts.is_empty() => {
+                "No Secret is used. Not checked: values in ConfigMaps and pod specs, which --value-file finds.\n"
+                    .to_owned()
+            }
             Output::Table => print::render_each(
                 &traces,
                 options.clock.now(),

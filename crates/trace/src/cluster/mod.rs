@@ -23,7 +23,7 @@ use self::references::{Mention, Referrer};
 use crate::consumers::pod::Pod;
 use crate::restart::Controller;
 use crate::secret::Timeline;
-use crate::source::{External, Store};
+use crate::source::{self, External, Store};
 use crate::{InputKind, Reference, Search, SearchResult};
 
 /// Lists that run at once.
@@ -42,6 +42,8 @@ pub(crate) struct Inventory {
     mentions: HashMap<ObjectKey, Vec<Mention>>,
     /// By target Secret.
     pub(crate) externals: BTreeMap<ObjectKey, Vec<External>>,
+    /// The ExternalSecret that writes each ConfigMap.
+    pub(crate) config_map_writers: HashMap<ObjectKey, ObjectRef>,
     pub(crate) stores: HashMap<ObjectRef, Store>,
     pub(crate) controllers: HashMap<ObjectRef, Controller>,
     replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
@@ -144,6 +146,9 @@ impl Inventory {
             _ if kinds::CONTROLLERS.contains(resource) => {
                 let controller = Controller::new(*resource, object, self.inputs);
                 self.controllers.insert(controller.object.clone(), controller);
+            }
+            "ExternalSecret" => {
+                self.config_map_writers.extend(source::config_map_target(object).map(|it| (it, key())));
             }
             "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
             _ => {}

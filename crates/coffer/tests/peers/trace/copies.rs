@@ -59,6 +59,11 @@ fn copies_are_found_and_followed_to_their_consumers() {
         deleted_while_it_is_required_or_written,
         with_a_file_that_hides_the_value,
         in_an_old_replica_set,
+        in_pods_of_an_earlier_template,
+        with_an_old_value_and_no_secret,
+        under_nested_encodings,
+        in_a_deleted_config_map_that_is_written,
+        in_an_ephemeral_container,
     ];
     std::thread::scope(|scope| {
         for scenario in scenarios {
@@ -279,7 +284,7 @@ fn beyond_the_limit_of_gzip(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     write(hub, "alone", "1", json!({}));
     drop(hub.wait(
         "alone",
-        "exceed 16 MiB); if it does not need the old value, add: --acknowledge spoke:ConfigMap/large",
+        "in nested encodings); if it does not need the old value, add: --acknowledge spoke:ConfigMap/large",
     ));
 }
 
@@ -658,4 +663,99 @@ fn in_an_old_replica_set(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
             "spec": {"containers": [{"name": "c", "image": "app", "args": ["undone-001"]}]}}}}));
     hub.expect("trace undone --wait", 0, &[]);
     assert_eq!(locations(hub, "undone-001"), [r#"ReplicaSet/undone-1 ["c/args"]"#]);
+}
+
+fn in_pods_of_an_earlier_template(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let ns = Namespace { name: "earlier", ..hub.clone() };
+    ns.kubectl("create namespace earlier");
+    write(&ns, "dropped", "dropped-001", json!({}));
+    let labels = json!({"app": "a"});
+    let mut template = json!({"metadata": {"labels": labels}, "spec": variable(&[], "a")});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+    template["spec"]["restartPolicy"] = "Never".into();
+    let job = json!({"template": template});
+    let create = |version: &str, kind: &str, metadata: Value, spec: &Value| {
+        ns.apply(&json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}));
+    };
+    create("apps/v1", "Deployment", json!({"name": "a"}), &spec);
+    create("apps/v1", "Deployment", json!({"name": "other"}), &spec);
+    create("apps/v1", "StatefulSet", json!({"name": "a"}), &spec);
+    create(
+        "batch/v1",
+        "CronJob",
+        json!({"name": "a"}),
+        &json!({"schedule": "@yearly", "jobTemplate": {"spec": job}}),
+    );
+    let owners = owned_by("batch/v1", "CronJob", "a");
+    create("batch/v1", "Job", json!({"name": "manual", "ownerReferences": owners}), &job);
+    let owners =
+        [("apps/v1", "ReplicaSet", "a-h"), ("apps/v1", "StatefulSet", "a"), ("batch/v1", "Job", "manual")];
+    for (version, kind, name) in owners {
+        let metadata = json!({"name": name, "ownerReferences": owned_by(version, kind, name)});
+        ns.pod(metadata, &variable(&["dropped"], "a"));
+    }
+    next_second();
+    write(&ns, "dropped", "dropped-002", json!({}));
+    for target in ["deploy/a", "sts/a", "cj/a"] {
+        ns.expect(&format!("trace {target}"), 1, &["Secret earlier/dropped", "holds an older value"]);
+    }
+    ns.status("pod/a", json!({"phase": "Succeeded"}));
+    ns.expect("trace sts/a deploy/other", 0, &["No Secret is used."]);
+
+    let mut mounting = variable(&[], "a");
+    mounting["volumes"] = json!([{"name": "v",
+        "csi": {"driver": "secrets-store.csi.k8s.io", "volumeAttributes": {"secretProviderClass": "vault"}}}]);
+    ns.pod(json!({"name": "csi", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")}), &mounting);
+    ns.expect("trace sts/a", 4, &["SecretProviderClass/vault"]);
+
+    ns.kubectl("create role workload --verb=get --resource=deployments");
+    ns.kubectl("create rolebinding workload --role=workload --user=earlier");
+    let output = ns.restricted("secrets").run("trace deploy/a --wait");
+    assert!(
+        output.code == 3 && output.stderr.contains("the Secrets of deployment/a are unknown"),
+        "{}",
+        output.stderr
+    );
+}
+
+fn with_an_old_value_and_no_secret(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let container = json!({"name": "c", "image": "app", "env": [{"name": "P", "value": "direct-001"}]});
+    hub.deployment("inline", json!({}), &json!({"containers": [container]}));
+    let file = file_with("direct-001");
+    let trace =
+        |target: &str| hub.run(&format!("trace {target} --wait --old-value-file {}", file.path().display()));
+    assert!(trace("deploy/inline").stderr.contains("coffer trace --value-file FILE"));
+    for target in ["deploy/inline", "deploy/inline cm/any", "cm/any", "-A", "--all", "any --skip-copies"] {
+        assert_eq!(trace(target).code, 2, "{target}");
+    }
+    let absent = format!("trace absent --old-value-file {}", file.path().display());
+    hub.expect(&absent, 1, &["an old value is in key c/P"]);
+    hub.expect("trace deploy/inline --wait", 0, &["Not checked: values in ConfigMaps and pod specs"]);
+}
+
+fn under_nested_encodings(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "nested", "nested&x@1", json!({}));
+    write(hub, "nested", "nested&x@2", json!({}));
+    write(spoke, "nested", r#"{"dsn":"postgres://u:nested\u0026x%401@h/db"}"#, json!({}));
+    assert_eq!(copies(hub, "nested"), ["spoke Secret/nested oldValue stale"]);
+}
+
+fn in_a_deleted_config_map_that_is_written(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    spoke.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": "generic"},
+        "spec": {"target": {"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}},
+            "dataFrom": [{"extract": {"key": "generic"}}]}}));
+    spoke.kubectl("create configmap generic --from-literal=a=generic-001");
+    write(hub, "generic", "generic-001", json!({}));
+    write(hub, "generic", "generic-002", json!({}));
+    let waiting = hub.wait("generic", "an old value is in key a");
+    spoke.kubectl("delete configmap generic");
+    waiting.shows("ExternalSecret/generic still writes it");
+    spoke.kubectl("delete externalsecret generic");
+    waiting.passes();
+}
+
+fn in_an_ephemeral_container(_: &Namespace<'_>, spoke: &Namespace<'_>) {
+    spoke.pod(json!({"name": "debugged"}), &variable(&[], "a"));
+    spoke.kubectl("debug debugged --image=app --container=debug --env=P=debugged-001");
+    assert_eq!(locations(spoke, "debugged-001"), [r#"Pod/debugged ["debug/P"]"#]);
 }

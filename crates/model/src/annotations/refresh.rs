@@ -37,6 +37,9 @@ pub struct Record {
     /// Whether an edit has stopped that periodic refresh since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
+    /// The keys that may have values which were made once, until a spec that refreshes has synced.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub once: BTreeSet<String>,
 }
 
 impl Record {

@@ -12,7 +12,10 @@ use super::controller::Controller;
 use super::machine::Ending;
 use super::refresh::{End, failed};
 use super::triggers::Link;
-use super::{origin, target};
+use super::{origin, takeover, target};
+
+/// Why a store without values deletes no target after [`takeover::has_untried_edit`].
+pub(crate) const UNTRIED: &str = "the spec has not synced since it was edited";
 
 /// One version of a Secret that an ExternalSecret wrote and controls.
 struct Controlled {
@@ -50,6 +53,14 @@ pub(super) enum Deletion {
 impl Controller {
     /// Applies `deletionPolicy: Delete` after the store returned no values.
     pub(super) async fn delete_target(&self, object: &ExternalSecret, key: &ObjectKey) -> End {
+        if takeover::has_untried_edit(object) {
+            match self.shared.api.get::<Secret>(&SECRETS, key).await {
+                Ok(None) => return Ending::Deleted.into(),
+                Ok(Some(secret)) if may_delete(object, &secret) => return untried("secret", &key.name),
+                Ok(Some(_)) => {}
+                Err(error) => return failed(Ending::DeleteFailed, error.to_string()),
+            }
+        }
         match self.delete_own(object, key).await {
             Ok(Deletion::Done) => {
                 self.event(
@@ -118,6 +129,10 @@ impl Controller {
 
 pub(super) fn not_ours(kind: &str, name: &str) -> End {
     refused(kind, name, "this ExternalSecret did not write it")
+}
+
+pub(super) fn untried(kind: &str, name: &str) -> End {
+    refused(kind, name, UNTRIED)
 }
 
 fn refused(kind: &str, name: &str, cause: &str) -> End {

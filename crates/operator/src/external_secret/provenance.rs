@@ -59,7 +59,13 @@ pub(crate) fn is_needed(spec: &Spec) -> bool {
 }
 
 impl Provenance {
-    pub(crate) fn new(owner: &ExternalSecret, spec: &Spec, refresh: &Refresh<'_>, data: &SecretMap) -> Self {
+    /// `stored` has the values that are known to come from a store.
+    pub(crate) fn new(
+        owner: &ExternalSecret,
+        spec: &Spec,
+        refresh: &Refresh<'_>,
+        (data, stored): (&SecretMap, &SecretMap),
+    ) -> Self {
         let generated = spec.generators().filter_map(|(index, reference)| {
             let key = index.to_string();
             let generated =
@@ -78,6 +84,16 @@ impl Provenance {
         record.generated = generated.collect();
         record.revocable = revocable.map(|(index, reference)| identity(spec, index, reference)).collect();
         record.rotates = rotates(spec);
+        if never_refreshes(spec) {
+            let lasting = refresh.generated.keys().filter(|key| !refresh.revocable.contains(**key));
+            let located: Option<Vec<&Generated>> = lasting.map(|key| record.generated.get(*key)).collect();
+            record.once = match located.filter(|_| !spec.renders_random) {
+                Some(all) => {
+                    all.iter().flat_map(|it| it.values.values()).map(|(key, ..)| key.clone()).collect()
+                }
+                None => data.keys().filter(|key| stored.get(*key) != data.get(*key)).cloned().collect(),
+            };
+        }
         Self(record)
     }
 
@@ -142,6 +158,22 @@ impl Provenance {
         record.map(|record| record.generated_keys(secret, &BTreeSet::new())).unwrap_or_default()
     }
 
+    /// The keys of `secret` whose values were made once, if `spec` is the first that would refresh them.
+    pub(crate) fn made_once(secret: &Secret, owner: &ExternalSecret, spec: &Spec) -> BTreeSet<String> {
+        let record = Self::of(secret, owner).filter(|_| !never_refreshes(spec));
+        let mut keys = record.map(|record| record.0.once).unwrap_or_default();
+        keys.retain(|key| secret.data.get(key).is_some_and(|value| !value.expose().is_empty()));
+        keys
+    }
+
+    /// Notes in the record of `owner` in `secret` that its values follow the refresh policy from now on.
+    pub(crate) fn end_once(owner: &ExternalSecret, secret: &mut Secret) {
+        if let Some(mut record) = Self::of(secret, owner).filter(|record| !record.once.is_empty()) {
+            record.0.once.clear();
+            record.annotate(owner, secret);
+        }
+    }
+
     /// The records of other names, each with its annotation.
     fn of_others(secret: &Secret, owner: &ExternalSecret) -> Vec<(String, Self)> {
         let own = annotation(owner);
@@ -178,7 +210,10 @@ impl Provenance {
         if earlier.is_none() && superseded.is_empty() && current.is_some_and(|current| self.is_in(current)) {
             return;
         }
-        let earlier = earlier.filter(|earlier| (&earlier.hash, &earlier.uid) == (&self.hash, &self.uid));
+        let earlier = earlier.filter(|earlier| {
+            let ends_once = !earlier.once.is_empty() && self.once.is_empty();
+            (&earlier.hash, &earlier.uid) == (&self.hash, &self.uid) && !ends_once
+        });
         let text = serde_json::to_string(&earlier.unwrap_or(self)).unwrap_or_default();
         if text.len() <= MAX_BYTES {
             let annotations = wanted.metadata.annotations.get_or_insert_default();
@@ -342,6 +377,11 @@ pub(crate) struct Recovered {
     pub(crate) key: String,
     pub(crate) values: SecretMap,
     pub(crate) revocable: bool,
+}
+
+/// Whether neither an edit nor an interval causes a refresh.
+pub(super) fn never_refreshes(spec: &Spec) -> bool {
+    spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic()
 }
 
 fn rotates(spec: &Spec) -> bool {

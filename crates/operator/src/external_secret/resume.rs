@@ -5,7 +5,7 @@ use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_resolver::managed;
-use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
 
@@ -48,7 +48,7 @@ impl Controller {
         why: Why,
     ) -> Result<Evidence, ApiError> {
         let (now, key) = (self.shared.clock.now(), object.target());
-        let never_refreshes = spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic();
+        let never_refreshes = provenance::never_refreshes(spec);
         let is_once = why == Why::NeverSynced && never_refreshes;
         if let Some(kind) = &spec.target.manifest {
             let lasts = takeover::generates_once(spec)
@@ -182,7 +182,8 @@ impl Evidence {
         let is_latest = object.status.refresh_time <= record.time()
             || (is_policy_edit && why == Why::Changed && !record.is_superseded(object, spec, &secret));
         let is_current = is_latest && machine::observe(&snapshot).is_none();
-        let keeps_values = is_current || why == Why::Drifted;
+        let has_once = !Provenance::made_once(&secret, object, spec).is_empty();
+        let keeps_values = is_current || why == Why::Drifted || has_once && !spec.is_periodic();
         // Only a write checks whether the new policy may claim the keys of others.
         let claims_none = spec.target.creation.keeps_foreign_keys()
             || target::is_controlled_by(&secret, object)
@@ -192,7 +193,7 @@ impl Evidence {
             && claims_none
             && record.gets_interval(spec)
             && record.is_in(&secret)
-            && (takeover::is_adopted(object) || Provenance::lasting(&secret, object).is_empty());
+            && (takeover::is_adopted(object) || !has_once && Provenance::lasting(&secret, object).is_empty());
         // If the generated values can be recovered, the stores are read again.
         let needs_whole = if is_policy_edit {
             claims_none && !record.locates(spec)

@@ -16,7 +16,7 @@ use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec}
 use coffer_runtime::informer::Informer;
 
 use super::origin;
-use super::provenance::Provenance;
+use super::provenance::{self, Provenance};
 use super::target::{self, Wanted};
 use crate::object::ADOPT;
 
@@ -35,6 +35,8 @@ pub(crate) struct Write<'a> {
     /// Whether the write brings new values that nothing revokes, instead of those that the Secret had.
     pub(crate) generates: bool,
     pub(crate) lacks_entries: bool,
+    /// Whether the store reported an entry as not found. Unlike `lacks_entries`, an empty result does not count.
+    pub(crate) is_partial: bool,
     pub(crate) unmatched: &'a Unmatched,
     pub(crate) refuse_foreign_keys: bool,
 }
@@ -46,6 +48,8 @@ pub(crate) enum Blocked {
     Forbidden(Vec<String>),
     /// These keys may be the ones that the store lacks.
     LacksEntries(Vec<String>),
+    /// These keys would lose their values, although the entries that the store lacks may be mistyped.
+    NeverFound(Vec<String>),
     /// These keys may have had values from this `dataFrom` entry, whose search has no matches now.
     Unmatched { index: usize, keys: Vec<String> },
     /// The Secret would be claimed and frozen, although it keeps other values.
@@ -126,6 +130,15 @@ impl<'a> Write<'a> {
         if !dropped.is_empty() && self.lacks_entries {
             return Err(Blocked::LacksEntries(dropped));
         }
+        if self.is_partial && has_untried_edit(self.owner) {
+            let is_filled =
+                |data: &SecretMap, key: &str| data.get(key).is_some_and(|it| !it.expose().is_empty());
+            let lost = old.keys().filter(|key| is_filled(old, key) && !is_filled(new, key));
+            let keys: Vec<String> = lost.cloned().collect();
+            if !keys.is_empty() {
+                return Err(Blocked::NeverFound(keys));
+            }
+        }
         if let Some(index) = self.newly_unmatched() {
             // A composed value keeps its key when a search gives it less. Any other value was merely rotated.
             let own = managed::own_keys(self.owner, self.spec, self.existing);
@@ -163,9 +176,9 @@ impl<'a> Write<'a> {
                 || spec.unsearched_template().is_some()
                     && Provenance::of(self.existing, other).is_some_and(|record| record.is_generated())
         };
-        for key in
-            self.neighbours_values(lasts).into_iter().chain(self.others_values()).chain(self.left_values())
-        {
+        let own =
+            self.left_values().into_iter().chain(Provenance::made_once(self.existing, self.owner, self.spec));
+        for key in self.neighbours_values(lasts).into_iter().chain(self.others_values()).chain(own) {
             if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
                 replaced.push(key);
             }
@@ -235,8 +248,8 @@ impl<'a> Write<'a> {
         })
     }
 
-    /// The values that a takeover must not replace. For a merge, those of a Secret that has another controller.
-    /// Otherwise, those of a Secret that a person or a living ExternalSecret wrote last.
+    /// The values that a takeover must not replace. For a merge, those of a Secret that has another controller
+    /// or that an edit has made the target. Otherwise, those of a Secret that a person or a living ExternalSecret wrote last.
     fn others_values(&self) -> Vec<String> {
         let target = self.owner.target();
         let has_writer = || {
@@ -247,7 +260,7 @@ impl<'a> Write<'a> {
         let mut owners = self.existing.metadata.owner_references.iter().flatten();
         let applies = self.is_takeover()
             && if self.spec.target.creation.keeps_foreign_keys() {
-                owners.any(|owner| owner.controller == Some(true))
+                self.owner.previous_target().is_some() || owners.any(|owner| owner.controller == Some(true))
             } else {
                 self.existing.annotation(HASH_ANNOTATION) != Some(&hash::data_hash(&self.existing.data))
                     || has_writer()
@@ -373,6 +386,11 @@ pub(super) fn is_repair(owner: &ExternalSecret, spec: &Spec) -> bool {
     spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current()
 }
 
+/// Whether the spec was edited after its last sync. What the store lacks may then be mistyped instead of deleted.
+pub(crate) fn has_untried_edit(owner: &ExternalSecret) -> bool {
+    owner.status.synced_generation().is_some_and(|synced| synced != owner.generation)
+}
+
 pub(super) fn is_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
     !has_written(owner, spec, existing) && !is_labelled(owner, existing)
 }
@@ -423,7 +441,7 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
 
 /// Why `secret` must not be written again: an edit that caused no refresh has removed a generator.
 pub(super) fn blocked_abandonment(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> Option<String> {
-    let is_dormant = spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic() && !is_adopted(owner);
+    let is_dormant = provenance::never_refreshes(spec) && !is_adopted(owner);
     let keys = Vec::from_iter(Provenance::of(secret, owner).filter(|_| is_dormant)?.abandoned(spec, secret));
     (!keys.is_empty()).then(|| {
         format!(
@@ -534,6 +552,12 @@ impl fmt::Display for Blocked {
                 formatter,
                 "{} would be dropped while the store lacks some entries. Check the remote keys, or remove \
                  those keys by hand",
+                named(keys)
+            ),
+            Self::NeverFound(keys) => write!(
+                formatter,
+                "{} would be dropped or emptied, and the store lacks entries of a spec that has not synced since \
+                 its edit. Check the remote keys, or remove those keys by hand",
                 named(keys)
             ),
             Self::Unmatched { index, keys } => write!(

@@ -6,7 +6,7 @@ use coffer_model::{Object, hash};
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::fetch::Unmatched;
 use coffer_resolver::render::Rendered;
-use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_resolver::{Error, managed};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
@@ -146,6 +146,7 @@ impl Controller {
         } else if lost.any(|key| !own.contains(key)) {
             (Ending::Guarded, "keys of others. Remove those keys")
         } else if !takeover::generates_once(spec) && Provenance::lasting(&earlier, object).iter().any(differs)
+            || Provenance::made_once(&earlier, object, spec).iter().any(differs)
         {
             (Ending::Guarded, "values that were generated once. Undo the edit")
         } else {
@@ -167,6 +168,9 @@ impl Controller {
         let mut wanted = current.clone();
         if let Some(time) = start {
             Provenance::start_interval(object, spec, time, &mut wanted);
+        }
+        if start.is_some() || spec.refresh == RefreshPolicy::OnChange {
+            Provenance::end_once(object, &mut wanted);
         }
         let hash = current.annotation(HASH_ANNOTATION).map(str::to_owned);
         let hash = hash
@@ -224,7 +228,7 @@ impl Controller {
             return Err(Ending::MergeTargetMissing.into());
         }
         let record = content.as_ref().ok().filter(|_| provenance::is_needed(spec));
-        let record = record.map(|content| Provenance::new(object, spec, &refresh, &content.data));
+        let record = record.map(|content| Provenance::new(object, spec, &refresh, (&content.data, &stored)));
         let omits = record.as_ref().is_some_and(|record| !record.carries(&refresh));
         let whole = takeover::check_omission(object, spec, omits)
             .map_err(|text| failed(Ending::SpecRefused, &text).saying(text))?;
@@ -242,6 +246,7 @@ impl Controller {
             living: &self.shared.caches.external_secrets,
             generates,
             lacks_entries: is_empty || is_partial,
+            is_partial,
             unmatched: &unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         });
@@ -264,6 +269,8 @@ impl Controller {
                 current.as_ref(),
                 &mut wanted.secret,
             );
+        } else if takes_values {
+            Provenance::end_once(object, &mut wanted.secret);
         }
         if takes_values {
             unmatched.write(object, &mut wanted.secret);
@@ -345,7 +352,7 @@ impl Controller {
         let Some(write) = write else { return Ok((wanted, None)) };
         let replaced = write.check(&wanted, keeps_values).map_err(|blocked| {
             let (ending, verb) = match blocked {
-                Blocked::Unmatched { .. } => (Ending::FetchFailed, "update"),
+                Blocked::Unmatched { .. } | Blocked::NeverFound(_) => (Ending::FetchFailed, "update"),
                 _ => (Ending::Guarded, "take over"),
             };
             failed(ending, format!("refused to {verb} secret {name}: {blocked}"))

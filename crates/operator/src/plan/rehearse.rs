@@ -220,6 +220,9 @@ impl Case<'_> {
                 };
                 Err(unknown(format!("the store returned no values, and {cause}")))
             }
+            Step::Delete if exists && takeover::has_untried_edit(self.object) => {
+                Err(unknown(format!("the store returned no values, and {}", delete::UNTRIED)))
+            }
             Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
             Step::Leave(Ending::MergeTargetMissing) => Ok(finding(
                 Verdict::Unchanged,
@@ -273,6 +276,7 @@ impl Case<'_> {
             generates: self.spec.renders_random
                 && !Provenance::of(existing, self.object).is_some_and(|it| it.is_in(existing)),
             lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
+            is_partial: self.is_partial,
             unmatched: &self.unmatched,
             refuse_foreign_keys: self.view.settings.refuse_foreign_keys,
         })
@@ -387,8 +391,11 @@ impl Case<'_> {
         // Without their values, the keys of a generator would seem to be dropped.
         if let Some(write) = self.write().filter(|_| !spec.has_generators()) {
             write.check(&wanted, false).map_err(|blocked| {
-                let fate =
-                    if matches!(blocked, Blocked::Unmatched { .. }) { "updated" } else { "taken over" };
+                let fate = if matches!(blocked, Blocked::Unmatched { .. } | Blocked::NeverFound(_)) {
+                    "updated"
+                } else {
+                    "taken over"
+                };
                 let detail = format!("the existing Secret would not be {fate}: {blocked}");
                 if matches!(blocked, Blocked::Forbidden(_)) { unsupported(detail) } else { unknown(detail) }
             })?;

@@ -35,6 +35,9 @@ pub(super) struct Origin {
     /// Identifies the generator's run, if this PushSecret wrote the value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) run: String,
+    /// Whether the PushSecret would never have replaced the value by itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) once: bool,
 }
 
 impl Origin {
@@ -49,6 +52,33 @@ impl Origin {
     /// The origin that a PushSecret without one gets if a ConfigMap or Secret of its template is random.
     pub(super) fn if_random(object: &Json) -> Option<Self> {
         (reads_texts(&object["spec"]) && !has_interval(&object["spec"])).then(|| Self::new(object))
+    }
+
+    /// The origin of the next values of a PushSecret whose pushes may each bring new ones.
+    pub(super) fn if_rotating(object: &Json) -> Option<Self> {
+        (may_generate(&object["spec"]) && !generates_once(&object["spec"])).then(|| Self::new(object))
+    }
+
+    /// Fails if a rotation with this origin would replace a value that was generated once, and nobody asked for
+    /// that. A credential that `is_revocable` stays valid beside its successor.
+    pub(super) fn check_rotation<'a>(
+        &self,
+        records: impl Iterator<Item = &'a Record>,
+        is_revocable: bool,
+    ) -> Result<(), String> {
+        let lasts = |record: &&Record| {
+            !record.stale
+                && Standing::Legacy <= record.standing
+                && record.origin.as_ref().is_some_and(|origin| origin.once)
+                && !(is_revocable && self.has_recipe_of(record))
+        };
+        records.filter(lasts).find(|record| !self.replaces(record)).map_or(Ok(()), |record| {
+            Err(format!(
+                "{} was generated once, and every push would now replace it; undo the edit, or start the rotation \
+                 with a new force-sync annotation",
+                record.describe()
+            ))
+        })
     }
 
     fn new(object: &Json) -> Self {
@@ -66,6 +96,7 @@ impl Origin {
             },
             settings: digest(settings(object)),
             run: String::new(),
+            once: generates_once(spec),
         }
     }
 
@@ -109,8 +140,11 @@ impl Origin {
 /// Whether a PushSecret with `spec` may push a generated value that it never replaces by itself. It reads the JSON,
 /// because an object whose spec has become invalid still has its value.
 pub(crate) fn generates_once(spec: &Json) -> bool {
-    (spec["selector"]["generatorRef"].is_object() || renders_random(spec) || reads_texts(spec))
-        && (spec["updatePolicy"] == "IfNotExists" || !has_interval(spec))
+    may_generate(spec) && (spec["updatePolicy"] == "IfNotExists" || !has_interval(spec))
+}
+
+fn may_generate(spec: &Json) -> bool {
+    spec["selector"]["generatorRef"].is_object() || renders_random(spec) || reads_texts(spec)
 }
 
 fn has_interval(spec: &Json) -> bool {

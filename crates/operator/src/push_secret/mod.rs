@@ -64,6 +64,8 @@ pub(crate) struct PushSecret {
     origin: Option<Origin>,
     /// Present if only the ConfigMaps and Secrets of its template decide about `origin`.
     origin_if_random: Option<Origin>,
+    /// Present if each push may bring new values.
+    rotation: Option<Origin>,
     created: Option<Timestamp>,
 }
 
@@ -85,7 +87,8 @@ impl PushSecret {
         let origin_if_random = Origin::if_random(object).filter(|_| certain.is_none());
         let was_random = |origin: &Origin| ledger.records().any(|record| origin.has_recipe_of(record));
         let origin = certain.or_else(|| origin_if_random.clone().filter(was_random));
-        Self { meta, spec, deletion_policy, status, ledger, origin, origin_if_random, created }
+        let rotation = Origin::if_rotating(object);
+        Self { meta, spec, deletion_policy, status, ledger, origin, origin_if_random, rotation, created }
     }
 
     /// A copy whose origin follows the texts of its template instead of its records, if that makes a difference.
@@ -114,6 +117,11 @@ impl PushSecret {
     fn generated_once(&self, spec: &Spec) -> Option<&Origin> {
         let is_once = spec.update_policy == UpdatePolicy::Replace && interval(spec) == Ok(Duration::ZERO);
         self.origin.as_ref().filter(|_| is_once)
+    }
+
+    /// See [`Origin::check_rotation`].
+    fn check_rotation(&self, is_revocable: bool) -> Result<(), String> {
+        self.rotation.as_ref().map_or(Ok(()), |it| it.check_rotation(self.ledger.records(), is_revocable))
     }
 
     /// Whether a periodic generator has pushed all of the current settings, although the object was edited since.

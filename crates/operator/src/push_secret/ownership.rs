@@ -38,7 +38,7 @@
 //! | Its source Secret is no longer selected, but is not known to be deleted | hold |
 //! | The provider requires its marker, and that is gone | leave |
 //! | Its remote secret was created again | leave |
-//! | It was written once, and neither the store's versions nor its source show it unchanged | leave |
+//! | It has a version or was written once, and neither the store's versions nor its source show it unchanged | leave |
 //! | It was written once, its entry was removed, and no push could write it again | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |

@@ -100,6 +100,8 @@ impl Rehearsal<'_> {
             Peeked::Absent => return Err("the source Secret does not exist".to_owned()),
         };
         self.survey.is_pushing = true;
+        // Only a run of the generator would show that its values are revocable.
+        object.check_rotation(false)?;
         if generated && !spec.data_to.is_empty() {
             self.note(Action::Unknown, "", "the keys of dataTo are known only when the generator runs");
         }

@@ -1,4 +1,4 @@
-//! Values that were written once or only found equal. Only the store's versions or an equal source show whose they are now.
+//! Values that others may have replaced. Only the store's versions or an equal source show whose they are now.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,10 @@ pub(super) async fn compare(survey: &mut Survey<'_>, stale: &[Record]) -> Seeds 
         let mut seed = Ok(Seed::Unknown);
         for remote in survey.routes(record).await.iter().flatten() {
             seed = match (remote.is_recreated(record).await, &record.version) {
-                (Ok(false), Some(version)) => remote.compare(&record.entry, version).await,
+                (Ok(false), Some(version)) => remote.compare(&record.entry, version).await.map(|seed| {
+                    // The later version may be that of a periodic push whose receipt was lost.
+                    if seed == Seed::Replaced && !survey.object.writes_once() { Seed::Unknown } else { seed }
+                }),
                 (is_recreated, _) => is_recreated.map(|it| if it { Seed::Replaced } else { Seed::Ours }),
             };
             if seed.is_ok() {

@@ -162,6 +162,7 @@ impl<'a> Attempt<'a> {
             Err(error) => return Err(self.source_failed(&error)),
         };
         controller.followed.read(&meta.key(), secrets.iter().map(|secret| secret.name.clone()).collect());
+        object.check_rotation(!self.run.revocable().is_empty())?;
         self.render(spec, &mut secrets).await?;
         self.survey.locate_legacy().await;
         self.survey.ledger.shelf.expire(self.started);
@@ -430,10 +431,15 @@ impl<'a> Attempt<'a> {
         let prior = known.as_ref().map(|known| known.standing);
         let (controller, object) = (self.controller, self.survey.object);
         // A Kubernetes Secret has no history, so its deletion would also destroy the keys that others have added.
-        let is_whole_secret =
-            location.address.part.is_empty() && guards::may_be_kubernetes_secret(self.survey.view, location);
-        // Until its version is read, only an equal source shows that a seeded value is still ours.
-        let unread = ((object.writes_once() || is_whole_secret) && remote.compares()).then(String::new);
+        let is_secret = guards::may_be_kubernetes_secret(self.survey.view, location);
+        let is_whole_secret = is_secret && location.address.part.is_empty();
+        // Someone may write between the last periodic push and the deletion. The read is spared where a push has to
+        // come first, which an edit of a generator's deletionPolicy does not cause.
+        let is_versioned =
+            remote.has_versions() && !is_secret && (object.deletes() || object.origin.is_some());
+        // Until its version is read, only an equal source shows that the value is still ours.
+        let unread = ((object.writes_once() || is_whole_secret || is_versioned) && remote.compares())
+            .then(String::new);
         let mut is_equal = false;
         let step = match rules.without_reading(prior).filter(|_| !blanks::may_erase(write, rules)) {
             Some(step) => step,

@@ -9,6 +9,7 @@ mod collector;
 mod compare;
 mod deletion;
 mod drift;
+mod edits;
 mod features;
 mod fields;
 mod generators;

@@ -812,8 +812,8 @@ async fn renaming_a_target_that_the_deletion_policy_removed_is_no_failure() {
     let world = setting();
     world.api.put(ES, "ns", "es", reading(json!({"deletionPolicy": "Delete"})));
     let operator = world.start("operator", |_| {}).await;
-    world.api.edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "gone".into());
-    world.pass(seconds(5)).await;
+    world.remote.remove("k");
+    world.pass(seconds(4000)).await;
     assert!(world.secret("es").is_none());
     world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
     world.pass(seconds(5)).await;
@@ -1121,11 +1121,9 @@ async fn a_secret_that_was_taken_over_is_released_instead_of_deleted() {
             match end {
                 "renamed" => world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into()),
                 "deleted" => world.api.delete_object(ES, "ns", "es"),
-                _ => world
-                    .api
-                    .edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "gone".into()),
+                _ => world.remote.remove("k"),
             }
-            world.pass_collecting(seconds(5)).await;
+            world.pass_collecting(seconds(4000)).await;
             let stays = !matches!(origin, "empty" | "adopted");
             assert_eq!(shown(world.secret("theirs")), if stays { "k=v" } else { "-" }, "{origin} {end}");
             assert_eq!(world.events("es").contains("was released"), stays, "{origin} {end}");

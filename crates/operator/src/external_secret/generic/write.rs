@@ -9,9 +9,10 @@ use serde_json::Value as Json;
 use super::build::{Inputs, content_hash};
 use super::{blocked_takeover, controls};
 use crate::external_secret::controller::Controller;
-use crate::external_secret::delete::{Deletion, not_ours};
+use crate::external_secret::delete::{Deletion, not_ours, untried};
 use crate::external_secret::machine::{self, Ending, Step};
 use crate::external_secret::refresh::{End, failed};
+use crate::external_secret::takeover;
 use crate::external_secret::write::delivery_after;
 use crate::generator::Delivery;
 use crate::shared::FIELD_MANAGER;
@@ -84,6 +85,12 @@ impl Controller {
                     self.remember(object, |memory| memory.generic_hash = None);
                 }
                 ending.into()
+            }
+            Step::Delete
+                if takeover::has_untried_edit(object)
+                    && existing.as_ref().is_some_and(|it| controls(object, it)) =>
+            {
+                untried(resource.kind, &object.target().name)
             }
             Step::Delete => match self.delete_generic(object, inputs.kind).await {
                 Ok(Deletion::NotOurs | Deletion::TakenOver) => not_ours(resource.kind, &object.target().name),

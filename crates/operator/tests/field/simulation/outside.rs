@@ -34,12 +34,15 @@ pub(super) struct Cell {
     pub(super) doubtful: bool,
     /// Whether it is a whole value of which a property was wanted. It then stays, as the rest of a shared secret.
     pub(super) shared: bool,
-    /// Whether a push that writes only once may have written it or found it equal.
+    /// Whether its deletion needs proof: its backend has versions, or a push that writes only once may have written it
+    /// or found it equal.
     pub(super) seeded: bool,
     /// Whether nothing kept that push from recording its version.
     pub(super) versioned: bool,
-    /// Present if it was seeded, lacked a version and differed from the source when it was last inspected, as it is
-    /// before a deletion. It then stays. The number is how many tokens had been issued by then.
+    /// Whether it replaced an earlier value, whose version a receipt may still have.
+    pub(super) rewritten: bool,
+    /// Present if it was seeded, lacked its version, and was rewritten or differed from the source when it was last
+    /// inspected, as it is before a deletion. It then stays. The number is how many tokens had been issued by then.
     pub(super) unproven: Option<usize>,
 }
 
@@ -77,7 +80,8 @@ impl Outside {
     fn compare(&mut self, address: &Address, source: &str) {
         let Some(cell) = self.cells.get_mut(address) else { return };
         let differs = cell.value != source;
-        cell.unproven = (cell.seeded && !cell.versioned && differs).then_some(self.issued.len());
+        cell.unproven =
+            (cell.seeded && !cell.versioned && (differs || cell.rewritten)).then_some(self.issued.len());
         if !differs {
             self.seed(address);
         }
@@ -244,10 +248,14 @@ impl SecretWriter for Client {
         let write = |outside: &mut Outside| {
             let old = outside.cells.get(&address);
             let (doubtful, shared) = old.map_or((false, false), |cell| (cell.doubtful, cell.shared));
+            let seeded = address.backend != UNVERSIONED;
+            let rewritten = seeded && old.is_some();
             if outside.remove(&address, "overwritten") != [address.clone()] {
                 outside.created.push(address.clone());
             }
-            let cell = Cell { value: text(push).unwrap(), doubtful, shared, ..Cell::default() };
+            let cell =
+                Cell { value: text(push).unwrap(), doubtful, shared, seeded, rewritten, ..Cell::default() };
+            outside.seeded.extend(seeded.then(|| address.clone()));
             outside.cells.insert(address.clone(), cell);
             outside.seed(&address);
         };

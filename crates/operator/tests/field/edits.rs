@@ -1,0 +1,189 @@
+//! An edit destroys no value that was made once, and none for an address that has never worked.
+
+use serde_json::{Value as Json, json};
+
+use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::takeover::{FAILED, SYNCED, adopt, message, once, password, reading, setting, state};
+use crate::world::{ES, SECRETS, World, encode, external_secret, generated, seconds, shown, with};
+use crate::writable::{Fault, Verb};
+
+async fn edit(world: &World, object: &Json) {
+    world.api.edit(ES, "ns", "es", |es| es["spec"] = object["spec"].clone());
+    world.pass(seconds(8000)).await;
+}
+
+async fn planned(world: &World) -> String {
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    report.items[0].verdict.to_string()
+}
+
+#[tokio::test]
+async fn a_pushed_value_that_was_made_once_starts_to_rotate_only_on_request() {
+    let password = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+    let generating = with(push_secret(&["password>k"]), "selector", password);
+    let random = with(push_secret(&["a>k"]), "template", json!({"data": {"a": "{{ randAlphaNum 16 }}"}}));
+    for (object, field, off, on) in [
+        (&generating, "refreshInterval", "0s", "1h"),
+        (&generating, "updatePolicy", "IfNotExists", "Replace"),
+        (&random, "refreshInterval", "0s", "1h"),
+    ] {
+        let test = Pushing::new();
+        test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+        test.start().await;
+        test.apply("p", with(object.clone(), field, json!(off))).await;
+        let before = test.backends.shown();
+        for (value, expected) in [(on, "was generated once"), (off, "synced"), (on, "was generated once")] {
+            test.edit("p", field, json!(value)).await;
+            test.world.pass(seconds(8000)).await;
+            assert!(test.backends.shown() == before, "{off} {value}");
+            test.expect_message("p", expected);
+        }
+        test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = json!({"force-sync": "1"}));
+        test.world.pass(seconds(60)).await;
+        let forced = test.backends.shown();
+        test.world.pass(seconds(4000)).await;
+        assert!(forced != before && test.backends.shown() != forced, "{off}");
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_no_record_locates_starts_to_rotate_only_with_the_annotation() {
+    let random = reading(json!({"template": {"data": {"salt": "{{ randAlphaNum 12 }}"}}}));
+    let template = json!({"template": {"data": {"encoded": "{{ b64enc .password }}"}}});
+    for periodic in [random, with(generated("Password", "p", "1h"), "target", template)] {
+        let (world, stopped) = (setting(), with(periodic.clone(), "refreshInterval", json!("0s")));
+        world.api.put(ES, "ns", "es", stopped.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        for (object, expected) in [(&periodic, FAILED), (&stopped, SYNCED), (&periodic, FAILED)] {
+            edit(&world, object).await;
+            assert!(world.secret("es") == before, "{object}");
+            assert_eq!(state(&world, "es"), expected, "{object}");
+        }
+        adopt(&world).await;
+        world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({}));
+        world.pass(seconds(60)).await;
+        let adopted = world.secret("es");
+        world.pass(seconds(4000)).await;
+        assert!(adopted != before && world.secret("es") != adopted, "{periodic}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_edit_that_sets_on_change_keeps_a_password_and_the_next_one_replaces_it() {
+    let data =
+        json!([{"secretKey": "k", "remoteRef": {"key": "k"}, "sourceRef": {"storeRef": {"name": "s"}}}]);
+    for object in [password(json!({})), generated("Password", "p", "0s")] {
+        for data in [&data, &json!(null)] {
+            let world = setting();
+            world.api.put(ES, "ns", "es", object.clone());
+            let operator = world.start("operator", |_| {}).await;
+            let value = || world.secret("es").unwrap()["password"].clone();
+            let (before, mut edited) = (value(), with(object.clone(), "refreshPolicy", json!("OnChange")));
+            if !data.is_null() {
+                edited["spec"]["data"] = data.clone();
+            }
+            edit(&world, &edited).await;
+            assert!(value() == before, "{edited}");
+            assert_eq!(world.secret("es").unwrap().contains_key("k"), !data.is_null());
+            assert_eq!(state(&world, "es"), SYNCED);
+            world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
+            world.settle().await;
+            assert!(value() != before, "{edited}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_edit_that_sets_on_change_fails_if_it_cannot_keep_a_value() {
+    let world = setting();
+    let object = once(reading(json!({"template": {"data": {"salt": "{{ randAlphaNum 12 }}"}}})));
+    world.api.put(ES, "ns", "es", object.clone());
+    let operator = world.start("operator", |_| {}).await;
+    let (before, mut edited) = (world.secret("es"), with(object, "refreshPolicy", json!("OnChange")));
+    edited["spec"]["target"]["template"]["data"]["more"] = "x".into();
+    edit(&world, &edited).await;
+    assert!(world.secret("es") == before);
+    assert!(message(&world, "es").contains("salt would be replaced"), "{}", message(&world, "es"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_value_that_was_written_after_the_last_periodic_push_is_not_deleted() {
+    for versions in ["all", "newest"] {
+        for (written, left) in [(None, ""), (Some("newer"), "main/k=newer")] {
+            let test = Pushing::new();
+            test.store("s", json!({"marker": true, "versions": versions}));
+            test.start().await;
+            test.apply("p", push_secret(&["a>k"])).await;
+            test.source("2");
+            test.world.pass(seconds(4000)).await;
+            written.inspect(|value| test.backends.set("main/k", "", value));
+            test.world.api.delete_object(SECRETS, "ns", "source");
+            assert_eq!(test.finalize("p").await, left, "{versions}");
+            assert_eq!(test.world.events("p").contains("did not delete k at main"), written.is_some());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_periodic_push_whose_response_was_lost_does_not_leave_its_value() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true, "versions": "all"}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Lost } else { Fault::None });
+    test.source("2");
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=2");
+    assert_eq!(test.finalize("p").await, "");
+}
+
+#[tokio::test]
+async fn a_remote_key_that_has_never_been_found_deletes_nothing() {
+    for (policy, good, mistyped, after_deletion) in [
+        ("Delete", &["k=k"][..], &["k=typo"][..], "-"),
+        ("Delete", &["k=k", "o=o"], &["k=typo", "o=o"], "o=v"),
+        ("Merge", &["k=k"], &["k=typo"], ""),
+    ] {
+        let world = setting();
+        world.remote.set("o", "v");
+        let object =
+            |entries| with(external_secret("s", "1h", entries), "target", json!({"deletionPolicy": policy}));
+        world.api.put(ES, "ns", "es", object(good));
+        let operator = world.start("operator", |_| {}).await;
+        let before = shown(world.secret("es"));
+        edit(&world, &object(mistyped)).await;
+        assert_eq!((shown(world.secret("es")), state(&world, "es").as_str()), (before, FAILED), "{policy}");
+        assert_eq!(planned(&world).await, "unknown");
+        edit(&world, &object(good)).await;
+        world.remote.remove("k");
+        world.pass(seconds(4000)).await;
+        assert_eq!(shown(world.secret("es")), after_deletion);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_merge_that_gets_another_target_replaces_a_value_only_with_the_annotation() {
+    for policy in ["Merge", "CreateOrMerge"] {
+        let world = setting();
+        for name in ["first", "second"] {
+            world.api.put(SECRETS, "ns", name, json!({"data": {"k": encode("by hand")}}));
+        }
+        let object = |name| reading(json!({"name": name, "creationPolicy": policy}));
+        world.api.put(ES, "ns", "es", object("first"));
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(shown(world.secret("first")), "k=v");
+        edit(&world, &object("second")).await;
+        assert_eq!(
+            (shown(world.secret("second")).as_str(), state(&world, "es").as_str()),
+            ("k=by hand", FAILED)
+        );
+        adopt(&world).await;
+        assert_eq!(shown(world.secret("second")), "k=v");
+        operator.end().await;
+    }
+}

@@ -158,6 +158,7 @@ impl Options {
     /// A command line in which everything but `program` is quoted for a shell.
     pub(crate) fn command(&self, program: &'static str, namespace: &str, arguments: &[&str]) -> String {
         let start = program.to_owned() + &self.quoted_connection_flags();
-        ["-n", namespace].iter().chain(arguments).fold(start, |line, word| line + " " + &text::quote(word))
+        let scope: &[&str] = if namespace.is_empty() { &["-A"] } else { &["-n", namespace] };
+        scope.iter().chain(arguments).fold(start, |line, word| line + " " + &text::quote(word))
     }
 }

@@ -354,8 +354,11 @@ impl Timeline {
     /// Takes the periods that a watch has seen, unless the history has an earlier or a later one.
     pub(crate) fn note_periods(&mut self, key: &str, seen: &[(i64, bool)]) {
         let periods = self.periods.entry(key.to_owned()).or_default();
-        let is_covered = |time| seen.iter().any(|it| it.0 <= time) && seen.iter().any(|it| time <= it.0);
-        if periods.iter().filter_map(|it| it.since).all(is_covered) {
+        // The oldest time is only a bound, which a write of any key moves.
+        let times = Vec::from_iter(periods.iter().map(|it| it.since));
+        let (oldest, changes) = times.split_last().map_or((None, &[][..]), |(last, rest)| (*last, rest));
+        let starts_earlier = oldest.is_none_or(|oldest| seen.iter().any(|it| it.0 <= oldest));
+        if starts_earlier && changes.iter().all(|time| *time <= seen.first().map(|it| it.0)) {
             let period =
                 |&(since, current)| Period { since: Some(since), current, evidence: Evidence::History };
             *periods = seen.iter().map(period).collect();

@@ -26,6 +26,8 @@ pub(crate) struct Pod {
     pub(crate) created: i64,
     /// The earliest known time at which its volumes were mounted, unless restarts have hidden it.
     pub(crate) first_started: Option<i64>,
+    /// When it last became ready or stopped being so.
+    pub(crate) readiness_changed: Option<i64>,
     pub(crate) finished: bool,
     pub(crate) terminating: bool,
     /// The restart annotation of the template that it was created from.
@@ -92,6 +94,7 @@ impl Pod {
             workload,
             created: second(&metadata.creation_timestamp).unwrap_or_default(),
             first_started: first_started(object),
+            readiness_changed: second(&object.condition("Ready")["lastTransitionTime"]),
             finished,
             terminating,
             health: if finished || terminating { Health::default() } else { Health::new(object) },

@@ -430,13 +430,15 @@ impl Command<'_> {
             },
         };
         let has_fix = matches!(action, Action::Manual | Action::WouldRestart | Action::Restarted);
-        let fix = Some(&member.stale).filter(|stale| has_fix && !stale.is_empty()).map(|stale| {
+        // It repeats the whole request, because a part would lack its order and its halt.
+        let fix = (has_fix && !member.stale.is_empty()).then(|| {
             let mut flags = Vec::from_iter(
                 (action == Action::Manual || self.request.evict).then(|| "--evict".to_owned()),
             );
             flags.extend(self.request.selector.iter().map(|it| format!("--selector={it}")));
             flags.extend(self.request.excluded.iter().map(|it| format!("--exclude={it}")));
-            plan::command(self.options, &member.controller.key().namespace, stale, &flags)
+            let inputs = self.request.inputs.iter().flatten().cloned().collect();
+            plan::command(self.options, &self.request.namespace, &inputs, &flags)
         });
         Some(Step {
             name: member.controller.object.to_string(),

@@ -273,25 +273,25 @@ impl Engine {
         let (controller, record) =
             (member.controller, lanes::record(&self.rules, member, attempt, Some(halts)));
         let is_removed = controller.record.is_empty() && record == self.written(controller);
-        if record == controller.record || (is_removed && !self.may_restore(controller)) {
+        let restores = self.written.lock().get(&controller.uid).map_or(0, |it| it.1);
+        if record == controller.record || (is_removed && RESTORES <= restores) {
             self.remember(controller, record);
             return true;
         }
         let mut halted = record.pending.clone();
-        let Err(error) = self.write(controller, record, json!({})).await else { return true };
+        let Err(error) = self.write(controller, record, json!({})).await else {
+            self.written
+                .lock()
+                .entry(controller.uid.clone())
+                .and_modify(|it| it.1 += usize::from(is_removed));
+            return true;
+        };
         if !error.is_conflict() {
             tracing::warn!(workload = %controller.object, %error, "cannot record the progress of a restart");
         }
         halted.retain(|_, it| it.halt.is_some());
         self.unwritten.lock().insert(controller.uid.clone(), halted);
         false
-    }
-
-    fn may_restore(&self, controller: &Controller) -> bool {
-        self.written.lock().get_mut(&controller.uid).is_some_and(|(_, times)| {
-            *times += 1;
-            *times <= RESTORES
-        })
     }
 
     /// An eviction that comes so late that its successor would miss the deadline is recorded first.

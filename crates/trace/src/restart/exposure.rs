@@ -38,7 +38,8 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
     let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
-    let stage =
-        if pod.created + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
+    // A pod that has worked for long gets the same time for a passing fault.
+    let since = pod.readiness_changed.map_or(pod.created, |it| it.max(pod.created));
+    let stage = if since + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
 }

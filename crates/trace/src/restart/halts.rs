@@ -6,6 +6,7 @@
 //!
 //! | The workload that caused it | The halt |
 //! |---|---|
+//! | has only tried values that all waiting workloads have already | ends |
 //! | has failed | is final |
 //! | is due or rolling again for a newer value, or rolls and has not failed yet | is provisional |
 //! | has a working pod from such an attempt | ends |
@@ -30,11 +31,16 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     let retried: BTreeSet<&str> =
         recorded().filter(|(lane, it)| has_newer(lane, &it.halt)).map(|(_, it)| &*it.halt.by).collect();
     let mut halts = BTreeMap::<_, Halt>::new();
+    let is_spent = |lane: Lane<'a>, halt: &Halt| {
+        let changed = by_name.get(&*halt.by).and_then(|it| it.changed.get(&lane));
+        let tried = changed.copied().max(Some(halt.started));
+        let mut waiting = seats.iter().filter(|it| it.name != halt.by && it.wants.contains(&lane)).peekable();
+        lane != Lane::Command && waiting.peek().is_some() && waiting.all(|it| tried < it.oldest)
+    };
     let mut add = |lane: Lane<'a>, halt: Halt| {
-        // A later halt holds more workloads.
-        let is_stronger =
-            |known: &Halt| !halt.provisional && (known.provisional || known.started < halt.started);
-        if halts.get(&lane).is_none_or(is_stronger) {
+        if halts.get(&lane).is_none_or(|known| known.provisional && !halt.provisional)
+            && !is_spent(lane, &halt)
+        {
             halts.insert(lane, halt);
         }
     };

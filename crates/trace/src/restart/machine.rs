@@ -10,8 +10,6 @@
 //! | due | has `max_parallel` workloads that roll or are being repaired | wait |
 //! | due and not deferred | | start |
 //! | rolling, with a pod to evict | | evict |
-//!
-//! The halt of an input does not hold a workload whose pods all have the halted values already.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,20 +89,14 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
         }
     }
     let repairs = seats.iter().filter(|seat| is_repair(seat));
-    let repairs: BTreeMap<_, _> =
+    let mut first: BTreeMap<_, _> =
         repairs.flat_map(|it| it.carries.keys().map(|lane| (*lane, &*it.name))).collect();
-    let changed: BTreeMap<&str, _> = seats.iter().map(|it| (&*it.name, &it.changed)).collect();
-    let holding = |seat: &Seat<'a>, lane: Lane<'a>| {
-        halts.get(&lane).filter(|halt| {
-            let tried = changed.get(&*halt.by).and_then(|it| it.get(&lane)).copied().max(Some(halt.started));
-            lane == Lane::Command || seat.oldest <= tried
-        })
-    };
+    first.extend(halts.iter().map(|(lane, halt)| (*lane, &*halt.by)));
     let mut queue = Vec::from_iter(seats.iter().enumerate());
     queue.sort_by_key(|(_, seat)| (!is_repair(seat), seat.wave, seat.restarted));
     let mut orders = vec![Order::None; seats.len()];
     for (index, seat) in queue {
-        let halt = seat.lanes().filter_map(|lane| holding(seat, lane)).find(|it| !it.provisional);
+        let halt = seat.lanes().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);
         let is_repair = is_repair(seat);
         orders[index] = match (&seat.stage, halt) {
             (Stage::Due { .. } | Stage::Rolling(_, Some(_)), Some(halt)) => Order::Halt(halt.clone()),
@@ -116,8 +108,8 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     .lanes()
                     .filter_map(|lane| busy.get(&lane))
                     .find(|it| (1..=it.len()).contains(&max_parallel));
-                let tester = |lane| holding(seat, lane).map(|it| &*it.by).or(repairs.get(&lane).copied());
-                let first = seat.lanes().find_map(tester).or(earlier.map(|it| &*it.name));
+                let first =
+                    seat.lanes().find_map(|lane| first.get(&lane).copied()).or(earlier.map(|it| &*it.name));
                 match first.filter(|_| !is_repair).or(full.map(|it| it[0])) {
                     Some(first) => Order::Wait(first.to_owned()),
                     None if deferral.is_some() && !is_repair => Order::None,

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | none, or complete | | due if a pod is stale, and otherwise idle |
 //! | rolling or failed | none | rolling or failed |
-//! | rolling or failed | exists | due as a repair |
+//! | rolling or failed | exists | due, as a repair unless it is healthy between two evictions |
 //! | reverted | none | due for eviction if that is allowed, and otherwise stuck |
 //! | reverted | exists | due |
 
@@ -114,6 +114,7 @@ pub(super) fn of<'a>(
         attempt.inputs.extend(newer.iter().copied().chain(incidental.map(|(input, _)| input)).cloned());
     }
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
+    let is_healthy = || member.live().all(|pod| pod.health.trouble(member.now, Duration::ZERO).is_none());
     let stage = match progress {
         // Somebody may have reverted it because of the value, so it is the first to try again.
         Progress::Reverted if has_new_cause && rules.asked_at.is_some() => {
@@ -134,6 +135,12 @@ pub(super) fn of<'a>(
             "its restart was reverted, probably by its owner or a GitOps tool, and is not repeated"
                 .to_owned(),
         ),
+        // Between two evictions, no pod is about to get the newer value, so it waits for its turn.
+        Progress::Rolling(_, Some(_))
+            if is_superseded && attempt.method == Method::Eviction && is_healthy() =>
+        {
+            return fresh();
+        }
         Progress::Rolling(..) | Progress::Failed(_) if is_superseded => {
             due(member, rules, Some(attempt.method).filter(|it| *it == Method::Eviction && rules.evict), true)
         }

@@ -205,6 +205,12 @@ pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
     assert_eq!(Vec::from_iter(items(&reports["items"]).flat_map(actions)), ["Deployment/a restarted"; 2]);
     ns.wait_for(&["a"], NEW);
     other.wait_for(&["a"], NEW);
+
+    other.patch("deployments/a", &json!({"spec": {"paused": true}}));
+    rotate(OLD);
+    let reports = ns.restart("-A secret/shared --dry-run", 1);
+    let fix = text(&reports["items"][1]["workloads"][0]["fix"]);
+    assert!(fix.starts_with("coffer restart -A secret/shared --evict"), "{fix}");
 }
 
 pub(super) fn a_rollout_keeps_to_its_parallelism_and_its_timeout(ns: &Namespace<'_>) {

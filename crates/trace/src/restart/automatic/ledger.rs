@@ -124,7 +124,8 @@ impl Ledger {
     /// The inputs of a namespace that have changed.
     pub(super) fn inputs<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Input> {
         let first = (namespace.to_owned(), Input::new(InputKind::Secret, ""));
-        self.seen.range(first..).map_while(move |((own, input), _)| (own == namespace).then_some(input))
+        let entries = self.seen.range(first..).take_while(move |((own, _), _)| own == namespace);
+        entries.filter(|(_, it)| it.seen != Seen::default()).map(|((_, input), _)| input)
     }
 
     /// Returns whether a key has changed.
@@ -135,7 +136,6 @@ impl Ledger {
         new: &Fingerprint,
         now: i64,
     ) -> bool {
-        let is_new = old.is_none();
         let old = old.or_else(|| Some(self.deleted.remove(&key)?.1));
         // A write that only removes a key moves no time.
         let time = new
@@ -147,7 +147,7 @@ impl Ledger {
             before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name));
         let times: BTreeMap<String, i64> = differing.map(|name| ((*name).to_owned(), time)).collect();
         // The successor's own times no longer show how old its values are.
-        if let Some(old) = old.as_ref().filter(|_| is_new || !times.is_empty()) {
+        if let Some(old) = &old {
             let entry = self.seen.entry(key.clone()).or_default();
             entry.first = entry.first.or(old.written);
             for name in times.keys() {
@@ -226,6 +226,19 @@ mod tests {
         assert_eq!(rotate((5, "1"), (10, "2"), Some(3)), Some(10));
         assert_eq!(rotate((2, "1"), (20, "2"), None), Some(10), "another pod catches up");
         assert_eq!(rotate((20, "2"), (40, "3"), None), Some(40));
+    }
+
+    #[test]
+    fn a_value_that_returns_is_as_old_as_the_first_version_that_had_it() {
+        let (mut ledger, key) = (Ledger::default(), (String::new(), Input::new(InputKind::Secret, "db")));
+        let versions = [(1, "1"), (2, "1"), (3, "2"), (4, "1"), (5, "3")]
+            .map(|(time, it)| version(time, &json!({"a": it})));
+        let mut write = |at: usize| {
+            ledger.write(key.clone(), Some(versions[at - 1].clone()), &versions[at], 50);
+            (ledger.inputs("").count(), ledger.seen(&key).returned.remove("a"))
+        };
+        let returned = Some(vec![(4, true), (3, false), (1, true)]);
+        assert_eq!([1, 2, 3, 4].map(&mut write), [(0, None), (1, None), (1, returned), (1, None)]);
     }
 
     #[test]

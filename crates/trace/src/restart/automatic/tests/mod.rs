@@ -373,9 +373,32 @@ async fn a_release_in_the_second_of_the_change_counts_as_its_first_restart() {
 #[tokio::test]
 async fn replacing_all_manifests_does_not_end_a_halt() {
     let mut run = failing(sharing(&["e"], &[])).await;
-    run.cluster.lock().workloads.values_mut().for_each(|it| it.record = Value::Null);
     run.cluster.lock().workloads.remove("a");
     run.round().await;
-    run.engine = engine(&run.cluster, &run.options, Duration::ZERO);
+    let mut restored = Vec::new();
+    for _ in 0..5 {
+        run.cluster.lock().workloads.values_mut().for_each(|it| it.record = Value::Null);
+        run.round().await;
+        restored.push(run.cluster.lock().workloads["e"].record.is_string());
+    }
+    assert_eq!(restored, [true, true, true, false, false]);
     assert_halt_outlasts_the_failed_workload(run).await;
+}
+
+#[tokio::test]
+async fn a_newer_value_between_two_evictions_starts_at_the_lowest_wave() {
+    let mut run = sharing(&["e"], &[]);
+    let last = |it: &mut Workload| (it.strategy, it.wave) = (Strategy::OnDelete, 1);
+    last(run.cluster.lock().workloads.get_mut("e").unwrap());
+    run.write("db", false);
+    let written = run.seen["db"];
+    while !run.cluster.lock().workloads["e"].pods.iter().any(|it| written < it.created) {
+        run.round().await;
+    }
+    run.cluster.lock().tick(TICK);
+    run.write("db", true);
+    for _ in 0..20 {
+        run.round().await;
+    }
+    assert_eq!(Vec::from_iter(run.exposed.values().flatten()), ["a"], "{}", run.log.join("\n"));
 }

@@ -98,13 +98,15 @@ impl Target {
                 specs.push(pod.spec);
             }
         };
-        list::each(client, &path(&kinds::PODS), &mut visit).await.map_err(|mut error| {
-            if let Error::Api(status) = &mut error {
+        match list::each(client, &path(&kinds::PODS), &mut visit).await {
+            // The report on any of its Secrets is unknown for the same reason.
+            Err(Error::Api(status)) if status.code == 403 && !uses::of(&specs[0]).is_empty() => Ok(specs),
+            Err(Error::Api(mut status)) => {
                 status.message = format!("the Secrets of {self} are unknown: {}", status.message);
+                Err(Error::Api(status))
             }
-            error
-        })?;
-        Ok(specs)
+            listed => listed.map(|()| specs),
+        }
     }
 
     /// The kind through which it controls its pods.

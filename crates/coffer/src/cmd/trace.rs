@@ -63,7 +63,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret() || is_config_map(target));
     let classes = csi::classes(client, namespace, &targets).await;
     let classes = classes.map_err(|error| failed(&server, &error))?;
-    let request = Request { global, flags, server, classes, inputs, single, options };
+    let request = Request { global, flags, server, classes, targets, inputs, single, options };
     if flags.wait {
         if flags.targets.is_empty() {
             say(
@@ -166,6 +166,8 @@ struct Request<'a> {
     server: Server,
     /// The SecretProviderClasses that the targets mount.
     classes: BTreeSet<String>,
+    targets: Vec<target::Target>,
+    /// Those of the targets at the start.
     inputs: Vec<Input>,
     /// Whether the document is one report rather than a list.
     single: bool,
@@ -201,8 +203,7 @@ impl Request<'_> {
             return self.overview().await;
         }
         let (client, options) = (&self.server.client, self.with_stored_copies().await?);
-        let traces = gather::report_on(client, client.default_namespace(), &self.inputs, &options).await;
-        let mut traces = traces.map_err(|error| failed(&self.server, &error))?;
+        let mut traces = self.traces(&options).await.map_err(|error| failed(&self.server, &error))?;
         let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
         traces.add_csi_mounts(mounts);
         let text = match self.global.output {
@@ -221,6 +222,30 @@ impl Request<'_> {
             format => document(&traces, format)?,
         };
         Ok((text, Progress::from(&traces)))
+    }
+
+    /// During a wait, a workload can move to another Secret. The earlier one counts until it and its pods are gone.
+    async fn traces(&self, options: &Options) -> Result<coffer_trace::Traces, kube::Error> {
+        let (client, namespace) = (&self.server.client, self.server.client.default_namespace());
+        if !self.flags.wait || self.single {
+            return gather::report_on(client, namespace, &self.inputs, options).await;
+        }
+        let present = target::inputs(client, namespace, &self.targets).await?;
+        let mut all = Vec::from_iter(BTreeSet::from_iter(self.inputs.iter().chain(&present).cloned()));
+        let traces = gather::report_on(client, namespace, &all, options).await?;
+        let is_unused = |it: &&coffer_trace::Trace| {
+            it.life.secret.is_none() && it.life.consumers.is_empty() && !present.contains(&it.input())
+        };
+        let gone = Vec::from_iter(traces.items.iter().filter(is_unused).map(|it| it.input()));
+        all.retain(|it| !gone.contains(it));
+        // Without a Secret, an old value would not be searched for.
+        let is_needed =
+            !self.flags.old_value_file.is_empty() && all.iter().all(|it| it.kind != InputKind::Secret);
+        if gone.is_empty() || is_needed {
+            Ok(traces)
+        } else {
+            gather::report_on(client, namespace, &all, options).await
+        }
     }
 
     async fn overview(&self) -> Result<(String, Progress), Failure> {

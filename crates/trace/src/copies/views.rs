@@ -84,8 +84,15 @@ impl<'a> Views<'a> {
         let is_indented = |view: &&[u8]| {
             memchr(b'\n', view).is_some() && lines(view).any(|line| line.trim_ascii().len() < line.len())
         };
-        let trimmed = Vec::from_iter(views.all().filter(is_indented).map(unindented));
+        let mut is_cut = views.is_cut;
+        let fits = |view: &&[u8]| {
+            let left = budget.nested.checked_sub(view.len());
+            (budget.nested, is_cut) = (left.unwrap_or(budget.nested), is_cut || left.is_none());
+            left.is_some()
+        };
+        let trimmed = Vec::from_iter(views.all().filter(is_indented).filter(fits).map(unindented));
         views.decoded.extend(trimmed);
+        views.is_cut = is_cut;
         views
     }
 

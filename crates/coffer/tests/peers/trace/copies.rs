@@ -60,6 +60,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         with_a_file_that_hides_the_value,
         in_an_old_replica_set,
         in_pods_of_an_earlier_template,
+        while_a_workload_moves_to_another_secret,
         with_an_old_value_and_no_secret,
         under_nested_encodings,
         in_a_deleted_config_map_that_is_written,
@@ -710,7 +711,10 @@ fn in_pods_of_an_earlier_template(hub: &Namespace<'_>, _: &Namespace<'_>) {
 
     ns.kubectl("create role workload --verb=get --resource=deployments");
     ns.kubectl("create rolebinding workload --role=workload --user=earlier");
-    let output = ns.restricted("secrets").run("trace deploy/a --wait");
+    let user = ns.restricted("secrets");
+    ns.deployment("using", json!({}), &variable(&["dropped"], "a"));
+    user.expect("trace deploy/using", 4, &["Secret earlier/dropped"]);
+    let output = user.run("trace deploy/a --wait");
     assert!(
         output.code == 3 && output.stderr.contains("the Secrets of deployment/a are unknown"),
         "{}",
@@ -758,4 +762,18 @@ fn in_an_ephemeral_container(_: &Namespace<'_>, spoke: &Namespace<'_>) {
     spoke.pod(json!({"name": "debugged"}), &variable(&[], "a"));
     spoke.kubectl("debug debugged --image=app --container=debug --env=P=debugged-001");
     assert_eq!(locations(spoke, "debugged-001"), [r#"Pod/debugged ["debug/P"]"#]);
+}
+
+fn while_a_workload_moves_to_another_secret(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let ns = Namespace { name: "moving", ..hub.clone() };
+    ns.kubectl("create namespace moving");
+    write(&ns, "second", "moving-002", json!({}));
+    let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second"], "a")});
+    ns.apply(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "a"},
+        "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": template}}));
+    let metadata = json!({"name": "a-0", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")});
+    ns.pod(metadata, &variable(&["pruned"], "a"));
+    let waiting = ns.wait("sts/a", "moving/pruned does not exist");
+    ns.kubectl("delete pod a-0 --force");
+    waiting.passes();
 }

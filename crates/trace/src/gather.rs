@@ -567,7 +567,9 @@ fn unsearched_values(needles: Option<&Needles>, scan: &Scan) -> Vec<String> {
     let is_incomplete = scan.searched.iter().any(Search::is_incomplete);
     let mut gaps =
         Vec::from_iter(is_incomplete.then(|| "copies in objects that could not be listed".to_owned()));
-    gaps.extend((!needles.knows_old_value()).then(|| "copies of earlier values".to_owned()));
+    // A known value can be that of another key or rotation.
+    let unseen = if needles.knows_old_value() { " that trace has not seen" } else { "" };
+    gaps.extend((!needles.has_given_value()).then(|| format!("copies of earlier values{unseen}")));
     gaps.extend(
         needles.has_private_key().then(|| "keystores and other formats of the private key".to_owned()),
     );

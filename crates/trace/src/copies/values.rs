@@ -368,6 +368,10 @@ impl Needles {
         !self.old.is_empty()
     }
 
+    pub(crate) fn has_given_value(&self) -> bool {
+        !self.given.is_empty()
+    }
+
     /// Whether a person gave a value that no search has found so far.
     pub(crate) fn has_unfound_value(&self) -> bool {
         self.unfound().next().is_some()

@@ -61,6 +61,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         in_an_old_replica_set,
         in_pods_of_an_earlier_template,
         while_a_workload_moves_to_another_secret,
+        unless_the_old_value_is_given,
         with_an_old_value_and_no_secret,
         under_nested_encodings,
         in_a_deleted_config_map_that_is_written,
@@ -776,4 +777,13 @@ fn while_a_workload_moves_to_another_secret(hub: &Namespace<'_>, _: &Namespace<'
     let waiting = ns.wait("sts/a", "moving/pruned does not exist");
     ns.kubectl("delete pod a-0 --force");
     waiting.passes();
+}
+
+fn unless_the_old_value_is_given(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    write(hub, "partly", "partly-001", json!({}));
+    write(hub, "partly", "partly-002", json!({}));
+    hub.expect("trace partly --wait", 0, &["copies of earlier values that trace has not seen"]);
+    let file = file_with("partly-001");
+    let text = hub.expect(&format!("trace partly --wait --old-value-file {}", file.path().display()), 0, &[]);
+    assert!(!text.contains("copies of earlier values"), "{text}");
 }

@@ -41,7 +41,9 @@ pub(super) struct Cell {
     pub(super) versioned: bool,
     /// Whether it replaced an earlier value, whose version a receipt may still have.
     pub(super) rewritten: bool,
-    /// Present if it was seeded, lacked its version, and was rewritten or differed from the source when it was last
+    /// Whether a PushSecret had a record of it under IfNotExists, even if that edit also changed its address.
+    pub(super) held_once: bool,
+    /// Present if it was seeded, lacked its version, and seemed replaced or differed from the source when it was last
     /// inspected, as it is before a deletion. It then stays. The number is how many tokens had been issued by then.
     pub(super) unproven: Option<usize>,
 }
@@ -80,8 +82,10 @@ impl Outside {
     fn compare(&mut self, address: &Address, source: &str) {
         let Some(cell) = self.cells.get_mut(address) else { return };
         let differs = cell.value != source;
+        // Only a push that writes once takes a later version than its receipt's for another writer's.
+        let seems_replaced = cell.rewritten && (cell.held_once || self.wanted_once.contains(address));
         cell.unproven =
-            (cell.seeded && !cell.versioned && (differs || cell.rewritten)).then_some(self.issued.len());
+            (cell.seeded && !cell.versioned && (differs || seems_replaced)).then_some(self.issued.len());
         if !differs {
             self.seed(address);
         }
@@ -322,5 +326,18 @@ impl SecretsClient for Client {
 
     async fn validate(&self) -> Result<Validation, ProviderError> {
         Ok(Validation::Ready)
+    }
+}
+
+#[test]
+fn a_disturbed_periodic_value_may_stay_only_if_it_differs_from_its_source() {
+    let address = Address::new(MARKED, "k", "");
+    for (source, is_wanted_once, stays) in [("v", false, false), ("other", false, true), ("v", true, true)] {
+        let mut outside = Outside::default();
+        let cell = Cell { value: "v".to_owned(), seeded: true, rewritten: true, ..Cell::default() };
+        outside.cells.insert(address.clone(), cell);
+        outside.wanted_once.extend(is_wanted_once.then(|| address.clone()));
+        outside.compare(&address, source);
+        assert_eq!(outside.cells[&address].unproven.is_some(), stays, "{source} {is_wanted_once}");
     }
 }

@@ -246,15 +246,20 @@ impl Run {
 
     /// The addresses that the status of a PushSecret still wants. It lags behind the spec while pushes fail.
     fn recorded(&self) -> Vec<Address> {
+        self.receipts(|_| true, |record| record["stale"].is_null())
+    }
+
+    fn receipts(&self, of: fn(&Json) -> bool, applies: fn(&Json) -> bool) -> Vec<Address> {
         let members =
             |json: &Json| Vec::from_iter(json.as_object().into_iter().flatten().map(|it| it.1.clone()));
         let pushes = self.world.api.all(PUSHES);
-        let stores = pushes.iter().flat_map(|object| members(&object["status"]["syncedPushSecrets"]));
+        let stores =
+            pushes.iter().filter(|it| of(it)).flat_map(|it| members(&it["status"]["syncedPushSecrets"]));
         let records = stores
             .flat_map(|store| members(&store))
             .flat_map(|entry| entry["metadata"]["coffer.dev/receipts"].as_array().unwrap().clone());
         records
-            .filter(|record| record["stale"].is_null())
+            .filter(applies)
             .map(|record| serde_json::from_value(record["address"].clone()).unwrap())
             .collect()
     }
@@ -301,6 +306,9 @@ impl Run {
         self.services.outside.lock().wanted = if self.lags { Vec::new() } else { self.wanted() };
         let once = self.wanted_under(&["IfNotExists"]);
         self.services.outside.lock().wanted_once.extend(once.clone());
+        for address in self.receipts(|it| it["spec"]["updatePolicy"] == "IfNotExists", |_| true) {
+            self.services.outside.lock().cells.entry(address).and_modify(|cell| cell.held_once = true);
+        }
         for time in [0, time] {
             if self.operator.is_none() {
                 self.start().await;

@@ -7,7 +7,7 @@ use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::fetch::{self, FetchError, Unmatched};
+use coffer_resolver::fetch::{self, EntryPath, FetchError, Unmatched};
 use coffer_resolver::render::{TemplateSources, source_resource};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::stores::WINDOW;
@@ -278,7 +278,7 @@ impl Controller {
         for entry in &absent {
             self.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
         }
-        let mut end = self.write_target(object, spec, data, !absent.is_empty(), unmatched, run).await;
+        let mut end = self.write_target(object, spec, data, &absent, unmatched, run).await;
         if end.ending == Ending::Synced && !absent.is_empty() {
             end.message = format!("; {} {}", absent.len(), machine::LACKS_ENTRIES);
         }
@@ -298,7 +298,7 @@ impl Controller {
         object: &ExternalSecret,
         spec: &Spec,
         data: SecretMap,
-        is_partial: bool,
+        absent: &[EntryPath],
         unmatched: Unmatched,
         run: &Run,
     ) -> End {
@@ -317,7 +317,7 @@ impl Controller {
         let engine = &self.shared.resolver.engine;
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data: &data, sources: &sources, engine };
-            return self.sync_generic(&inputs).boxed().await;
+            return self.sync_generic(&inputs, absent).boxed().await;
         }
         let is_empty = data.is_empty();
         let stored = takeover::stored_values(spec, &data, &run.values());
@@ -331,7 +331,7 @@ impl Controller {
         self.sync_secret(
             object,
             spec,
-            Fetched { content, stored, is_empty, is_partial, unmatched, templates, refresh },
+            Fetched { content, stored, is_empty, absent, unmatched, templates, refresh },
         )
         .await
     }

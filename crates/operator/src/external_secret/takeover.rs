@@ -10,7 +10,7 @@ use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::fetch::{EntryPath, Unmatched};
 use coffer_resolver::managed::{self, Owned};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
@@ -35,8 +35,8 @@ pub(crate) struct Write<'a> {
     /// Whether the write brings new values that nothing revokes, instead of those that the Secret had.
     pub(crate) generates: bool,
     pub(crate) lacks_entries: bool,
-    /// Whether the store reported an entry as not found. Unlike `lacks_entries`, an empty result does not count.
-    pub(crate) is_partial: bool,
+    /// The entries that the store reported as not found. Unlike for `lacks_entries`, an empty result does not count.
+    pub(crate) absent: &'a [EntryPath],
     pub(crate) unmatched: &'a Unmatched,
     pub(crate) refuse_foreign_keys: bool,
 }
@@ -130,15 +130,9 @@ impl<'a> Write<'a> {
         if !dropped.is_empty() && self.lacks_entries {
             return Err(Blocked::LacksEntries(dropped));
         }
-        if self.is_partial && has_untried_edit(self.owner) {
-            let is_filled =
-                |data: &SecretMap, key: &str| data.get(key).is_some_and(|it| !it.expose().is_empty());
-            let lost = old.keys().filter(|key| is_filled(old, key) && !is_filled(new, key));
-            let keys: Vec<String> = lost.cloned().collect();
-            if !keys.is_empty() {
-                return Err(Blocked::NeverFound(keys));
-            }
-        }
+        let is_filled = |data: &SecretMap, key: &str| data.get(key).is_some_and(|it| !it.expose().is_empty());
+        let lost = old.keys().filter(|key| is_filled(old, key) && !is_filled(new, key));
+        check_absent(self.owner, self.spec, self.absent, lost)?;
         if let Some(index) = self.newly_unmatched() {
             // A composed value keeps its key when a search gives it less. Any other value was merely rotated.
             let own = managed::own_keys(self.owner, self.spec, self.existing);
@@ -391,6 +385,21 @@ pub(crate) fn has_untried_edit(owner: &ExternalSecret) -> bool {
     owner.status.synced_generation().is_some_and(|synced| synced != owner.generation)
 }
 
+/// Fails if a write drops or empties a key that one of the `absent` entries may have filled before an untried edit.
+pub(super) fn check_absent<'a>(
+    owner: &ExternalSecret,
+    spec: &Spec,
+    absent: &[EntryPath],
+    lost: impl Iterator<Item = &'a String>,
+) -> Result<(), Blocked> {
+    if !has_untried_edit(owner) || is_adopted(owner) {
+        return Ok(());
+    }
+    let keys: Vec<String> =
+        lost.filter(|key| absent.iter().any(|it| it.may_fill(spec, key))).cloned().collect();
+    if keys.is_empty() { Ok(()) } else { Err(Blocked::NeverFound(keys)) }
+}
+
 pub(super) fn is_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
     !has_written(owner, spec, existing) && !is_labelled(owner, existing)
 }
@@ -557,7 +566,8 @@ impl fmt::Display for Blocked {
             Self::NeverFound(keys) => write!(
                 formatter,
                 "{} would be dropped or emptied, and the store lacks entries of a spec that has not synced since \
-                 its edit. Check the remote keys, or remove those keys by hand",
+                 its edit. Check the remote keys, remove those keys by hand, or annotate the ExternalSecret with \
+                 {ADOPT}: \"true\"",
                 named(keys)
             ),
             Self::Unmatched { index, keys } => write!(

@@ -4,7 +4,7 @@ use coffer_model::annotations::{self, HASH_ANNOTATION, key_changes};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::fetch::{EntryPath, Unmatched};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_resolver::{Error, managed};
@@ -28,8 +28,8 @@ pub(super) struct Fetched<'a> {
     /// The fetched values that no generator made; see [`takeover::stored_values`].
     pub(super) stored: SecretMap,
     pub(super) is_empty: bool,
-    /// Whether the store lacks an entry.
-    pub(super) is_partial: bool,
+    /// The entries that the store lacks.
+    pub(super) absent: &'a [EntryPath],
     pub(super) unmatched: Unmatched,
     /// The digest of the template texts, if their edits are followed.
     pub(super) templates: Option<String>,
@@ -141,7 +141,7 @@ impl Controller {
         let own = managed::Owned::of(object, &earlier).data;
         let differs = |key: &String| earlier.data.get(key) != content.data.get(key);
         let mut lost = earlier.data.keys().filter(|key| !content.data.contains_key(*key)).peekable();
-        let (ending, why) = if (fetched.is_empty || fetched.is_partial) && lost.peek().is_some() {
+        let (ending, why) = if (fetched.is_empty || !fetched.absent.is_empty()) && lost.peek().is_some() {
             (Ending::FetchFailed, "keys that the store may lack. Check the remote keys")
         } else if lost.any(|key| !own.contains(key)) {
             (Ending::Guarded, "keys of others. Remove those keys")
@@ -197,7 +197,7 @@ impl Controller {
         create: bool,
     ) -> Result<(End, Delivery), End> {
         let key = object.target();
-        let Fetched { content, stored, is_empty, is_partial, unmatched, templates, refresh } = fetched;
+        let Fetched { content, stored, is_empty, absent, unmatched, templates, refresh } = fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
                 &(
@@ -245,8 +245,8 @@ impl Controller {
             stored: &stored,
             living: &self.shared.caches.external_secrets,
             generates,
-            lacks_entries: is_empty || is_partial,
-            is_partial,
+            lacks_entries: is_empty || !absent.is_empty(),
+            absent,
             unmatched: &unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         });

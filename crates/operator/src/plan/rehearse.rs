@@ -8,7 +8,7 @@ use coffer_model::eso::store::StoreKey;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
-use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::fetch::{EntryPath, Unmatched};
 use coffer_resolver::mixed::MixedKeys;
 use coffer_resolver::render::{TemplateSources, check_syntax};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -100,7 +100,7 @@ impl<'a> Rehearsal<'a> {
         }
         self.check_support(object, spec).await?;
         let fetched = view.resolver.fetch(object, spec, WINDOW, None).await.map_err(unknown)?;
-        let (data, is_partial, unmatched) = (fetched.data, !fetched.absent.is_empty(), fetched.unmatched);
+        let (data, absent, unmatched) = (fetched.data, fetched.absent, fetched.unmatched);
         let sources = view.resolver.template_sources(&object.key.namespace, spec.target.template.as_deref());
         let sources = sources.await.map_err(unknown)?;
         let (existing, secret) = match &spec.target.manifest {
@@ -111,7 +111,7 @@ impl<'a> Rehearsal<'a> {
                 (secret.as_ref().map(|secret| json!(secret)), secret)
             }
         };
-        Ok(Case { view, object, spec, data, is_partial, unmatched, sources, existing, secret })
+        Ok(Case { view, object, spec, data, absent, unmatched, sources, existing, secret })
     }
 
     async fn must_stay(&self, object: &ExternalSecret) -> Result<bool, Finding> {
@@ -161,8 +161,8 @@ struct Case<'a> {
     spec: &'a Spec,
     /// Without generated values.
     data: SecretMap,
-    /// Whether the store lacks an entry.
-    is_partial: bool,
+    /// The entries that the store lacks.
+    absent: Vec<EntryPath>,
     unmatched: Unmatched,
     sources: TemplateSources,
     existing: Option<Json>,
@@ -275,8 +275,8 @@ impl Case<'_> {
             living: &self.view.caches.external_secrets,
             generates: self.spec.renders_random
                 && !Provenance::of(existing, self.object).is_some_and(|it| it.is_in(existing)),
-            lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
-            is_partial: self.is_partial,
+            lacks_entries: !self.absent.is_empty() || (self.data.is_empty() && !self.spec.has_generators()),
+            absent: &self.absent,
             unmatched: &self.unmatched,
             refuse_foreign_keys: self.view.settings.refuse_foreign_keys,
         })
@@ -340,7 +340,7 @@ impl Case<'_> {
                 "not compared: it is rendered from a generator at each refresh",
             ));
         };
-        let mixed = MixedKeys::of(self.object, self.spec, secret, &self.data, self.is_partial);
+        let mixed = MixedKeys::of(self.object, self.spec, secret, &self.data, !self.absent.is_empty());
         let mut keys = difference::between(existing, &self.wanted().await?);
         keys.retain(|key| self.data.contains_key(key) && mixed.is_stored(key));
         keys.extend(mixed.dropped);
@@ -381,7 +381,10 @@ impl Case<'_> {
         let engine = &self.view.resolver.engine;
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data, sources, engine };
-            return inputs.build(self.existing.as_ref()).await.map_err(unknown);
+            let wanted = inputs.build(self.existing.as_ref()).await.map_err(unknown)?;
+            generic::check_absent(&inputs, &self.absent, self.existing.as_ref(), &wanted)
+                .map_err(|blocked| unknown(format!("the existing target would not be updated: {blocked}")))?;
+            return Ok(wanted);
         }
         let mut content =
             self.view.resolver.render(object, spec, data.clone(), sources).await.map_err(unknown)?;

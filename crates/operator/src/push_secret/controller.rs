@@ -341,9 +341,9 @@ impl Controller {
         let (due, has_failed) = (object.next_push(interval, now), object.has_failed());
         if let Some(origin) = object.generated_once(spec)
             && due.is_none()
-            && object.ledger.records().any(|record| record.origin.as_ref().is_none_or(|it| !it.once))
+            && object.ledger.records().any(|record| record.origin.is_none())
         {
-            // The records of upstream and of earlier releases have none or an incomplete one, and the next push needs it.
+            // The records of upstream and of earlier releases have none, and the next push needs it.
             attempt.survey.ledger.attribute(origin);
             attempt.save(json!({})).await?;
             return Ok(if has_failed { Outcome::Retry } else { Outcome::Done });

@@ -35,9 +35,9 @@ pub(super) struct Origin {
     /// Identifies the generator's run, if this PushSecret wrote the value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) run: String,
-    /// Whether the PushSecret would never have replaced the value by itself.
+    /// Whether the spec that made the value would never have replaced it by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) once: bool,
+    once: bool,
 }
 
 impl Origin {
@@ -115,9 +115,11 @@ impl Origin {
     }
 
     /// The origin of a value that stays. It remembers the last force-sync, so that its return is no new request.
+    /// A pause of its rotation does not turn it into a value that was generated once.
     pub(super) fn continuing(self, earlier: Option<&Self>) -> Self {
-        let Some(Self { forced, run, .. }) = earlier.cloned() else { return self };
-        Self { forced: if self.forced.is_empty() { forced } else { self.forced }, run, ..self }
+        let Some(Self { forced, run, once, .. }) = earlier.cloned() else { return self };
+        let forced = if self.forced.is_empty() { forced } else { self.forced };
+        Self { forced, run, once: once && self.once, ..self }
     }
 
     /// Whether `record` is the receipt of a push with these settings.

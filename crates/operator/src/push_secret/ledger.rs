@@ -348,10 +348,10 @@ impl Ledger {
         }
     }
 
-    /// Gives `origin` to the records that have none, and notes in all of them if their values now last.
+    /// Gives `origin` to the records that have none.
     pub(super) fn attribute(&mut self, origin: &Origin) {
         for record in self.records.values_mut() {
-            record.origin.get_or_insert_with(|| origin.clone()).once |= origin.once;
+            record.origin.get_or_insert_with(|| origin.clone());
         }
     }
 

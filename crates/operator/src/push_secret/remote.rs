@@ -125,11 +125,14 @@ impl Remote {
         read.ok().and_then(Result::ok).flatten().filter(|it| it.len() <= VERSION_BYTES).unwrap_or_default()
     }
 
-    /// The keys of the Secret that `entry` has pushed whole, if the store can return them.
+    /// The keys of the Secret that `entry` has pushed whole, if the store can return them. A denied read fails.
     pub(super) async fn members(&self, entry: &Entry) -> Result<Option<SecretMap>, String> {
         let Some(reader) = self.reader(entry).await? else { return Ok(None) };
         let remote = reference(entry, String::new());
-        Ok(self.read(reader.get_secret_map(&remote)).await?.ok())
+        match self.read(reader.get_secret_map(&remote)).await? {
+            Err(error @ ProviderError::Auth(_)) => Err(format!("could not read the value: {error}")),
+            result => Ok(result.ok()),
+        }
     }
 
     /// The inner error is lasting, like that of a version that was disabled.

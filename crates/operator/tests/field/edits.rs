@@ -47,6 +47,30 @@ async fn a_pushed_value_that_was_made_once_starts_to_rotate_only_on_request() {
 }
 
 #[tokio::test]
+async fn a_periodic_push_resumes_after_a_pause_unless_its_value_was_made_during_the_pause() {
+    for is_forced in [false, true] {
+        let test = Pushing::new();
+        test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+        test.start().await;
+        let password = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+        test.apply("p", with(push_secret(&["password>k"]), "selector", password)).await;
+        let before = test.backends.shown();
+        test.edit("p", "refreshInterval", json!("0s")).await;
+        if is_forced {
+            let annotations = json!({"force-sync": "1"});
+            test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = annotations);
+        }
+        test.world.pass(seconds(8000)).await;
+        let paused = test.backends.shown();
+        assert_eq!(paused != before, is_forced);
+        test.edit("p", "refreshInterval", json!("1h")).await;
+        test.world.pass(seconds(8000)).await;
+        test.expect_message("p", if is_forced { "was generated once" } else { "synced" });
+        assert_eq!(test.backends.shown() == paused, is_forced);
+    }
+}
+
+#[tokio::test]
 async fn a_value_that_no_record_locates_starts_to_rotate_only_with_the_annotation() {
     let random = reading(json!({"template": {"data": {"salt": "{{ randAlphaNum 12 }}"}}}));
     let template = json!({"template": {"data": {"encoded": "{{ b64enc .password }}"}}});
@@ -163,6 +187,68 @@ async fn a_remote_key_that_has_never_been_found_deletes_nothing() {
         world.pass(seconds(4000)).await;
         assert_eq!(shown(world.secret("es")), after_deletion);
         operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_entry_that_was_always_absent_holds_up_no_edit_of_another() {
+    for policy in ["Merge", "Delete"] {
+        for (edited, expected) in
+            [(&["k=k", "x=absent"][..], "k=v"), (&["k=k", "n=k", "x=absent"], "k=v n=v")]
+        {
+            let world = setting();
+            let object = |entries| {
+                with(external_secret("s", "1h", entries), "target", json!({"deletionPolicy": policy}))
+            };
+            world.api.put(ES, "ns", "es", object(&["k=k", "o=k", "x=absent"]));
+            let operator = world.start("operator", |_| {}).await;
+            edit(&world, &object(edited)).await;
+            assert_eq!(state(&world, "es"), SYNCED, "{policy}");
+            assert_eq!(shown(world.secret("es")), expected, "{policy}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_may_come_from_a_mistyped_entry_is_dropped_only_with_the_annotation() {
+    let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap"});
+    for (plural, manifest) in [("configmaps", config_map), (SECRETS, Json::Null)] {
+        for source in ["data", "dataFrom", "template"] {
+            let mut world = setting();
+            world.options.generic_targets = true;
+            let object = |key: &str| {
+                let mut spec = external_secret("s", "1h", &["k=k"])["spec"].take();
+                spec["target"] = json!({"deletionPolicy": "Merge"});
+                if !manifest.is_null() {
+                    spec["target"]["manifest"] = manifest.clone();
+                }
+                if source == "dataFrom" && key == "typo" {
+                    spec["dataFrom"] = json!([{"extract": {"key": key}}]);
+                } else {
+                    let name = if source == "template" { "raw" } else { "o" };
+                    let entry = json!({"secretKey": name, "remoteRef": {"key": key}});
+                    spec["data"].as_array_mut().unwrap().push(entry);
+                }
+                if source == "template" {
+                    spec["target"]["template"] = json!({"data": {"o": r#"{{ index . "raw" }}"#}});
+                }
+                json!({"spec": spec})
+            };
+            let is_filled = || {
+                let target = world.api.get(plural, "ns", "es").unwrap();
+                target["data"]["o"].as_str().is_some_and(|value| !value.is_empty())
+            };
+            world.api.put(ES, "ns", "es", object("k"));
+            let operator = world.start("operator", |_| {}).await;
+            edit(&world, &object("typo")).await;
+            assert!(is_filled() && state(&world, "es").starts_with("False"), "{plural} {source}");
+            assert!(message(&world, "es").contains("o would be dropped or emptied"), "{plural} {source}");
+            assert_eq!(planned(&world).await, "unknown", "{plural} {source}");
+            adopt(&world).await;
+            assert!(!is_filled() && state(&world, "es").starts_with("True"), "{plural} {source}");
+            operator.end().await;
+        }
     }
 }
 

@@ -525,6 +525,19 @@ async fn a_whole_push_empties_a_key_only_with_the_annotation() {
 }
 
 #[tokio::test]
+async fn an_empty_key_holds_up_a_whole_push_if_the_read_is_denied() {
+    let test = Pushing::new();
+    test.provider("readable", json!({"keys": "denied", "marker": true}));
+    test.source("filled");
+    test.start().await;
+    test.apply("p", push_secret(&[">k"])).await;
+    test.source("");
+    test.world.pass(seconds(60)).await;
+    assert!(test.backends.shown().contains("filled"));
+    test.expect_message("p", "permission denied");
+}
+
+#[tokio::test]
 async fn an_empty_key_holds_up_a_whole_push_only_if_the_store_shows_a_value_for_it() {
     for (keys, is_protected) in [("never", false), ("separately", true)] {
         let test = Pushing::new();

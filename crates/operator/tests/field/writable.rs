@@ -257,6 +257,8 @@ impl SecretsClient for Writer {
         let document = self.fetch(&remote.remote).await?;
         if self.spec["keys"] == "separately" {
             members(&document.content)
+        } else if self.spec["keys"] == "denied" {
+            Err(ProviderError::Auth("permission denied".to_owned()))
         } else {
             self.map(&document, remote)
         }

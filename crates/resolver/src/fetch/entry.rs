@@ -29,6 +29,12 @@ impl EntryPath {
         format!("secret does not exist at provider using spec.dataFrom[{index}]{key}")
     }
 
+    /// Whether this entry may contribute to the target's `key`.
+    pub fn may_fill(self, spec: &Spec, key: &str) -> bool {
+        let Self::Data(index) = self else { return true };
+        spec.target.template.is_some() || spec.data.get(index).is_some_and(|it| *it.secret_key == *key)
+    }
+
     fn remote_key(self, spec: &Spec) -> Option<&str> {
         let Self::Data(index) = self else { return None };
         Some(&spec.data.get(index)?.remote.remote.key)

@@ -4,10 +4,12 @@ pub(crate) mod build;
 mod write;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
+use coffer_resolver::fetch::EntryPath;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use serde_json::Value as Json;
 
-use super::takeover;
+use self::build::Inputs;
+use super::takeover::{self, Blocked};
 use crate::object::ADOPT;
 
 pub(crate) const DISABLED: &str =
@@ -33,6 +35,20 @@ pub(crate) fn blocked_takeover(owner: &ExternalSecret, spec: &Spec, existing: &J
              or annotate the ExternalSecret with {ADOPT}: \"true\" to replace it"
         )
     })
+}
+
+/// [`takeover::check_absent`] for the keys under `data`. The API server may add defaults to a `spec`, which would seem
+/// to be dropped.
+pub(crate) fn check_absent(
+    inputs: &Inputs<'_>,
+    absent: &[EntryPath],
+    existing: Option<&Json>,
+    wanted: &Json,
+) -> Result<(), Blocked> {
+    let is_filled = |value: &Json| !value.is_null() && value != "";
+    let old = existing.and_then(|it| it["data"].as_object()).into_iter().flatten();
+    let lost = old.filter(|(key, value)| is_filled(value) && !is_filled(&wanted["data"][key]));
+    takeover::check_absent(inputs.owner, inputs.spec, absent, lost.map(|(key, _)| key))
 }
 
 /// Whether `object` is the controller owner of a generic target.

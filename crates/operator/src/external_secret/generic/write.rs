@@ -1,13 +1,14 @@
 //! Reads and writes of generic targets.
 
 use coffer_model::eso::external_secret::Manifest;
+use coffer_resolver::fetch::EntryPath;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
 use super::build::{Inputs, content_hash};
-use super::{blocked_takeover, controls};
+use super::{blocked_takeover, check_absent, controls};
 use crate::external_secret::controller::Controller;
 use crate::external_secret::delete::{Deletion, not_ours, untried};
 use crate::external_secret::machine::{self, Ending, Step};
@@ -59,7 +60,7 @@ impl Controller {
         }
     }
 
-    pub(crate) async fn sync_generic(&self, inputs: &Inputs<'_>) -> End {
+    pub(crate) async fn sync_generic(&self, inputs: &Inputs<'_>, absent: &[EntryPath]) -> End {
         let (object, target) = (inputs.owner, &inputs.spec.target);
         let (resource, existing) = match self.read_generic(object, inputs.kind).await {
             Ok(found) => found,
@@ -111,6 +112,11 @@ impl Controller {
                 failed(Ending::SpecRefused, &why).saying(why)
             }
             Step::Write { .. } => match inputs.build(existing.as_ref()).await {
+                Ok(wanted) if let Err(why) = check_absent(inputs, absent, existing.as_ref(), &wanted) => {
+                    let detail =
+                        format!("refused to update {} {}: {why}", resource.kind, object.target().name);
+                    failed(Ending::FetchFailed, detail).saying(format!(": {why}"))
+                }
                 Ok(wanted) => self.put_generic(object, &resource, &wanted, existing.is_some()).await,
                 Err(why) => failed(Ending::TemplateFailed, why),
             },

@@ -96,6 +96,11 @@ impl SecretsClient for CertificateManager {
         Err(config(UNSUPPORTED))
     }
 
+    /// Makes no call, whose denial would hide that a certificate has no keys.
+    async fn get_secret_map(&self, _: &RemoteRef) -> Result<SecretMap> {
+        Err(config(UNSUPPORTED))
+    }
+
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
         Err(config(UNSUPPORTED))
     }

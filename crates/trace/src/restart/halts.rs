@@ -7,7 +7,7 @@
 //! | The workload that caused it | The halt |
 //! |---|---|
 //! | has only tried values that all waiting workloads have already | ends |
-//! | has failed | is final |
+//! | has failed, or is in trouble and cannot be restarted | is final |
 //! | is due or rolling again for a newer value, or rolls and has not failed yet | is provisional |
 //! | has a working pod from such an attempt | ends |
 //! | cannot be tried again, and a key that it tried has a newer value | ends |
@@ -46,7 +46,7 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     };
     for seat in seats {
         let (reason, provisional) = match (&seat.stage, &seat.doubt) {
-            (Stage::Failed(reason), _) => (reason, false),
+            (Stage::Failed(reason), _) | (Stage::Stuck(..), Some(reason)) => (reason, false),
             (Stage::Rolling(..), Some(reason)) => (reason, true),
             _ => continue,
         };
@@ -56,12 +56,12 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             let same = |it: &&Halt| (&it.by, it.started, it.provisional) == (&by, started, provisional);
             let known = seats.iter().filter_map(|it| Some(&it.halts.get(lane)?.halt)).find(same);
             let reason = known.map_or(reason, |it| &it.reason).clone();
-            let keys = known.filter(|_| keys.is_empty()).map_or(keys, |it| &it.keys);
+            let keys = known.map(|it| &it.keys).filter(|it| !it.is_empty()).unwrap_or(keys);
             add(*lane, Halt { by, started, keys: keys.clone(), reason, provisional });
         }
     }
     for (lane, Recorded { halt, is_cured }) in recorded() {
-        let seat = by_name.get(&*halt.by);
+        let seat = by_name.get(&*halt.by).filter(|it| !it.abandoned.contains(lane));
         let is_retried = retried.contains(&*halt.by);
         let restarted = seat.and_then(|it| it.restarted).filter(|time| halt.started < *time);
         let is_open = halt.provisional || is_retried || restarted.is_some();

@@ -31,6 +31,10 @@ pub(super) fn seats<'s>(
     let attempts = assessed.iter().filter_map(|it| it.attempt.as_ref());
     let open: BTreeSet<&Input> =
         members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
+    let mut caused = BTreeMap::<&str, BTreeSet<_>>::new();
+    for (input, halt) in assessed.iter().flat_map(|it| &it.halts) {
+        caused.entry(&halt.by).or_default().extend(halt.keys.iter().map(|key| (input, key)));
+    }
     let seat =
         |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
             let doubt = attempt.as_ref().and_then(|it| progress::doubt(member, it));
@@ -48,7 +52,14 @@ pub(super) fn seats<'s>(
                 proven: BTreeMap::new(),
                 changed: BTreeMap::new(),
                 halts: BTreeMap::new(),
+                abandoned: BTreeSet::new(),
             };
+            let dropped = caused
+                .get(&*seat.name)
+                .into_iter()
+                .flatten()
+                .filter(|(input, key)| !member.asks_for(input, key));
+            seat.abandoned.extend(dropped.map(|(input, _)| Lane::Input(input)));
             match rules.asked_at {
                 Some(_) => in_command(&mut seat, member, halts, last_halt),
                 None => in_changes(&mut seat, member, attempt, halts, &open),

@@ -98,6 +98,18 @@ impl<'a> Member<'a> {
         working.map(|pod| pod.created).max()
     }
 
+    /// Whether its next pod would take this key.
+    pub(super) fn asks_for(&self, input: &Input, key: &str) -> bool {
+        let takes = |usage: &Use| {
+            usage.is_of(input.kind, &input.name)
+                && usage.bindings(&[key], &OtherKeys::new()).values().any(|it| it == key)
+        };
+        // An injected container is only in the pods.
+        let is_in_template = |uses: &&Vec<Use>| uses.iter().any(|it| it.is_of(input.kind, &input.name));
+        self.named.contains(input)
+            || self.controller.uses.as_ref().filter(is_in_template).is_none_or(|it| it.iter().any(takes))
+    }
+
     /// Its live pods that take a changed key of `input`.
     pub(super) fn takers(&self, input: &Input) -> impl Iterator<Item = &'a Pod> {
         let keys = self.change(input).map(|it| Vec::from_iter(it.keys.iter().map(String::as_str)));

@@ -106,7 +106,9 @@ pub(super) fn the_command_resumes_a_halted_change(ns: &Namespace<'_>) {
 }
 
 pub(super) fn a_value_that_returns_with_a_new_secret_restarts_only_the_failed_workload(ns: &Namespace<'_>) {
-    deploy(ns, &["a", "b"]);
+    deploy(ns, &[]);
+    ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), auto()));
+    ns.settle();
     let operator = ns.operator("");
     ns.rotate(BAD);
     halt(ns);
@@ -406,4 +408,20 @@ pub(super) fn a_new_version_in_a_csi_mount_restarts_each_workload_once(ns: &Name
     operator.catch_up();
     operator.catch_up();
     assert_eq!(ns.turns(start), ["a", "b"]);
+}
+
+pub(super) fn moving_the_failed_workload_to_another_key_keeps_the_halt(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"]);
+    let operator = ns.operator("");
+    ns.rotate(BAD);
+    halt(ns);
+    ns.change("secrets/db", &[("b", NEW)]);
+    let mut template = ns.get("deployments/a")["spec"]["template"].take();
+    template["spec"]["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"]["key"] = "b".into();
+    ns.patch("deployments/a", &json!({"spec": {"template": template}}));
+    ns.wait_for(&["a"], NEW);
+    (0..3).for_each(|_| operator.catch_up());
+    assert_eq!(ns.restarted(), ["a"]);
+    ns.rotate(NEW);
+    ns.wait_for(&["b"], NEW);
 }

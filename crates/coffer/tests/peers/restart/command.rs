@@ -300,3 +300,14 @@ pub(super) fn removing_a_key_repairs_the_restart_that_it_broke(ns: &Namespace<'_
         ["Deployment/a restarted", "Deployment/b restarted"]
     );
 }
+
+pub(super) fn a_failed_workload_that_is_paused_still_stops_the_rollout(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), json!({})));
+    ns.settle();
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait", 1);
+    ns.patch("deployments/a", &json!({"spec": {"paused": true}}));
+    ns.change("secrets/db", &[("b", NEW)]);
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a manual", "Deployment/b blocked"]);
+}

@@ -24,6 +24,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("removed", command::removing_a_key_repairs_the_restart_that_it_broke),
     ("added", automatic::a_key_that_is_added_and_removed_restarts_only_its_holder),
     ("returned", automatic::a_value_that_returns_with_a_new_secret_restarts_only_the_failed_workload),
+    ("moved", automatic::moving_the_failed_workload_to_another_key_keeps_the_halt),
+    ("paused", command::a_failed_workload_that_is_paused_still_stops_the_rollout),
     ("resumed", automatic::the_command_resumes_a_halted_change),
     ("independent", automatic::a_halted_change_delays_no_other),
     ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),

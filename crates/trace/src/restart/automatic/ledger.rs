@@ -13,6 +13,8 @@ use crate::{Input, InputKind};
 
 /// Seconds for which a deleted object is compared with its successor.
 const MEMORY: i64 = 86_400;
+/// Seconds by which the first version is dated back, so that it covers the pods that were created with it.
+const ROUNDING: i64 = 2;
 /// The values of one key that are remembered.
 const MAX_VALUES: usize = 8;
 
@@ -80,21 +82,27 @@ pub(super) struct Seen {
     /// For the keys that have had their present value before, each period's start and whether it had that value.
     /// The newest comes first.
     pub(super) returned: BTreeMap<String, Vec<(i64, bool)>>,
+    /// A time before the earliest version that was replaced. A key that has not changed is at least that old.
+    pub(super) first: Option<i64>,
+}
+
+impl Seen {
+    pub(super) fn has_changed(&self) -> bool {
+        !(self.changed.is_empty() && self.created.is_empty())
+    }
 }
 
 /// What is known of one object.
 #[derive(Default)]
 struct Entry {
     seen: Seen,
-    /// The time of the earliest version that was replaced. A key that has not changed is at least that old.
-    first: Option<i64>,
     /// The hashes of each changed key with their times, newest first. An absent key has none.
     values: BTreeMap<String, Vec<(i64, Option<u64>)>>,
 }
 
 impl Entry {
     fn note(&mut self, name: &str, time: i64, [old, new]: [Option<u64>; 2]) {
-        let first = || Vec::from_iter(self.first.map(|time| (time, old)));
+        let first = || Vec::from_iter(self.seen.first.map(|time| (time, old)));
         let values = self.values.entry(name.to_owned()).or_insert_with(first);
         values.insert(0, (time, new));
         values.truncate(MAX_VALUES);
@@ -125,7 +133,7 @@ impl Ledger {
     pub(super) fn inputs<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Input> {
         let first = (namespace.to_owned(), Input::new(InputKind::Secret, ""));
         let entries = self.seen.range(first..).take_while(move |((own, _), _)| own == namespace);
-        entries.filter(|(_, it)| it.seen != Seen::default()).map(|((_, input), _)| input)
+        entries.filter(|(_, it)| it.seen.has_changed()).map(|((_, input), _)| input)
     }
 
     /// Returns whether a key has changed.
@@ -149,7 +157,7 @@ impl Ledger {
         // The successor's own times no longer show how old its values are.
         if let Some(old) = &old {
             let entry = self.seen.entry(key.clone()).or_default();
-            entry.first = entry.first.or(old.written);
+            entry.seen.first = entry.seen.first.or(old.written.map(|time| time - ROUNDING));
             for name in times.keys() {
                 entry.note(name, time, [&before, &after].map(|it| it.get(name.as_str()).copied()));
             }
@@ -237,7 +245,7 @@ mod tests {
             ledger.write(key.clone(), Some(versions[at - 1].clone()), &versions[at], 50);
             (ledger.inputs("").count(), ledger.seen(&key).returned.remove("a"))
         };
-        let returned = Some(vec![(4, true), (3, false), (1, true)]);
+        let returned = Some(vec![(4, true), (3, false), (1 - ROUNDING, true)]);
         assert_eq!([1, 2, 3, 4].map(&mut write), [(0, None), (1, None), (1, returned), (1, None)]);
     }
 
@@ -252,7 +260,7 @@ mod tests {
         assert!(ledger.write(key.clone(), None, &version(4, &rotated), 50));
         assert!(ledger.write(key.clone(), Some(version(4, &rotated)), &version(4, &json!({"a": "2"})), 50));
         let changed = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 50)]);
-        assert_eq!(ledger.seen(&key), Seen { changed, ..Seen::default() });
+        assert_eq!(ledger.seen(&key), Seen { changed, first: Some(1 - ROUNDING), ..Seen::default() });
 
         ledger.delete(key.clone(), Some(version(4, &rotated)), 50);
         ledger.delete(("other".to_owned(), key.1.clone()), Some(version(4, &rotated)), 50 + MEMORY);

@@ -34,12 +34,19 @@ impl Proven {
             for (key, time) in from_history {
                 seen.changed.entry(key).and_modify(|known| *known = time.max(*known)).or_insert(time);
             }
+            // A re-creation or a write of another key has moved the times of the others.
+            let is_kept = |key: &String| !(seen.changed.contains_key(key) || seen.created.contains_key(key));
+            for (_, periods) in timeline.periods.iter_mut().filter(|(key, _)| is_kept(key)) {
+                if let ([only], Some(first)) = (periods.as_mut_slice(), seen.first) {
+                    only.since = only.since.map(|time| time.min(first));
+                }
+            }
         }
         Self { input, subject, seen, is_early }
     }
 
     pub(super) fn has_changed(&self) -> bool {
-        !(self.seen.changed.is_empty() && self.seen.created.is_empty())
+        self.seen.has_changed()
     }
 
     /// Whether its history may prove more at another attempt.
@@ -47,14 +54,14 @@ impl Proven {
         self.subject.is_cut_short
     }
 
-    /// A record may be the only sign that a key was removed.
+    /// A record may be the only sign that a key was changed or removed.
     pub(super) fn note(&mut self, record: &Record) {
         let (Some(timeline), Some(pending)) = (&mut self.subject.timeline, record.pending.get(&self.input))
         else {
             return;
         };
         for key in &pending.change.keys {
-            if !timeline.periods.contains_key(key) {
+            if !(timeline.periods.contains_key(key) && self.seen.changed.contains_key(key)) {
                 timeline.note_change(key, pending.change.changed);
             }
         }

@@ -320,7 +320,10 @@ impl Tracer<'_> {
             holders.extend(
                 scan.orphans(inventory, |other| other == key || followed().any(|it| it.key == *other)),
             );
-            let gaps = ["copies in other built-in kinds", "pods of copies that were changed before the wait"];
+            let gaps = [
+                "copies in other built-in kinds",
+                "the pods and sources of copies that were changed or deleted before the wait",
+            ];
             facts.not_checked.extend(gaps.map(str::to_owned));
         }
         facts.unchecked = facts.acknowledged.holders(holders);
@@ -521,6 +524,9 @@ impl Tracer<'_> {
         let is_unused = local.users_of(subject.kind, &subject.key).iter().all(|pod| pod.finished)
             && local.failure(&kinds::PODS).is_none();
         let writers = if is_config_map { &[] } else { self.inventory.writers(&subject.key) };
+        if let Some(writer) = writers.first().filter(|_| copy.verdict == Verdict::Stale && !is_sibling && !is_deleted) {
+            copy.add(Verdict::Stale, &format!("{} writes it", writer.object));
+        }
         if let Some(writer) = self.inventory.config_map_writers.get(&subject.key)
             && is_config_map
             && is_deleted

@@ -224,17 +224,27 @@ impl Request<'_> {
         Ok((text, Progress::from(&traces)))
     }
 
-    /// During a wait, a workload can move to another Secret. The earlier one counts until it and its pods are gone.
+    /// During a wait, a workload can move to another Secret. The earlier one counts until its absence is all that is left.
     async fn traces(&self, options: &Options) -> Result<coffer_trace::Traces, kube::Error> {
         let (client, namespace) = (&self.server.client, self.server.client.default_namespace());
         if !self.flags.wait || self.single {
             return gather::report_on(client, namespace, &self.inputs, options).await;
         }
-        let present = target::inputs(client, namespace, &self.targets).await?;
+        let mut present = Vec::new();
+        for target in self.targets.chunks(1) {
+            match target::inputs(client, namespace, target).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                inputs => present.extend(inputs?),
+            }
+        }
         let mut all = Vec::from_iter(BTreeSet::from_iter(self.inputs.iter().chain(&present).cloned()));
         let traces = gather::report_on(client, namespace, &all, options).await?;
         let is_unused = |it: &&coffer_trace::Trace| {
-            it.life.secret.is_none() && it.life.consumers.is_empty() && !present.contains(&it.input())
+            let life = &it.life;
+            let is_only_absent =
+                life.secret.is_none() && life.findings.iter().filter(|it| it.severity != coffer_trace::Severity::Warning).count() == 1;
+            let is_required = life.references.iter().any(|it| !it.object.starts_with("ReplicaSet/"));
+            is_only_absent && life.consumers.is_empty() && !is_required && !present.contains(&it.input())
         };
         let gone = Vec::from_iter(traces.items.iter().filter(is_unused).map(|it| it.input()));
         all.retain(|it| !gone.contains(it));

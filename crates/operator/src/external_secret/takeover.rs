@@ -392,7 +392,7 @@ pub(super) fn check_absent<'a>(
     absent: &[EntryPath],
     lost: impl Iterator<Item = &'a String>,
 ) -> Result<(), Blocked> {
-    if !has_untried_edit(owner) || is_adopted(owner) {
+    if !has_untried_edit(owner) {
         return Ok(());
     }
     let keys: Vec<String> =
@@ -566,8 +566,7 @@ impl fmt::Display for Blocked {
             Self::NeverFound(keys) => write!(
                 formatter,
                 "{} would be dropped or emptied, and the store lacks entries of a spec that has not synced since \
-                 its edit. Check the remote keys, remove those keys by hand, or annotate the ExternalSecret with \
-                 {ADOPT}: \"true\"",
+                 its edit. Check the remote keys, or remove those keys by hand",
                 named(keys)
             ),
             Self::Unmatched { index, keys } => write!(

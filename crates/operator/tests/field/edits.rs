@@ -211,7 +211,7 @@ async fn an_entry_that_was_always_absent_holds_up_no_edit_of_another() {
 }
 
 #[tokio::test]
-async fn a_key_that_may_come_from_a_mistyped_entry_is_dropped_only_with_the_annotation() {
+async fn a_key_that_may_come_from_a_mistyped_entry_is_not_dropped() {
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap"});
     for (plural, manifest) in [("configmaps", config_map), (SECRETS, Json::Null)] {
         for source in ["data", "dataFrom", "template"] {
@@ -246,7 +246,7 @@ async fn a_key_that_may_come_from_a_mistyped_entry_is_dropped_only_with_the_anno
             assert!(message(&world, "es").contains("o would be dropped or emptied"), "{plural} {source}");
             assert_eq!(planned(&world).await, "unknown", "{plural} {source}");
             adopt(&world).await;
-            assert!(!is_filled() && state(&world, "es").starts_with("True"), "{plural} {source}");
+            assert!(is_filled() && state(&world, "es").starts_with("False"), "{plural} {source}");
             operator.end().await;
         }
     }

@@ -54,11 +54,10 @@ pub(super) fn seats<'s>(
                 halts: BTreeMap::new(),
                 abandoned: BTreeSet::new(),
             };
-            let dropped = caused
-                .get(&*seat.name)
-                .into_iter()
-                .flatten()
-                .filter(|(input, key)| !member.asks_for(input, key));
+            let dropped = caused.get(&*seat.name).into_iter().flatten().filter(|(input, key)| {
+                let is_wanted = |it: &Member<'_>| it.stale.contains(*input) && it.asks_for(input, key);
+                !member.asks_for(input, key) && members.iter().any(is_wanted)
+            });
             seat.abandoned.extend(dropped.map(|(input, _)| Lane::Input(input)));
             match rules.asked_at {
                 Some(_) => in_command(&mut seat, member, halts, last_halt),

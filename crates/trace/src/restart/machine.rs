@@ -46,7 +46,7 @@ pub(super) struct Seat<'a> {
     /// The last change of the keys that it uses.
     pub(super) changed: BTreeMap<Lane<'a>, i64>,
     pub(super) halts: BTreeMap<Lane<'a>, Recorded>,
-    /// The changes that it has halted with a key that it no longer takes. Its success proves nothing for them.
+    /// The changes that it has halted with a key that only others still take. Its success proves nothing for them.
     pub(super) abandoned: BTreeSet<Lane<'a>>,
 }
 

@@ -775,8 +775,10 @@ fn while_a_workload_moves_to_another_secret(hub: &Namespace<'_>, _: &Namespace<'
     let metadata = json!({"name": "a-0", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")});
     ns.pod(metadata, &variable(&["pruned"], "a"));
     let waiting = ns.wait("sts/a", "moving/pruned does not exist");
+    let of_pod = ns.wait("pod/a-0", "moving/pruned does not exist");
     ns.kubectl("delete pod a-0 --force");
     waiting.passes();
+    of_pod.passes();
 }
 
 fn unless_the_old_value_is_given(hub: &Namespace<'_>, _: &Namespace<'_>) {

@@ -524,7 +524,9 @@ impl Tracer<'_> {
         let is_unused = local.users_of(subject.kind, &subject.key).iter().all(|pod| pod.finished)
             && local.failure(&kinds::PODS).is_none();
         let writers = if is_config_map { &[] } else { self.inventory.writers(&subject.key) };
-        if let Some(writer) = writers.first().filter(|_| copy.verdict == Verdict::Stale && !is_sibling && !is_deleted) {
+        if let Some(writer) =
+            writers.first().filter(|_| copy.verdict == Verdict::Stale && !is_sibling && !is_deleted)
+        {
             copy.add(Verdict::Stale, &format!("{} writes it", writer.object));
         }
         if let Some(writer) = self.inventory.config_map_writers.get(&subject.key)

@@ -241,8 +241,9 @@ impl Request<'_> {
         let traces = gather::report_on(client, namespace, &all, options).await?;
         let is_unused = |it: &&coffer_trace::Trace| {
             let life = &it.life;
-            let is_only_absent =
-                life.secret.is_none() && life.findings.iter().filter(|it| it.severity != coffer_trace::Severity::Warning).count() == 1;
+            let is_only_absent = life.secret.is_none()
+                && life.findings.iter().filter(|it| it.severity != coffer_trace::Severity::Warning).count()
+                    == 1;
             let is_required = life.references.iter().any(|it| !it.object.starts_with("ReplicaSet/"));
             is_only_absent && life.consumers.is_empty() && !is_required && !present.contains(&it.input())
         };

@@ -320,11 +320,17 @@ impl Command<'_> {
     async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, inventory } = evidence;
         let mut members = Member::all(inventory);
-        let suspects = self.suspects(inventory, members.values(), subjects);
+        let foreign = |test| self.foreign(inventory, members.values(), subjects, test);
+        let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
+        let untried = foreign(progress::is_untried);
         members.retain(|workload, _| self.selects(inventory, workload));
         for member in members.values_mut().filter(|_| !suspects.is_empty()) {
             let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
             member.suspect = found.map(|(input, by)| (input.clone(), by.to_string()));
+        }
+        for member in members.values_mut().filter(|_| !untried.is_empty()) {
+            let waits = member.uses().any(|usage| untried.contains_key(&usage.input()));
+            member.is_early = waits;
         }
         let (mut holders, mut problems, mut concerned) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
@@ -380,19 +386,19 @@ impl Command<'_> {
             .collect()
     }
 
-    /// The inputs on which an earlier restart fails that this rollout does not repair, each with that workload.
-    fn suspects<'m, 'e: 'm>(
+    /// The inputs of the restarts that pass `test` and that are no part of this rollout, each with that workload.
+    fn foreign<'m, 'e: 'm>(
         &self,
         inventory: &Inventory,
         members: impl Iterator<Item = &'m Member<'e>>,
         subjects: &[(Input, Subject)],
+        test: fn(&Member<'_>, &Attempt) -> bool,
     ) -> BTreeMap<Input, &'e ObjectRef> {
         let mut found = BTreeMap::new();
         for member in
             members.filter(|it| !self.request.excluded.iter().any(|target| target.is(&it.controller.object)))
         {
-            let attempt =
-                member.controller.record.attempt.iter().filter(|it| progress::doubt(member, it).is_some());
+            let attempt = member.controller.record.attempt.iter().filter(|it| test(member, it));
             let is_repaired = |input: &Input| {
                 self.selects(inventory, &member.controller.object)
                     && subjects.iter().any(|(own, _)| own == input)

@@ -36,7 +36,7 @@ pub(super) struct Member<'a> {
     pub(super) stale_pods: BTreeMap<&'a str, &'a Pod>,
     /// Describes one of them.
     pub(super) reason: String,
-    /// Whether further changes are still being collected.
+    /// Whether further changes are still being collected, or another command is trying one that it would get.
     pub(super) is_early: bool,
 }
 

@@ -96,6 +96,13 @@ pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
     })
 }
 
+/// Whether the attempt is under way, and none of its pods works yet.
+pub(super) fn is_untried(member: &Member<'_>, attempt: &Attempt) -> bool {
+    let works = |pod: &Pod| pod.health.trouble(member.now, wait::PROBATION).is_none();
+    matches!(of(member, attempt, false), Progress::Rolling(..))
+        && !member.live().any(|pod| attempt.started <= pod.created && works(pod))
+}
+
 /// The seconds since the attempt has last moved.
 pub(super) fn idle_time(member: &Member<'_>, attempt: &Attempt) -> i64 {
     let resumed = attempt.started + i64::from(attempt.resumed.unwrap_or_default());

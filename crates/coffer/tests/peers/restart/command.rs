@@ -311,3 +311,15 @@ pub(super) fn a_failed_workload_that_is_paused_still_stops_the_rollout(ns: &Name
     ns.change("secrets/db", &[("b", NEW)]);
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a manual", "Deployment/b blocked"]);
 }
+
+pub(super) fn a_second_command_waits_for_the_restart_of_the_first(ns: &Namespace<'_>) {
+    ns.input("secrets/other");
+    deploy(ns, &["a"], &json!({}));
+    ns.workload("deployments/b", &["secrets/db/a", "secrets/other/a"], json!({}));
+    ns.settle();
+    ns.change("secrets/other", &[("a", NEW)]);
+    ns.rotate(UNREADY);
+    ns.restart("secret/db --exclude=deployment/b", 0);
+    assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked"]);
+    assert_eq!(ns.restarted(), ["a"]);
+}

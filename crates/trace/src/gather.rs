@@ -326,6 +326,9 @@ impl Tracer<'_> {
             ];
             facts.not_checked.extend(gaps.map(str::to_owned));
         }
+        facts
+            .not_checked
+            .extend((!options.ignored_copies.is_empty()).then(|| "ignored copies and their pods".to_owned()));
         facts.unchecked = facts.acknowledged.holders(holders);
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();

@@ -241,9 +241,16 @@ impl Request<'_> {
         let traces = gather::report_on(client, namespace, &all, options).await?;
         let is_unused = |it: &&coffer_trace::Trace| {
             let life = &it.life;
-            let is_only_absent = life.secret.is_none()
-                && life.findings.iter().filter(|it| it.severity != coffer_trace::Severity::Warning).count()
-                    == 1;
+            // Its successor keeps the values that were not rotated, and is traced itself.
+            let is_successor = |copy: &&coffer_trace::ValueCopy| {
+                copy.namespace == namespace
+                    && present.iter().any(|it| copy.object == format!("{}/{}", it.kind, it.name))
+            };
+            let successors =
+                life.copies.iter().filter(is_successor).filter(|it| it.verdict == Verdict::Stale).count();
+            let findings =
+                life.findings.iter().filter(|it| it.severity != coffer_trace::Severity::Warning).count();
+            let is_only_absent = life.secret.is_none() && findings <= 1 + successors;
             let is_required = life.references.iter().any(|it| !it.object.starts_with("ReplicaSet/"));
             is_only_absent && life.consumers.is_empty() && !is_required && !present.contains(&it.input())
         };

@@ -61,6 +61,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         in_an_old_replica_set,
         in_pods_of_an_earlier_template,
         while_a_workload_moves_to_another_secret,
+        while_a_secret_is_rotated_by_renaming,
         unless_the_old_value_is_given,
         with_an_old_value_and_no_secret,
         under_nested_encodings,
@@ -769,6 +770,7 @@ fn while_a_workload_moves_to_another_secret(hub: &Namespace<'_>, _: &Namespace<'
     let ns = Namespace { name: "moving", ..hub.clone() };
     ns.kubectl("create namespace moving");
     write(&ns, "second", "moving-002", json!({}));
+    ns.expect("trace second --wait --ignore-copy Secret/backup", 0, &["ignored copies and their pods"]);
     let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second"], "a")});
     ns.apply(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "a"},
         "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": template}}));
@@ -788,4 +790,25 @@ fn unless_the_old_value_is_given(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let file = file_with("partly-001");
     let text = hub.expect(&format!("trace partly --wait --old-value-file {}", file.path().display()), 0, &[]);
     assert!(!text.contains("copies of earlier values"), "{text}");
+}
+
+fn while_a_secret_is_rotated_by_renaming(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let ns = Namespace { name: "renaming", ..hub.clone() };
+    ns.kubectl("create namespace renaming");
+    for name in ["first", "second"] {
+        ns.kubectl(&format!(
+            "create secret generic {name} --from-literal=a={name}-0017 --from-literal=b=renaming-042"
+        ));
+    }
+    let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second"], "a")});
+    ns.apply(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "a"},
+        "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": template}}));
+    let metadata = json!({"name": "a-0", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")});
+    ns.pod(metadata, &variable(&["first"], "a"));
+    ns.status("pod/a-0", json!({"conditions": [{"type": "Ready", "status": "False"}]}));
+    let waiting = ns.wait("sts/a", "waiting");
+    ns.kubectl("delete secret first");
+    waiting.shows("renaming/first does not exist");
+    ns.kubectl("delete pod a-0 --force");
+    waiting.passes();
 }

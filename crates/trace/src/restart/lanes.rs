@@ -55,7 +55,8 @@ pub(super) fn seats<'s>(
                 abandoned: BTreeSet::new(),
             };
             let dropped = caused.get(&*seat.name).into_iter().flatten().filter(|(input, key)| {
-                let is_wanted = |it: &Member<'_>| it.stale.contains(*input) && it.asks_for(input, key);
+                let is_wanted =
+                    |it: &Member<'_>| it.lacked().any(|it| it == *input) && it.asks_for(input, key);
                 !member.asks_for(input, key) && members.iter().any(is_wanted)
             });
             seat.abandoned.extend(dropped.map(|(input, _)| Lane::Input(input)));

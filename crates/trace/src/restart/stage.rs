@@ -183,7 +183,11 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
         None => method.unwrap_or(controller.method),
         Some(obstacle) if rules.evict && (is_asked || obstacle != Obstacle::Paused) => Method::Eviction,
         Some(obstacle) => {
-            return Stage::Stuck(Hindrance::NeedsEviction, format!("{}; {}", member.reason, obstacle.text()));
+            let gap = if controller.wanted == 1 { ", and an eviction would stop its only pod" } else { "" };
+            return Stage::Stuck(
+                Hindrance::NeedsEviction,
+                format!("{}; {}{gap}", member.reason, obstacle.text()),
+            );
         }
     };
     let window = if is_asked || is_repair { Ok(None) } else { controller.schedule.closed_until(now) };
@@ -206,8 +210,10 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
         last.filter(|last| !is_asked && !is_broken && now.abs_diff(*last) < cooldown)
             .map(|_| Deferral::Cooldown),
         // Times have whole seconds. A second later, a new pod is provably younger than the change.
-        (member.is_early || Some(now) <= changed || controller.restarted_at == Some(now))
-            .then_some(Deferral::Moment),
+        ((member.is_early && !(is_asked && is_repair))
+            || Some(now) <= changed
+            || controller.restarted_at == Some(now))
+        .then_some(Deferral::Moment),
     ];
     Stage::Due { method, is_repair, deferral: deferrals.into_iter().flatten().next() }
 }

@@ -87,10 +87,10 @@ pub(super) fn a_rollout_past_its_progress_deadline_has_failed(ns: &Namespace<'_>
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a restarted"]);
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a inProgress"]);
     ns.patch("deployments/a", &json!({"spec": {"progressDeadlineSeconds": 5}}));
+    // The Deployment controller does not always report it.
     until("the deadline", || {
-        let deployment = ns.get("deployments/a");
-        let mut conditions = items(&deployment["status"]["conditions"]);
-        conditions.any(|it| it["reason"] == "ProgressDeadlineExceeded").then_some(())
+        let output = ns.paste(&format!("coffer restart -n {} secret/db --dry-run", ns.name));
+        output.stdout.contains("no progress within").then_some(())
     });
     assert_eq!(ns.actions("secret/db", 1), ["Deployment/a failed"]);
 }
@@ -209,6 +209,7 @@ pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
     other.patch("deployments/a", &json!({"spec": {"paused": true}}));
     rotate(OLD);
     let reports = ns.restart("-A secret/shared --dry-run", 1);
+    assert!(text(&reports["items"][1]["workloads"][0]["message"]).contains("its only pod"), "{reports}");
     let fix = text(&reports["items"][1]["workloads"][0]["fix"]);
     assert!(fix.starts_with("coffer restart -A secret/shared --evict"), "{fix}");
 }

@@ -100,7 +100,17 @@ pub fn report<'a>(
         let table = &*options.reference_table;
         let (needles, scan) = match &options.value_search {
             Some(search) => {
-                let needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
+                let mut needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
+                for (index, subject) in subjects.iter().enumerate().filter(|(_, it)| it.is_absent()) {
+                    let names = options.departed.get(&subject.key);
+                    let successors = subjects
+                        .iter()
+                        .zip(&needles)
+                        .filter(|(it, _)| names.is_some_and(|all| all.contains(&it.key.name)));
+                    let successors =
+                        successors.filter_map(|(it, needles)| Some((&it.secret.as_ref()?.data, needles)));
+                    needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
+                }
                 let scan = Scan::read(client, namespace, table, &needles).await;
                 (needles, scan)
             }
@@ -214,6 +224,10 @@ impl Subject {
             unreadable: false,
             is_cut_short: false,
         }
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        self.secret.is_none() && !self.unreadable
     }
 
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
@@ -516,7 +530,7 @@ impl Tracer<'_> {
         }
         let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
         let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::default() };
-        let is_deleted = subject.secret.is_none() && !subject.unreadable;
+        let is_deleted = subject.is_absent();
         if options.follow_copies {
             let resources = match is_deleted && !is_config_map {
                 true => kinds::all(),

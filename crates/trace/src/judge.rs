@@ -7,6 +7,7 @@ use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Holder;
 use crate::copies::CopyKind;
+use crate::csi::Mount;
 use crate::facts::Facts;
 use crate::gather::Subject;
 use crate::holders::unchecked::{self, Gap};
@@ -230,6 +231,7 @@ impl Judge<'_> {
     fn secret(&self, facts: &Facts<'_>, found: &mut Findings) {
         let Subject { kind, key, .. } = self.subject;
         let object = format!("{} {key}", kind.lowercase());
+        let is_unused = facts.sources.is_empty() && facts.holders.is_empty() && facts.referrers.is_empty();
         let problem = match &facts.secret {
             None if self.subject.unreadable => Some(format!(
                 "{object} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"
@@ -239,9 +241,11 @@ impl Judge<'_> {
                 found.skipped(&format!("whether the {kind} existed earlier"));
                 None
             }
-            None if facts.sources.is_empty() && facts.holders.is_empty() && facts.referrers.is_empty() => {
-                Some(format!("{object} does not exist; use -n to select another namespace"))
+            None if is_unused && *kind == InputKind::Secret && self.options.departed.contains_key(key) => {
+                found.add(Warning, format!("{object} is gone, and nothing uses it any more"));
+                None
             }
+            None if is_unused => Some(format!("{object} does not exist; use -n to select another namespace")),
             None => Some(format!("{object} does not exist")),
             Some(secret) => secret.deleting.then(|| format!("{object} is being deleted")),
         };
@@ -499,24 +503,31 @@ impl Traces {
     /// The result of all reports in one line.
     pub fn summary(&self) -> String {
         let number = |kind| self.items.iter().filter(|trace| trace.kind == kind).count();
-        let objects = match InputKind::ALL.map(number) {
-            [secrets, 0] => count(secrets, "Secret"),
-            [0, maps] => count(maps, "ConfigMap"),
-            [secrets, maps] => format!("{} and {}", count(secrets, "Secret"), count(maps, "ConfigMap")),
-        };
-        summarize_all(&objects, self.items.iter().map(|trace| &trace.life))
+        let [secrets, maps] = InputKind::ALL.map(number);
+        let kinds = [(secrets, "Secret"), (maps, "ConfigMap"), (self.csi_mounts.len(), "CSI mount")];
+        let named =
+            kinds.into_iter().filter(|(number, _)| 0 < *number).map(|(number, kind)| count(number, kind));
+        let objects =
+            named.reduce(|all, next| format!("{all} and {next}")).unwrap_or_else(|| count(0, "Secret"));
+        summarize_all(&objects, self.items.iter().map(|trace| &trace.life), &self.csi_mounts)
     }
 }
 
 /// The result of several reports in one line.
 pub fn summarize(lives: &[Life]) -> String {
-    summarize_all(&count(lives.len(), "Secret"), lives.iter())
+    summarize_all(&count(lives.len(), "Secret"), lives.iter(), &[])
 }
 
-fn summarize_all<'a>(objects: &str, lives: impl Iterator<Item = &'a Life> + Clone) -> String {
+fn summarize_all<'a>(
+    objects: &str,
+    lives: impl Iterator<Item = &'a Life> + Clone,
+    mounts: &[Mount],
+) -> String {
     let mut all = Findings::default();
     lives.clone().flat_map(|life| &life.not_checked).for_each(|part| all.skipped(part));
-    let result = counts(objects, &Vec::from_iter(lives.clone().map(|life| life.verdict)));
+    all.not_checked.extend(mounts.first().map(|_| "the stores and pods of CSI mounts".to_owned()));
+    let verdicts = lives.clone().map(|life| life.verdict).chain(mounts.iter().map(|it| it.verdict));
+    let result = counts(objects, &Vec::from_iter(verdicts));
     summary(&qualified(result, lives.flat_map(|life| &life.findings)), &all.not_checked)
 }
 

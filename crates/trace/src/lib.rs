@@ -27,6 +27,7 @@
 mod cluster;
 mod consumers;
 mod copies;
+mod course;
 pub mod csi;
 mod facts;
 pub mod gather;
@@ -60,6 +61,7 @@ pub use consumers::starts::PodStart;
 pub use consumers::uses::UseKind;
 pub use copies::locate::{Location, Locations, locate};
 pub use copies::values::{InvalidValue, Value, ValueSearch};
+pub use course::Course;
 pub use facts::{Trace, Traces};
 pub use holders::Confidence;
 pub use holders::table::{InvalidTable, ReferenceTable};
@@ -116,6 +118,8 @@ pub struct Options {
     pub connection_flags: Vec<String>,
     /// The copies that earlier traces with `follow_copies` have found.
     pub(crate) copies: Arc<copies::memory::Memory>,
+    /// The Secrets whose deletion is no problem once nothing uses them.
+    pub(crate) departed: course::Departed,
 }
 
 impl Options {
@@ -139,6 +143,7 @@ impl Options {
             at_rest: BTreeMap::new(),
             connection_flags: Vec::new(),
             copies: Arc::default(),
+            departed: BTreeMap::new(),
         }
     }
 

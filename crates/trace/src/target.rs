@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use crate::cluster::object::{Object, string};
 use crate::cluster::{kinds, list};
 use crate::consumers::uses;
-use crate::{Input, InputKind, source};
+use crate::{Course, Input, InputKind, source};
 
 /// The accepted resources, with their short names.
 const RESOURCES: [(Resource, &str); 11] = [
@@ -109,6 +109,25 @@ impl Target {
         }
     }
 
+    /// The names of the Secrets that it is, writes or uses. A workload has one group for each pod spec.
+    pub(crate) async fn secret_groups(
+        &self,
+        client: &Client,
+        namespace: &str,
+    ) -> Result<Vec<BTreeSet<String>>, Error> {
+        Ok(match self.resource {
+            SECRETS => vec![[self.name.clone()].into()],
+            CONFIG_MAPS => Vec::new(),
+            kinds::EXTERNAL_SECRETS => {
+                vec![[source::target_name(&self.read(client, namespace).await?)].into()]
+            }
+            _ => {
+                let names = |spec: &Json| uses::of(spec).into_iter().map(|usage| usage.secret).collect();
+                self.pod_specs(client, namespace).await?.iter().map(names).collect()
+            }
+        })
+    }
+
     /// The kind through which it controls its pods.
     fn intermediate(&self) -> Option<Resource> {
         match self.resource.kind {
@@ -161,17 +180,11 @@ fn resource(spelling: &str) -> Option<Resource> {
 pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<String>, Error> {
     let mut names = BTreeSet::new();
     for target in targets {
-        if target.resource == SECRETS {
-            names.insert(target.name.clone());
-        } else if target.resource == kinds::EXTERNAL_SECRETS {
-            names.insert(source::target_name(&target.read(client, namespace).await?));
-        } else if target.resource == CONFIG_MAPS {
+        if target.resource == CONFIG_MAPS {
             let message = format!("{target} is not a Secret, and neither writes nor uses one");
             return Err(Error::Api(Status::failure(&message, "BadRequest").with_code(400).boxed()));
-        } else {
-            let specs = target.pod_specs(client, namespace).await?;
-            names.extend(specs.iter().flat_map(uses::of).map(|usage| usage.secret));
         }
+        names.extend(target.secret_groups(client, namespace).await?.into_iter().flatten());
     }
     Ok(names.into_iter().collect())
 }
@@ -181,12 +194,7 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
 /// # Errors
 /// If an object other than a Secret or ConfigMap cannot be read, or a workload's pods cannot be listed.
 pub async fn inputs(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<Input>, Error> {
-    let indirect = Vec::from_iter(targets.iter().filter(|it| it.input().is_none()).cloned());
-    let secrets = secrets(client, namespace, &indirect)
-        .await?
-        .into_iter()
-        .map(|name| Input::new(InputKind::Secret, name));
-    Ok(Vec::from_iter(secrets.chain(targets.iter().filter_map(Target::input)).collect::<BTreeSet<_>>()))
+    Ok(Course::start(client, namespace, targets).await?.inputs())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use coffer_runtime::clock::SystemClock;
 use coffer_trace::target;
 use coffer_trace::text::printable;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Input, InputKind, Options, Value, ValueSearch, Verdict, csi, gather};
+use coffer_trace::{AtRest, Course, Input, InputKind, Options, Value, ValueSearch, Verdict, csi, gather};
 use coffer_types::SecretBytes;
 
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
@@ -46,9 +46,8 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     options.ignored_copies.clone_from(&flags.ignore_copy);
     let server = client::connect(global).await?;
     let (client, namespace) = (&server.client, server.client.default_namespace());
-    let inputs =
-        target::inputs(client, namespace, &targets).await.map_err(|error| failed(&server, &error))?;
-    if !flags.old_value_file.is_empty() && !inputs.iter().any(|it| it.kind == InputKind::Secret) {
+    let course = Course::start(client, namespace, &targets).await.map_err(|error| failed(&server, &error))?;
+    if !flags.old_value_file.is_empty() && !course.inputs().iter().any(|it| it.kind == InputKind::Secret) {
         return Err(Failure::usage("--old-value-file needs a Secret to trace, and no target is or uses one")
             .next(
                 "name the Secret that had the value, or search for it with: coffer trace --value-file FILE",
@@ -63,7 +62,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret() || is_config_map(target));
     let classes = csi::classes(client, namespace, &targets).await;
     let classes = classes.map_err(|error| failed(&server, &error))?;
-    let request = Request { global, flags, server, classes, targets, inputs, single, options };
+    let request = Request { global, flags, server, classes, course, single, options };
     if flags.wait {
         if flags.targets.is_empty() {
             say(
@@ -166,9 +165,7 @@ struct Request<'a> {
     server: Server,
     /// The SecretProviderClasses that the targets mount.
     classes: BTreeSet<String>,
-    targets: Vec<target::Target>,
-    /// Those of the targets at the start.
-    inputs: Vec<Input>,
+    course: Course,
     /// Whether the document is one report rather than a list.
     single: bool,
     options: Options,
@@ -202,8 +199,14 @@ impl Request<'_> {
         if self.flags.targets.is_empty() {
             return self.overview().await;
         }
-        let (client, options) = (&self.server.client, self.with_stored_copies().await?);
-        let mut traces = self.traces(&options).await.map_err(|error| failed(&self.server, &error))?;
+        let (client, mut options) = (&self.server.client, self.options.clone());
+        if self.flags.wait && !self.single {
+            self.course.follow(client, &mut options).await.map_err(|error| failed(&self.server, &error))?;
+        }
+        let inputs = self.course.inputs();
+        self.add_stored_copies(&inputs, &mut options).await?;
+        let traces = gather::report_on(client, client.default_namespace(), &inputs, &options).await;
+        let mut traces = traces.map_err(|error| failed(&self.server, &error))?;
         let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
         traces.add_csi_mounts(mounts);
         let text = match self.global.output {
@@ -224,48 +227,6 @@ impl Request<'_> {
         Ok((text, Progress::from(&traces)))
     }
 
-    /// During a wait, a workload can move to another Secret. The earlier one counts until its absence is all that is left.
-    async fn traces(&self, options: &Options) -> Result<coffer_trace::Traces, kube::Error> {
-        let (client, namespace) = (&self.server.client, self.server.client.default_namespace());
-        if !self.flags.wait || self.single {
-            return gather::report_on(client, namespace, &self.inputs, options).await;
-        }
-        let mut present = Vec::new();
-        for target in self.targets.chunks(1) {
-            match target::inputs(client, namespace, target).await {
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                inputs => present.extend(inputs?),
-            }
-        }
-        let mut all = Vec::from_iter(BTreeSet::from_iter(self.inputs.iter().chain(&present).cloned()));
-        let traces = gather::report_on(client, namespace, &all, options).await?;
-        let is_unused = |it: &&coffer_trace::Trace| {
-            let life = &it.life;
-            // Its successor keeps the values that were not rotated, and is traced itself.
-            let is_successor = |copy: &&coffer_trace::ValueCopy| {
-                copy.namespace == namespace
-                    && present.iter().any(|it| copy.object == format!("{}/{}", it.kind, it.name))
-            };
-            let successors =
-                life.copies.iter().filter(is_successor).filter(|it| it.verdict == Verdict::Stale).count();
-            let findings =
-                life.findings.iter().filter(|it| it.severity != coffer_trace::Severity::Warning).count();
-            let is_only_absent = life.secret.is_none() && findings <= 1 + successors;
-            let is_required = life.references.iter().any(|it| !it.object.starts_with("ReplicaSet/"));
-            is_only_absent && life.consumers.is_empty() && !is_required && !present.contains(&it.input())
-        };
-        let gone = Vec::from_iter(traces.items.iter().filter(is_unused).map(|it| it.input()));
-        all.retain(|it| !gone.contains(it));
-        // Without a Secret, an old value would not be searched for.
-        let is_needed =
-            !self.flags.old_value_file.is_empty() && all.iter().all(|it| it.kind != InputKind::Secret);
-        if gone.is_empty() || is_needed {
-            Ok(traces)
-        } else {
-            gather::report_on(client, namespace, &all, options).await
-        }
-    }
-
     async fn overview(&self) -> Result<(String, Progress), Failure> {
         let client = &self.server.client;
         let namespace = if self.flags.all_namespaces { "" } else { client.default_namespace() };
@@ -283,18 +244,18 @@ impl Request<'_> {
         Ok((text, Progress::from(&overview)))
     }
 
-    /// The options, with the stored copies from the store that the flags name.
-    async fn with_stored_copies(&self) -> Result<Options, Failure> {
-        let (mut options, store) = (self.options.clone(), &self.flags.store);
+    /// Looks them up in the store that the flags name, if any.
+    async fn add_stored_copies(&self, inputs: &[Input], options: &mut Options) -> Result<(), Failure> {
+        let store = &self.flags.store;
         if !names_store(store) {
-            return Ok(options);
+            return Ok(());
         }
         let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
-        for Input { name, .. } in self.inputs.iter().filter(|it| it.kind == InputKind::Secret) {
+        for Input { name, .. } in inputs.iter().filter(|it| it.kind == InputKind::Secret) {
             let copy = stored_copy(self.global, store, config, namespace, name).await?;
             options.at_rest.insert(name.clone(), copy);
         }
-        Ok(options)
+        Ok(())
     }
 }
 

@@ -44,18 +44,13 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool)
     page.text
 }
 
-/// The reports on several Secrets, a line that covers all of them, and one for each CSI mount.
+/// The reports on several Secrets, a line for each CSI mount, and one that covers all of them.
 pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint, verbose: bool) -> String {
     let mut page = Page::new(paint);
     page.text =
         traces.items.iter().map(|trace| render(trace, now, paint, verbose)).collect::<Vec<_>>().join("\n");
-    match traces.items.as_slice() {
-        [] if traces.csi_mounts.is_empty() => page.line("No Secret is used."),
-        [] | [_] => {}
-        _ => {
-            page.line("");
-            page.line(&traces.summary());
-        }
+    if 1 < traces.items.len() || !(traces.items.is_empty() || traces.csi_mounts.is_empty()) {
+        page.line("");
     }
     for mount in &traces.csi_mounts {
         match mount.verdict {
@@ -63,6 +58,11 @@ pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint, verbose
             Verdict::Unknown => page.marked("?", &mount.to_string()),
             Verdict::Stale => page.marked(&paint.red("✗"), &mount.to_string()),
         }
+    }
+    match (traces.items.len(), traces.csi_mounts.len()) {
+        (0, 0) => page.line("No Secret is used."),
+        (1, 0) => {}
+        _ => page.line(&traces.summary()),
     }
     page.text
 }

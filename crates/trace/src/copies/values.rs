@@ -83,6 +83,15 @@ impl Value {
     pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
         self.0.iter().any(|form| form.is_in(views))
     }
+
+    /// Many passwords are base64 by chance, and their decoded bytes are no text.
+    fn has_unnamed_fields(&self) -> bool {
+        let is_text = |form: &&Needle| {
+            str::from_utf8(form.0.expose())
+                .is_ok_and(|it| it.chars().all(|it| it.is_whitespace() || !it.is_control()))
+        };
+        self.0.iter().filter(is_text).any(Needle::has_unnamed_fields)
+    }
 }
 
 impl Needle {
@@ -326,13 +335,9 @@ impl ValueSearch {
                 }
             }
         }
-        // A credential can change its place among those with its name.
-        let is_kept = |key: &str, value: &Needle| {
-            needles.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(key))
-        };
-        let old = seen
-            .iter()
-            .filter(|(key, value)| needles.current.get(key) != Some(value) && !is_kept(key, value));
+        let old = seen.iter().filter(|(key, value)| {
+            needles.current.get(key) != Some(value) && !needles.is_current(key, value)
+        });
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
         let given = self.given.iter().flat_map(|it| &it.value.0).map(|form| (None, form.clone()));
         needles.old = old.chain(given).collect();
@@ -346,7 +351,7 @@ fn unnumbered(name: &str) -> &str {
 }
 
 /// The values of one Secret that are searched for.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(crate) struct Needles {
     current: BTreeMap<String, Needle>,
     /// With the key, unless a person gave the value.
@@ -364,6 +369,24 @@ pub(crate) struct Contained {
 }
 
 impl Needles {
+    /// Those of a deleted Secret, without the values that were not rotated: all of its `successors` that have their
+    /// key have them there. A value that a person gave stays old.
+    pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
+        let is_kept = |name: &str, value: &Needle| {
+            let key = name.split(PART).next().unwrap_or(name);
+            let mut heirs = successors.iter().filter(|(data, _)| data.contains_key(key)).peekable();
+            heirs.peek().is_some() && heirs.all(|(_, heir)| heir.is_current(name, value))
+        };
+        let mut needles = self.clone();
+        needles.old.retain(|(name, value)| name.as_ref().is_none_or(|name| !is_kept(name, value)));
+        needles
+    }
+
+    /// A credential can change its place among those with its name.
+    fn is_current(&self, name: &str, value: &Needle) -> bool {
+        self.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(name))
+    }
+
     pub(crate) fn knows_old_value(&self) -> bool {
         !self.old.is_empty()
     }
@@ -388,7 +411,7 @@ impl Needles {
 
     /// Whether a person gave a text in which the value may stand anywhere.
     pub(crate) fn has_unclear_value(&self) -> bool {
-        self.old.iter().any(|(key, value)| key.is_none() && value.has_unnamed_fields())
+        self.given.iter().any(|it| it.value.has_unnamed_fields())
     }
 
     pub(crate) fn has_private_key(&self) -> bool {
@@ -596,6 +619,13 @@ mod tests {
                 "{file}"
             );
         }
+    }
+
+    #[test]
+    fn a_password_that_is_base64_by_chance_has_no_fields() {
+        let has_fields = |file: &[u8]| Value::from_file(file).unwrap()[0].has_unnamed_fields();
+        assert!(!has_fields(STANDARD.encode(b"\xff\x01 a:b,\x80cdefgh").as_bytes()));
+        assert!(has_fields(STANDARD.encode("Bearer s3cret-001").as_bytes()));
     }
 
     #[test]

@@ -800,15 +800,23 @@ fn while_a_secret_is_rotated_by_renaming(hub: &Namespace<'_>, _: &Namespace<'_>)
             "create secret generic {name} --from-literal=a={name}-0017 --from-literal=b=renaming-042"
         ));
     }
-    let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second"], "a")});
+    write(&ns, "dsn", "postgres://app:first-0017@db/app", json!({}));
+    write(&ns, "beside", "first-0017", json!({}));
+    write(&ns, "unrotated", "renaming-042", json!({}));
+    let template =
+        json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second", "dsn", "beside"], "a")});
     ns.apply(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "a"},
         "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": template}}));
     let metadata = json!({"name": "a-0", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")});
-    ns.pod(metadata, &variable(&["first"], "a"));
+    ns.pod(metadata, &variable(&["first", "dsn", "beside"], "a"));
     ns.status("pod/a-0", json!({"conditions": [{"type": "Ready", "status": "False"}]}));
     let waiting = ns.wait("sts/a", "waiting");
     ns.kubectl("delete secret first");
     waiting.shows("renaming/first does not exist");
     ns.kubectl("delete pod a-0 --force");
+    for name in ["beside", "dsn"] {
+        waiting.shows(&format!("Secret/{name} in renaming: an old value is in key a"));
+        write(&ns, name, "second-0017", json!({}));
+    }
     waiting.passes();
 }

@@ -143,7 +143,8 @@ pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
         rows(&ns.json("trace pod/web", 4)["csiMounts"], &["object", "verdict"]),
         ["SecretProviderClass/vault unknown"]
     );
-    ns.expect("trace deployment/web --skip-source", 0, &["the versions are equal in 2 pods"]);
+    let text = ns.expect("trace deployment/web --skip-source", 0, &["the versions are equal in 2 pods"]);
+    assert!(text.trim_end().ends_with("Not checked: the stores and pods of CSI mounts."), "{text}");
     ns.kubectl("create role pod --verb=get --resource=pods");
     ns.kubectl(&format!("create rolebinding pod --role=pod --user={}", ns.name));
     ns.restricted("pods").expect("trace pod/web --skip-source", 4, &["is forbidden"]);

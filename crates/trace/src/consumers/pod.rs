@@ -30,6 +30,8 @@ pub(crate) struct Pod {
     pub(crate) readiness_changed: Option<i64>,
     pub(crate) finished: bool,
     pub(crate) terminating: bool,
+    /// The end of its grace period, if it is terminating.
+    pub(crate) deadline: Option<i64>,
     /// The restart annotation of the template that it was created from.
     pub(crate) restarted_at: Option<i64>,
     /// The reason to believe that its node has stopped working.
@@ -97,6 +99,7 @@ impl Pod {
             readiness_changed: second(&object.condition("Ready")["lastTransitionTime"]),
             finished,
             terminating,
+            deadline: second(&metadata.deletion_timestamp),
             health: if finished || terminating { Health::default() } else { Health::new(object) },
             restarted_at: second(&metadata.annotations[RESTARTED_AT]),
             silence: (lost || reporting["status"] == "Unknown")

@@ -18,6 +18,7 @@ use super::stage::{Deferral, Hindrance, Rules};
 use super::{Action, Report, Step, progress};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
+use crate::consumers::pod::Pod;
 use crate::gather::Subject;
 use crate::target::Target;
 use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
@@ -26,6 +27,8 @@ use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time for which requests may fail, or a disruption budget may refuse, before the rollout ends.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// Seconds for which a wait goes on after the grace period of an old pod has ended.
+const TERMINATION: i64 = 60;
 
 /// What [`roll`] restarts, and how.
 #[derive(Debug, Clone)]
@@ -297,6 +300,10 @@ impl Command<'_> {
         }
         for (member, status) in members.iter().zip(round.statuses) {
             let object = &member.controller.object;
+            let status = match (status, member.leaving) {
+                (Status::Idle, Some(pod)) if self.request.wait => leaving(pod, member.now),
+                (status, _) => status,
+            };
             if matches!(status, Status::Started(_)) {
                 let reason = if member.stale.is_empty() {
                     "its last restart has not succeeded"
@@ -351,9 +358,8 @@ impl Command<'_> {
             for (workload, member) in &mut members {
                 let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
-                let last = KeyChange::latest(
-                    uses.into_iter().filter_map(|usage| member::last_change(usage, &times)),
-                );
+                let last =
+                    KeyChange::latest(uses.into_iter().flat_map(|usage| member::key_changes(usage, &times)));
                 if let Some(mut change) = last {
                     // A write that only removes a key has no time, but it may be the cure.
                     let is_outdated = |it: &&Attempt| {
@@ -429,13 +435,16 @@ impl Command<'_> {
             }
             (Status::Retrying(_) | Status::Failed(_), _) => (Action::Failed, describe(status)),
             (Status::Stuck(hindrance, why), _) => match hindrance {
-                Hindrance::NeedsEviction | Hindrance::Reverted => (Action::Manual, why.clone()),
+                Hindrance::NeedsEviction | Hindrance::Reverted | Hindrance::OnlyPod => {
+                    (Action::Manual, why.clone())
+                }
                 Hindrance::Blocked => (Action::Blocked, why.clone()),
                 Hindrance::Unknown => (Action::Unknown, why.clone()),
                 Hindrance::Rejected => (Action::Failed, why.clone()),
             },
         };
-        let has_fix = matches!(action, Action::Manual | Action::WouldRestart | Action::Restarted);
+        let has_fix = matches!(action, Action::Manual | Action::WouldRestart | Action::Restarted)
+            && !matches!(status, Status::Stuck(Hindrance::OnlyPod, _));
         // It repeats the whole request, because a part would lack its order and its halt.
         let fix = (has_fix && !member.stale.is_empty()).then(|| {
             let mut flags = Vec::from_iter(
@@ -495,6 +504,17 @@ impl Tally {
         !self.is_stopped
             && !any(|it| matches!(it, Status::Failed(_)))
             && (has_work || (is_rolling && (wait || any(|it| matches!(it, Status::Waiting(_))))))
+    }
+}
+
+/// The status of a workload whose last stale pod is terminating. It delays no other workload.
+fn leaving(pod: &Pod, now: i64) -> Status {
+    match pod.deadline.is_some_and(|deadline| now < deadline + TERMINATION) {
+        true => Status::Rolling(format!("the old pod {} is still terminating", pod.name), false),
+        false => Status::Stuck(
+            Hindrance::Unknown,
+            format!("the old pod {} has outlasted its grace period, and may still run", pod.name),
+        ),
     }
 }
 

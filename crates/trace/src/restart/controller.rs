@@ -19,6 +19,11 @@ pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Seconds without a new pod after which a restart has failed, unless the workload sets its own.
 const DEADLINE: i64 = 600;
 
+/// The annotation that accepts the downtime of an eviction of a workload's only pod.
+const EVICT_ONLY_POD: &str = "coffer.dev/evict-only-pod";
+/// Why a workload without that annotation is left alone.
+pub(super) const ONLY_POD: &str = "a restart would evict its only pod; to accept that downtime, annotate it with coffer.dev/evict-only-pod=true";
+
 /// Why a change of the template would not replace all pods safely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Obstacle {
@@ -58,6 +63,8 @@ pub(crate) struct Controller {
     pub(super) obstacle: Option<Obstacle>,
     pub(super) wanted: usize,
     pub(super) available: usize,
+    /// Whether it has one pod, which works, and does not accept its eviction.
+    pub(super) keeps_only_pod: bool,
     /// Whether its controller reports that every pod has the present template.
     pub(super) is_updated: bool,
     pub(super) deadline: i64,
@@ -114,6 +121,10 @@ impl Controller {
             obstacle: obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why)),
             wanted,
             available,
+            // A DaemonSet has one pod for each node in any case.
+            keeps_only_pod: (wanted, available) == (1, 1)
+                && resource != DAEMON_SETS
+                && metadata.annotations[EVICT_ONLY_POD] != "true",
             is_updated: is_observed && wanted.max(present) <= updated,
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
@@ -122,6 +133,11 @@ impl Controller {
             schedule: Schedule::new(&metadata.annotations),
             record,
         }
+    }
+
+    /// Whether its next restart would stop the pod that it keeps. Argo Rollouts evicts a pod before it replaces it.
+    pub(super) fn would_lose_only_pod(&self) -> bool {
+        self.keeps_only_pod && (self.obstacle.is_some() || self.method != Method::Template)
     }
 
     pub(super) fn key(&self) -> ObjectKey {

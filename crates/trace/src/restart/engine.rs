@@ -48,7 +48,7 @@ pub(super) struct Round {
     /// One for each member.
     pub(super) statuses: Vec<Status>,
     /// The final halts of automatic restarts.
-    pub(super) halted: BTreeSet<Input>,
+    pub(super) halted: BTreeMap<Input, Halt>,
     /// That of a command.
     pub(super) stopped: Option<Halt>,
     /// Whether a record could not be written.
@@ -127,7 +127,7 @@ impl Engine {
                 _ => status(member, &seat.stage, order, None),
             });
         }
-        Round { statuses, halted: BTreeSet::new(), stopped: None, is_unrecorded: false }
+        Round { statuses, halted: BTreeMap::new(), stopped: None, is_unrecorded: false }
     }
 
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
@@ -164,11 +164,11 @@ impl Engine {
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
             );
         }
-        let mut round = Round { statuses, halted: BTreeSet::new(), stopped: None, is_unrecorded };
+        let mut round = Round { statuses, halted: BTreeMap::new(), stopped: None, is_unrecorded };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
         for (lane, halt) in plan.halts.into_iter().filter(|(_, halt)| !halt.provisional) {
             match lane {
-                Lane::Input(input) => drop(round.halted.insert(input.clone())),
+                Lane::Input(input) => drop(round.halted.insert(input.clone(), halt)),
                 Lane::Command => round.stopped = Some(halt),
             }
         }
@@ -185,7 +185,8 @@ impl Engine {
                 |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
             let Record { attempt, pending } = self.record(controller);
             let (stage, attempt) = stage::of(member, attempt.as_ref(), &self.rules);
-            let halts = pending.into_iter().filter_map(|(input, it)| Some((input, it.halt?))).collect();
+            let recorded = pending.into_iter().filter_map(|(input, it)| Some((input, it.halt?)));
+            let halts = recorded.chain(member.inherited.clone()).collect();
             let (exposed, exposure) =
                 attempt.is_none().then(|| exposure::of(member, matter)).flatten().unzip();
             Assessed { stage: exposed.unwrap_or(stage), attempt, exposure, halts }

@@ -10,7 +10,7 @@
 //! | has failed, or is in trouble and cannot be restarted | is final |
 //! | is due or rolling again for a newer value, or rolls and has not failed yet | is provisional |
 //! | has a working pod from such an attempt | ends |
-//! | cannot be tried again, and a key that it tried has a newer value | ends |
+//! | cannot be tried again, and every key that it tried has a newer value | ends |
 //! | otherwise | is final |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +105,6 @@ pub(super) fn share<'a>(
 /// A halt from an earlier round.
 pub(super) struct Recorded {
     pub(super) halt: Halt,
-    /// Whether one of its keys has changed since.
+    /// Whether all of its keys have changed since, or have worked in the namespace that it comes from.
     pub(super) is_cured: bool,
 }

@@ -105,7 +105,7 @@ fn in_changes<'s>(
     open: &BTreeSet<&'s Input>,
 ) {
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
-    let keys = |input: &Input| member.change(input).map(|it| it.keys.clone()).unwrap_or_default();
+    let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();
     let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));
     seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
     seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::ObjectRef;
 
 use super::Controller;
-use super::record::KeyChange;
+use super::record::{Halt, KeyChange};
 use crate::cluster::Inventory;
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
@@ -26,15 +26,21 @@ pub(super) struct Member<'a> {
     pub(super) suspect: Option<(Input, String)>,
     /// The inputs that its annotations name, and that it may use without saying so.
     pub(super) named: BTreeSet<Input>,
-    /// The inputs whose halt in its record is older than the last change of one of that halt's keys.
+    /// The inputs whose halt in its record no longer speaks against their values.
     pub(super) cured: BTreeSet<Input>,
+    /// The halts of copies in other namespaces.
+    pub(super) inherited: BTreeMap<Input, Halt>,
+    /// Whether another namespace is trying a copy of a change that it would get.
+    pub(super) awaits_copy: bool,
     /// For a command, the last change of any key of those inputs. A later restart counts as part of the rollout.
     pub(super) last_write: Option<i64>,
     /// The inputs of which a pod holds an older value.
     pub(super) stale: BTreeSet<Input>,
     /// Those pods by name, without the terminating ones.
     pub(super) stale_pods: BTreeMap<&'a str, &'a Pod>,
-    /// Describes one of them.
+    /// A terminating pod that holds an older value.
+    pub(super) leaving: Option<&'a Pod>,
+    /// Describes one of the `stale_pods`.
     pub(super) reason: String,
     /// Whether further changes are still being collected, or another command is trying one that it would get.
     pub(super) is_early: bool,
@@ -62,9 +68,12 @@ impl<'a> Member<'a> {
             suspect: None,
             named: BTreeSet::new(),
             cured: BTreeSet::new(),
+            inherited: BTreeMap::new(),
+            awaits_copy: false,
             last_write: None,
             stale: BTreeSet::new(),
             stale_pods: BTreeMap::new(),
+            leaving: None,
             reason: String::new(),
             is_early: false,
         }
@@ -125,7 +134,11 @@ impl<'a> Member<'a> {
     /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.
     pub(super) fn add(&mut self, Holder { pod, kind, input, consumer }: &Holder<'a>) {
         let has_lost = consumer.state == State::Missing && *kind != UseKind::PullCredential;
-        if !(consumer.needs_restart || has_lost) || pod.terminating {
+        if !(consumer.needs_restart || has_lost) {
+            return;
+        }
+        if pod.terminating {
+            self.leaving = Some(pod);
             return;
         }
         if self.reason.is_empty() || consumer.certain {
@@ -136,11 +149,12 @@ impl<'a> Member<'a> {
     }
 }
 
-/// The latest of `times` among the keys that `usage` takes.
-pub(super) fn last_change(usage: &Use, times: &BTreeMap<String, i64>) -> Option<KeyChange> {
+/// The `times` of the keys that `usage` takes.
+pub(super) fn key_changes(usage: &Use, times: &BTreeMap<String, i64>) -> Vec<KeyChange> {
     let keys = Vec::from_iter(times.keys().map(String::as_str));
     let used = usage.bindings(&keys, &OtherKeys::new()).into_values();
-    KeyChange::latest(
-        used.filter_map(|key| Some(KeyChange { changed: *times.get(&key)?, keys: [key].into() })),
-    )
+    used.filter_map(|key| {
+        Some(KeyChange { changed: *times.get(&key)?, keys: [key].into(), earlier: BTreeSet::new() })
+    })
+    .collect()
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 
+use super::controller::ONLY_POD;
 use super::{Action, Step};
 use crate::cluster::Inventory;
 use crate::cluster::kinds::{self, JOBS, PODS};
@@ -124,6 +125,7 @@ impl Planner<'_> {
         let is_rolling = controller.restarted_at.is_some()
             && remaining.all(|pod| pod.restarted_at != controller.restarted_at);
         match controller.obstacle {
+            _ if controller.would_lose_only_pod() && !is_rolling => (Action::Manual, Some(ONLY_POD), None),
             Some(obstacle) => (Action::Manual, Some(obstacle.text()), fix(&["--evict".to_owned()])),
             None if is_rolling && controller.stalled_at.is_some() => {
                 (Action::Failed, Some("its rollout is past its progress deadline"), None)

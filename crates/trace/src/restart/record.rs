@@ -74,16 +74,28 @@ pub(super) struct KeyChange {
     pub(super) changed: i64,
     /// Those that changed at that time.
     pub(super) keys: BTreeSet<String>,
+    /// Those that changed before, and that its pods lacked as well.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) earlier: BTreeSet<String>,
 }
 
 impl KeyChange {
+    pub(super) fn all_keys(&self) -> BTreeSet<String> {
+        &self.keys | &self.earlier
+    }
+
+    pub(super) fn with_earlier(self, keys: impl Iterator<Item = String>) -> Self {
+        let earlier = BTreeSet::from_iter(keys.filter(|key| !self.keys.contains(key)));
+        Self { earlier: earlier.into_iter().take(MAX_KEYS).collect(), ..self }
+    }
+
     pub(super) fn latest(changes: impl Iterator<Item = Self>) -> Option<Self> {
         changes.reduce(|one, other| match one.changed.cmp(&other.changed) {
             Ordering::Less => other,
             Ordering::Greater => one,
             Ordering::Equal => {
                 let keys: BTreeSet<_> = one.keys.into_iter().chain(other.keys).collect();
-                Self { changed: one.changed, keys: keys.into_iter().take(MAX_KEYS).collect() }
+                Self { keys: keys.into_iter().take(MAX_KEYS).collect(), ..one }
             }
         })
     }
@@ -92,7 +104,7 @@ impl KeyChange {
 /// The failure that stopped a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Halt {
-    /// `KIND/NAME` of the workload that failed.
+    /// `KIND/NAME` of the workload that failed, after `NAMESPACE:` if it has failed on a copy.
     pub(super) by: String,
     /// The start of its attempt.
     #[serde(with = "time")]
@@ -103,6 +115,18 @@ pub(super) struct Halt {
     /// Whether that workload can still succeed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) provisional: bool,
+}
+
+impl Halt {
+    pub(super) fn is_inherited(&self) -> bool {
+        self.by.contains(':')
+    }
+
+    /// Whether no value that it has tried is left. Any of them may have been the bad one.
+    pub(super) fn is_outdated(&self, changed: &BTreeMap<String, i64>) -> bool {
+        (1..MAX_KEYS).contains(&self.keys.len())
+            && self.keys.iter().all(|key| Some(&self.started) <= changed.get(key))
+    }
 }
 
 impl Record {

@@ -11,7 +11,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::controller::Obstacle;
+use super::controller::{ONLY_POD, Obstacle};
 use super::member::Member;
 use super::progress::{self, Progress};
 use super::record::{Attempt, Method};
@@ -60,6 +60,8 @@ pub(super) enum Hindrance {
     NeedsEviction,
     /// So they do, because its restart was undone.
     Reverted,
+    /// An eviction would stop its only pod.
+    OnlyPod,
     /// A restart would do harm, or an annotation is invalid.
     Blocked,
     /// It cannot be told whether new pods could start.
@@ -76,6 +78,8 @@ pub(super) enum Deferral {
     Cooldown,
     /// It would refuse the first eviction.
     Budget,
+    /// Another namespace goes first.
+    Copy,
     /// With the start of the next one.
     Window(i64),
 }
@@ -86,6 +90,7 @@ impl fmt::Display for Deferral {
             Self::Moment => formatter.write_str("it starts in a moment"),
             Self::Cooldown => formatter.write_str("its last restart is too recent"),
             Self::Budget => formatter.write_str("its disruption budget allows no eviction"),
+            Self::Copy => formatter.write_str("another namespace is trying a copy of its change"),
             Self::Window(start) => write!(formatter, "its restart window opens at {}", text::time(*start)),
         }
     }
@@ -148,6 +153,9 @@ pub(super) fn of<'a>(
         Progress::Rolling(state, Some(_)) if !rules.evict => {
             Stage::Stuck(Hindrance::NeedsEviction, format!("its evictions are unfinished: {state}"))
         }
+        Progress::Rolling(_, Some(_)) if member.controller.keeps_only_pod => {
+            Stage::Stuck(Hindrance::OnlyPod, format!("{}; {ONLY_POD}", member.reason))
+        }
         Progress::Rolling(state, next) => Stage::Rolling(state, next),
     };
     (stage, Some(attempt))
@@ -178,16 +186,15 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
 
 fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {
     let (controller, now, is_asked) = (member.controller, member.now, rules.asked_at.is_some());
+    if controller.would_lose_only_pod() || (controller.keeps_only_pod && method == Some(Method::Eviction)) {
+        return Stage::Stuck(Hindrance::OnlyPod, format!("{}; {ONLY_POD}", member.reason));
+    }
     // The unavailable pod of a repair is the one that a rolling update replaces first.
     let method = match controller.obstacle.filter(|it| !(is_repair && *it == Obstacle::Degraded)) {
         None => method.unwrap_or(controller.method),
         Some(obstacle) if rules.evict && (is_asked || obstacle != Obstacle::Paused) => Method::Eviction,
         Some(obstacle) => {
-            let gap = if controller.wanted == 1 { ", and an eviction would stop its only pod" } else { "" };
-            return Stage::Stuck(
-                Hindrance::NeedsEviction,
-                format!("{}; {}{gap}", member.reason, obstacle.text()),
-            );
+            return Stage::Stuck(Hindrance::NeedsEviction, format!("{}; {}", member.reason, obstacle.text()));
         }
     };
     let window = if is_asked || is_repair { Ok(None) } else { controller.schedule.closed_until(now) };
@@ -207,6 +214,7 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
     let is_broken = is_repair && controller.available < controller.wanted;
     let deferrals = [
         window.map(Deferral::Window),
+        (member.awaits_copy && !is_repair).then_some(Deferral::Copy),
         last.filter(|last| !is_asked && !is_broken && now.abs_diff(*last) < cooldown)
             .map(|_| Deferral::Cooldown),
         // Times have whole seconds. A second later, a new pod is provably younger than the change.

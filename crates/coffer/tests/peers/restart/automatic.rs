@@ -425,3 +425,55 @@ pub(super) fn moving_the_failed_workload_to_another_key_keeps_the_halt(ns: &Name
     ns.rotate(NEW);
     ns.wait_for(&["b"], NEW);
 }
+
+pub(super) fn a_halt_outlasts_a_newer_value_of_only_one_of_its_keys(ns: &Namespace<'_>) {
+    deploy(ns, &[]);
+    ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), auto()));
+    ns.settle();
+    let operator = ns.operator("--restart-delay=8s");
+    ns.rotate(BAD);
+    ns.change("secrets/db", &[("b", NEW)]);
+    halt(ns);
+    ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
+    until("the pods to go", || ns.pods("a").is_empty().then_some(()));
+    ns.change("secrets/db", &[("b", "third")]);
+    (0..2).for_each(|_| operator.catch_up());
+    assert_eq!(ns.restarted(), ["a"]);
+    ns.rotate("third");
+    ns.wait_for(&["b"], "third");
+}
+
+pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Namespace<'_>) {
+    const FLAGS: &str = "--restart-namespace-selector=copies";
+    let [second, late, unrelated] =
+        ["copies-second", "copies-late", "copies-unrelated"].map(|it| Namespace::create(ns.cluster, it));
+    for it in [ns, &second, &late, &unrelated] {
+        let label = json!({"metadata": {"labels": {"copies": ""}}});
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
+        it.input("secrets/db");
+        it.workload("deployments/a", DB, auto());
+    }
+    ns.sentinel();
+    let _ = [ns, &second, &late, &unrelated].map(Namespace::settle);
+    let operator = ns.operator(FLAGS);
+    next_second();
+    [ns, &second].iter().for_each(|it| it.patch("secrets/db", &content("secrets/db", &[("a", BAD)])));
+    unrelated.rotate("unrelated");
+    unrelated.wait_for(&["a"], "unrelated");
+    wait_for_halts(&operator, 2);
+    let (first, other) = if ns.restarted().is_empty() { (&second, ns) } else { (ns, &second) };
+    let message = until("the event", || other.event("a", "RestartHalted"));
+    assert!(message.contains(&format!("because {}:Deployment/a failed", first.name)), "{message}");
+
+    drop(operator);
+    let operator = ns.operator(FLAGS);
+    late.rotate(BAD);
+    wait_for_halts(&operator, 3);
+    // The other copies lag behind the correction.
+    first.rotate(NEW);
+    first.wait_for(&["a"], NEW);
+    (0..2).for_each(|_| operator.catch_up());
+    assert_eq!([other, &late].map(Namespace::restarted), [[""; 0]; 2]);
+    [other, &late].iter().for_each(|it| it.rotate(NEW));
+    [other, &late].iter().for_each(|it| it.wait_for(&["a"], NEW));
+}

@@ -206,10 +206,9 @@ pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
     ns.wait_for(&["a"], NEW);
     other.wait_for(&["a"], NEW);
 
-    other.patch("deployments/a", &json!({"spec": {"paused": true}}));
+    other.patch("deployments/a", &json!({"metadata": accepts_downtime(), "spec": {"paused": true}}));
     rotate(OLD);
     let reports = ns.restart("-A secret/shared --dry-run", 1);
-    assert!(text(&reports["items"][1]["workloads"][0]["message"]).contains("its only pod"), "{reports}");
     let fix = text(&reports["items"][1]["workloads"][0]["fix"]);
     assert!(fix.starts_with("coffer restart -A secret/shared --evict"), "{fix}");
 }
@@ -246,6 +245,12 @@ pub(super) fn an_argo_rollout_is_restarted_through_its_own_field(ns: &Namespace<
     ns.add("replicasets/web-1", json!({"metadata": {"ownerReferences": [owner]}, "spec": rollout["spec"]}));
     ns.wait_for(&["web"], OLD);
     ns.rotate(NEW);
+    assert_eq!(
+        ns.actions("secret/db", 1),
+        ["Rollout.argoproj.io/web manual"],
+        "Argo would evict its only pod"
+    );
+    ns.patch("rollouts/web", &json!({"metadata": accepts_downtime()}));
     assert_eq!(ns.actions("secret/db", 0), ["Rollout.argoproj.io/web restarted"]);
     let spec = &ns.get("rollouts/web")["spec"];
     assert!(text(&spec["restartAt"]).parse::<jiff::Timestamp>().is_ok(), "{spec}");
@@ -323,4 +328,33 @@ pub(super) fn a_second_command_waits_for_the_restart_of_the_first(ns: &Namespace
     ns.restart("secret/db --exclude=deployment/b", 0);
     assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked"]);
     assert_eq!(ns.restarted(), ["a"]);
+}
+
+fn accepts_downtime() -> Value {
+    json!({"annotations": {"coffer.dev/evict-only-pod": "true"}})
+}
+
+pub(super) fn an_only_pod_is_evicted_only_if_its_workload_accepts_that(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("statefulsets/single", DB, json!({"spec": {"updateStrategy": {"type": "OnDelete"}}}));
+    let start = ns.settle();
+    ns.rotate(NEW);
+    let advice = ns.paste(&format!("coffer trace -n {} secret/db", ns.name)).stdout;
+    assert!(advice.contains("its only pod") && !advice.contains("--evict"), "{advice}");
+    assert_eq!(ns.actions("secret/db --evict --wait", 1), ["StatefulSet/single manual"]);
+    assert_eq!(ns.fewest_ready("single", start), 1);
+    ns.patch("statefulsets/single", &json!({"metadata": accepts_downtime()}));
+    ns.restart("secret/db --evict --wait", 0);
+    ns.wait_for(&["single"], NEW);
+}
+
+pub(super) fn a_wait_lasts_until_the_old_pods_have_terminated(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({}));
+    let old = format!("pods/{}", text(&ns.get("pods?labelSelector=app=a")["items"][0]["metadata"]["name"]));
+    ns.patch(&old, &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db --wait", 4);
+    assert_eq!(actions(&report), ["Deployment/a unknown", "Deployment/b restarted"], "{report}");
+    ns.patch(&old, &json!({"metadata": {"finalizers": null}}));
+    ns.restart("secret/db --wait", 0);
 }

@@ -16,6 +16,8 @@ type Scenario = fn(&Namespace<'_>);
 /// The longest come first.
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
+    ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
+    ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
     ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),
     ("incidental", automatic::a_restart_for_another_secret_counts_for_the_one_that_it_delivers),
@@ -48,6 +50,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chosen", command::a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_nothing),
     ("everywhere", command::all_namespaces_are_one_rollout),
     ("limits", command::a_rollout_keeps_to_its_parallelism_and_its_timeout),
+    ("only-pod", command::an_only_pod_is_evicted_only_if_its_workload_accepts_that),
+    ("terminating", command::a_wait_lasts_until_the_old_pods_have_terminated),
     ("argo", command::an_argo_rollout_is_restarted_through_its_own_field),
 ];
 

@@ -2,8 +2,10 @@
 //!
 //! `watches` keeps the workloads and, in `ledger`, the changes of Secrets and ConfigMaps. A change that concerns a
 //! workload queues its namespace. A round then reads the workloads concerned and their pods afresh, `survey` finds the
-//! stale ones, and the engine moves them. On the Standby of a disaster-recovery pair, changes wait for the promotion.
+//! stale ones, `copies` holds back those whose values are untried elsewhere, and the engine moves the rest. On the
+//! Standby of a disaster-recovery pair, changes wait for the promotion.
 
+mod copies;
 mod ledger;
 mod notices;
 mod survey;
@@ -12,6 +14,7 @@ mod tests;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +29,7 @@ use kube::Client;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use self::copies::{Contents, Copies};
 use self::ledger::Ledger;
 use self::notices::Notices;
 pub use self::notices::{Listener, Notice, Reason};
@@ -143,6 +147,8 @@ pub fn run_with(
             notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),
             queue: Arc::new(WorkQueue::new(config, clock)),
             state: Mutex::default(),
+            copies: Mutex::default(),
+            hasher: RandomState::new(),
             api,
             options,
             settings,
@@ -174,6 +180,9 @@ struct Restarter {
     /// Of namespaces.
     queue: Arc<WorkQueue<String, ()>>,
     state: Mutex<State>,
+    copies: Mutex<Copies>,
+    /// For the data of copies.
+    hasher: RandomState,
 }
 
 #[derive(Default)]
@@ -258,10 +267,16 @@ impl Restarter {
         }
         let inventory = self.inventory(namespace, &workloads).await?;
         let record = |controller: &Controller| self.engine.record(controller);
-        let Survey { members, mut open } =
+        let Survey { mut members, mut open } =
             survey::of(&inventory, &changes, &self.options, self.settings.unannotated, record);
         open.append(&mut unread);
+        let ordered = changes.iter().filter(|_| self.controls.max_parallel != 0);
+        let contents: Contents =
+            ordered.filter_map(|it| Some((it.input.clone(), it.hash(&self.hasher)?))).collect();
+        self.copies.lock().admit(namespace, &contents, &mut members, record);
         let round = self.engine.advance(&members).await;
+        let concerned = self.copies.lock().note(namespace, &contents, &open, &members, &round);
+        concerned.into_iter().for_each(|other| self.queue.add_after(other, (), Duration::ZERO));
         self.notices.tell(namespace, &members, &round);
         let moves = |status: &Status| {
             matches!(

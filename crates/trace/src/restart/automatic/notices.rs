@@ -108,7 +108,7 @@ impl Notices {
     /// `round` is that of `members`, which are all those of `namespace` that are not idle.
     pub(super) fn tell(&self, namespace: &str, members: &[Member<'_>], round: &Round) {
         self.halted.remove_starting_with(&[namespace]);
-        round.halted.iter().for_each(|input| self.halted.set(&[namespace, &input.to_string()], 1.0));
+        round.halted.keys().for_each(|input| self.halted.set(&[namespace, &input.to_string()], 1.0));
         self.pending.remove_starting_with(&[namespace]);
         let open = Vec::from_iter(members.iter().zip(&round.statuses).filter(|(_, it)| **it != Status::Idle));
         let (earlier, mut told) = (self.told.lock().remove(namespace).unwrap_or_default(), BTreeMap::new());

@@ -1,6 +1,7 @@
 //! Finds the pods that provably hold an older value, among the workloads that ask for restarts. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
 
 use super::ledger::Seen;
 use crate::cluster::Inventory;
@@ -67,6 +68,12 @@ impl Proven {
         }
     }
 
+    /// `None` if it has no data.
+    pub(super) fn hash(&self, hasher: &impl BuildHasher) -> Option<u64> {
+        let data = Vec::from_iter(self.object()?.data.iter().map(|(key, value)| (key, value.expose())));
+        (!data.is_empty()).then(|| hasher.hash_one(data))
+    }
+
     pub(super) fn object(&self) -> Option<&Secret> {
         self.subject.secret.as_ref()
     }
@@ -113,7 +120,7 @@ pub(super) fn of<'a>(
         });
         for (member, record) in members.iter_mut().zip(&records) {
             let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-            if halt.is_some_and(|it| it.keys.iter().any(|key| Some(&it.started) <= seen.changed.get(key))) {
+            if halt.is_some_and(|it| it.is_outdated(&seen.changed)) {
                 member.cured.insert(input.clone());
             }
             let choice = choice(member.controller, input, subject.secret.as_ref(), unannotated);
@@ -123,12 +130,14 @@ pub(super) fn of<'a>(
             member.named.extend(whole.iter().map(Use::input));
             let uses = member.uses().filter(|it| it.is_of(input.kind, &input.name)).chain(&whole);
             let none = BTreeMap::new();
-            let last = uses.flat_map(|usage| {
+            let all = Vec::from_iter(uses.flat_map(|usage| {
                 let created = if usage.required().is_none() { &seen.created } else { &none };
-                [&seen.changed, created].into_iter().filter_map(|times| member::last_change(usage, times))
-            });
-            let recorded = record.pending.get(input).map(|it| it.change.clone());
-            let Some(last) = KeyChange::latest(last.chain(recorded)) else { continue };
+                [&seen.changed, created].into_iter().flat_map(|times| member::key_changes(usage, times))
+            }));
+            let recorded = record.pending.get(input).map(|it| &it.change);
+            let Some(last) = KeyChange::latest(all.iter().chain(recorded).cloned()) else { continue };
+            let lacked = all.iter().filter(|it| member.live().any(|pod| pod.created <= it.changed));
+            let last = last.with_earlier(lacked.chain(recorded).flat_map(KeyChange::all_keys));
             if choice == Choice::Excluded {
                 member.incidental.insert(input.clone(), last);
                 continue;

@@ -96,6 +96,9 @@ impl Restarter {
                 for input in missed.filter(|it| self.choice(&new, it) != Choice::Excluded) {
                     self.schedule(open, &key.namespace, input.clone());
                 }
+                if !listed.is_cancelled() {
+                    self.copies.lock().expect(&key.namespace, &new.record);
+                }
                 workloads.insert(new.uid.clone(), new);
             } else if workloads.is_empty() {
                 all.remove(&key.namespace);

@@ -36,6 +36,7 @@ mod shared;
 mod shutdown;
 mod standby;
 mod store;
+mod unknown_fields;
 mod view;
 mod watches;
 pub mod webhook;
@@ -103,8 +104,10 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     writer.export(&config.metrics);
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let health = options.health.clone().unwrap_or_default();
+    let mut view = options::view(&config, &options, api, metrics.clone());
+    view.unknown_fields.recorder = Some(recorder.clone());
     let shared = Arc::new(Shared {
-        view: options::view(&config, &options, api, metrics.clone()),
+        view,
         metrics,
         child_names: parking_lot::Mutex::default(),
         probes: Probes { health, registry: config.metrics.clone(), clock: clock.clone() },

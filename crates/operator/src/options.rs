@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::caches::Caches;
 use crate::kinds::Kinds;
 use crate::store;
+use crate::unknown_fields::UnknownFields;
 use crate::view::{Settings, View};
 
 /// What the operator is started with; the fields are named after upstream's flags.
@@ -183,5 +184,13 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
     };
     let caches = Arc::new(Caches::default());
     let resolver = Resolver::new(resolver, caches.clone());
-    View { api, clock: config.clock.clone(), caches, resolver, settings, kinds: Kinds::default() }
+    View {
+        api,
+        clock: config.clock.clone(),
+        caches,
+        resolver,
+        settings,
+        kinds: Kinds::default(),
+        unknown_fields: UnknownFields::default(),
+    }
 }

@@ -13,6 +13,7 @@ use coffer_types::time::Clock;
 
 use crate::caches::Caches;
 use crate::kinds::Kinds;
+use crate::unknown_fields::UnknownFields;
 
 /// The cluster, the stores and the settings.
 pub(crate) struct View {
@@ -22,6 +23,7 @@ pub(crate) struct View {
     pub(crate) resolver: Resolver,
     pub(crate) settings: Settings,
     pub(crate) kinds: Kinds,
+    pub(crate) unknown_fields: UnknownFields,
 }
 
 /// What the flags set. The public configuration describes each field.

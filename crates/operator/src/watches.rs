@@ -169,11 +169,18 @@ impl Watches {
         async move { cache.run(events, keep, changed, clock.as_ref(), stop).await }.boxed()
     }
 
-    /// The list and watch of `resource`. An object that exceeds a limit gets an event.
+    /// The list and watch of `resource`. An object that exceeds a limit or has an unknown field gets an event.
     pub(crate) fn events(&self, resource: &Resource, detail: Detail) -> wire::Events<Object> {
         let Source { plural, events } = wire::watch(&self.client, resource, &self.namespace, detail);
         let (shared, resource) = (self.shared.clone(), *resource);
         let events = events.inspect_ok(move |event: &Event<Object>| {
+            match event {
+                Event::Apply(object) | Event::InitApply(object) => {
+                    shared.note_unknown_fields(&resource, object)
+                }
+                Event::Delete(object) => shared.unknown_fields.forget(&resource, object),
+                Event::Init | Event::InitDone => {}
+            }
             if let Event::Apply(object) | Event::InitApply(object) = event
                 && let Some(problem) = object.problem
                 && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))

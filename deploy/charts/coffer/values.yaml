@@ -46,6 +46,8 @@ crds:
   unsafeServeV1Beta1: false
   # Refuses an upgrade that would delete a CRD of ESO's release. The check needs permission to get CRDs.
   checkOnUpgrade: true
+  # Keeps the fields of installed CRDs that the chart's lack. Without this, every object loses those fields.
+  keepInstalledFields: true
   conversion:
     # With installCRDs=false: lets the certcontroller maintain the conversion webhook of your own CRDs.
     enabled: false

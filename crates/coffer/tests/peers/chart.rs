@@ -2,6 +2,7 @@
 
 mod monitor;
 mod monitoring;
+mod newer;
 mod pair;
 mod restarter;
 

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::Kind;
 use super::spec::Spec;
+use crate::crd::fields::{ANY, Fields};
 use crate::external_secret::machine::{LACKS_ENTRIES, SYNCED};
 use crate::object::{Meta, merge_diff};
 use crate::push_secret::generates_once;
@@ -133,7 +134,7 @@ impl Child {
     }
 
     pub(super) fn has_spec_of(&self, desired: &Json) -> bool {
-        canonical(&self.spec, "") == desired["spec"]
+        canonical(&self.spec, "", &ANY) == canonical(&desired["spec"], "", &ANY)
     }
 
     fn has_generator(&self) -> bool {
@@ -206,7 +207,7 @@ pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Js
         "metadata": {
             "name": name, "labels": spec.metadata.labels, "annotations": annotations, "ownerReferences": [owner],
         },
-        "spec": canonical(&spec.child, ""),
+        "spec": canonical(&spec.child, "", Fields::of(&kind.child)),
     })
 }
 
@@ -214,9 +215,10 @@ pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Js
 ///
 /// Upstream writes children through Go structs, which reformat durations and add or drop empty fields. Treating
 /// that as a difference would increment the child's generation, and so regenerate its passwords.
-fn canonical(value: &Json, within: &str) -> Json {
+/// A field that is not `known` stays as it is, because its empty value may differ from its default.
+fn canonical(value: &Json, within: &str, known: &Fields) -> Json {
     let fields = match value {
-        Json::Array(items) => return items.iter().map(|item| canonical(item, "")).collect(),
+        Json::Array(items) => return items.iter().map(|item| canonical(item, "", known.item())).collect(),
         Json::String(text) if matches!(within, "refreshInterval" | "duration") => {
             return duration::parse(text)
                 .map_or_else(|_| value.clone(), |time| duration::format(time).into());
@@ -229,9 +231,13 @@ fn canonical(value: &Json, within: &str) -> Json {
         _ => return value.clone(),
     };
     let fields = fields.iter().filter_map(|(name, field)| {
+        let Some(known) = known.member(name) else { return Some((name, field.clone())) };
         // Outside a template, `metadata` is free-form input for the provider.
-        let field =
-            if name == "metadata" && within != "template" { field.clone() } else { canonical(field, name) };
+        let field = if name == "metadata" && within != "template" {
+            field.clone()
+        } else {
+            canonical(field, name, known)
+        };
         let is_empty = [json!(""), json!(false), json!([]), json!({})].contains(&field);
         (!is_empty || SIGNIFICANT_WHEN_EMPTY.contains(&name.as_str())).then_some((name, field))
     });
@@ -264,7 +270,7 @@ mod tests {
         let written =
             json!({"refreshInterval": "90m", "data": [], "target": {"immutable": false, "template": {}}});
         let go = json!({"refreshInterval": "1h30m0s", "secretStoreRef": {}, "target": {"template": {"metadata": {}}}});
-        assert_eq!(canonical(&written, ""), canonical(&go, ""));
+        assert_eq!(canonical(&written, "", &ANY), canonical(&go, "", &ANY));
     }
 
     #[test]
@@ -290,6 +296,6 @@ mod tests {
             "template": {"data": {"empty": "", "duration": "60s"}, "metadata": {"labels": {"a": ""}}},
             "dataTo": [{"metadata": {"spec": {"flag": false}}, "rewrite": [{"regexp": {"source": "a", "target": ""}}]}],
         });
-        assert_eq!(canonical(&spec, ""), spec);
+        assert_eq!(canonical(&spec, "", &ANY), spec);
     }
 }

@@ -34,6 +34,8 @@ async fn of_kind(view: &View, kind: &'static Kind) -> Result<Vec<ChildEntry>, Ap
     if parents.is_empty() {
         return Ok(Vec::new());
     }
+    // Only to find the parents' unknown fields.
+    list(view, &kind.parent, "", &Informer::<()>::default(), |_| None).await?;
     let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
     let keep = |object: Object| kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object));
     list(view, &kind.child, "", &children, keep).await?;

@@ -3,10 +3,14 @@
 //! They are generated from the typed specs and embedded, so they are the same with any set of provider
 //! features. `deploy/crds` holds them as YAML.
 
+pub(crate) mod fields;
 #[cfg(test)]
 mod generate;
+mod widen;
 
 use serde_json::Value as Json;
+
+pub use self::widen::widen;
 
 /// One CRD per line.
 const GENERATED: &str = include_str!("generated.jsonl");

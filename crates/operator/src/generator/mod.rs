@@ -19,7 +19,7 @@ use crate::view::View;
 pub(crate) use self::entries::{Issuer, resolve_all};
 pub(crate) use self::run::{Delivery, Run, Undelivered};
 
-const CLUSTER_GENERATORS: Resource =
+pub(crate) const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
 
 /// A generator resource and its implementation.
@@ -96,7 +96,10 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
         Ok(Some(object)) if let Some(problem) = object.problem => {
             Err(Unresolved::Failed(problem.to_string()))
         }
-        Ok(Some(object)) if object.metadata.name.is_some() => Ok(object.spec),
+        Ok(Some(object)) if object.metadata.name.is_some() => {
+            view.note_unknown_fields(resource, &object);
+            Ok(object.spec)
+        }
         Ok(_) => Err(Unresolved::Failed(format!("{}.{GROUP} {:?} not found", resource.kind, key.name))),
         Err(error) => Err(Unresolved::Failed(error.to_string())),
     }

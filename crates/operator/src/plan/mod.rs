@@ -5,6 +5,7 @@
 
 mod children;
 mod difference;
+mod fields;
 mod push;
 mod rehearse;
 
@@ -26,6 +27,7 @@ use crate::wire::{self, Detail};
 use crate::{OperatorConfig, Options, cluster, options};
 
 pub use self::children::{ChildChange, ChildEntry};
+pub use self::fields::UnknownField;
 pub use self::push::{Action, Effect, PushEntry};
 
 /// What the operator would do to one target.
@@ -39,7 +41,7 @@ pub enum Verdict {
     WouldChange,
     /// The target would be deleted.
     WouldBeDeleted,
-    /// It needs a provider, generator or setting that this operator does not have.
+    /// It needs a provider, generator, field or setting that this operator does not have.
     Unsupported,
     /// A read or a template failed. The operator would leave the target alone and report the same error.
     Unknown,
@@ -94,12 +96,16 @@ pub struct Report {
     /// Why those changes are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub children_unknown: Option<String>,
+    /// The fields that this operator would ignore, sorted by kind and name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unknown_fields: Vec<UnknownField>,
 }
 
 impl Report {
-    /// Whether the target of every ExternalSecret stays as it is.
+    /// Whether the target of every ExternalSecret stays as it is, and no field would be ignored.
     pub fn is_unchanged(&self) -> bool {
         self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
+            && self.unknown_fields.is_empty()
             && self.children_unknown.is_none()
             && self.children.iter().all(|child| child.kind != EXTERNAL_SECRETS.kind)
     }
@@ -121,7 +127,8 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
         let objects = view.caches.external_secrets.select("", |_, object| Some(object.clone()));
         let rehearsal = rehearse::Rehearsal::new(&view, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
-        let items = entries.buffered(config.concurrent.max(1)).collect().await;
+        let mut items: Vec<Entry> = entries.buffered(config.concurrent.max(1)).collect().await;
+        objects.iter().zip(&mut items).for_each(|(object, entry)| fields::judge(&view, object, entry));
         let pushes = push::run(&view, &namespace, config.concurrent.max(1)).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
@@ -133,6 +140,7 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
             push_secrets_unknown,
             children_unknown: children.as_ref().err().map(|error| error.message.clone()),
             children: children.unwrap_or_default(),
+            unknown_fields: fields::all(&view),
         })
     }
     .boxed()
@@ -172,7 +180,10 @@ pub(crate) async fn list<T>(
     let mut listed = Vec::new();
     let error: ApiError = loop {
         match events.next().await {
-            Some(Ok(Event::InitApply(object))) => listed.extend(keep(object)),
+            Some(Ok(Event::InitApply(object))) => {
+                view.note_unknown_fields(resource, &object);
+                listed.extend(keep(object));
+            }
             Some(Ok(Event::InitDone)) => {
                 cache.fill(listed);
                 return Ok(());

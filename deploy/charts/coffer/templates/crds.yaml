@@ -33,6 +33,9 @@ upgrades, with a policy that makes it keep them.
 {{- $_ := set (last $versions) "schema" (fromJson $schema) -}}
 {{- $_ := set (last $versions) "additionalPrinterColumns" (first $versions).additionalPrinterColumns -}}
 {{- $_ := set (last $versions) "served" true -}}
+{{- end -}}
+{{- if $v.keepInstalledFields -}}
+{{- include "coffer.keepInstalledFields" (dict "crd" $crd "root" $) -}}
 {{- end }}
 ---
 {{ toYaml $crd }}

@@ -14,6 +14,8 @@ use crate::exit::Failure;
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// The time that the API server has to start serving a new CRD.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a CRD is read and written before a conflict is an error.
+const ATTEMPTS: usize = 5;
 
 /// The treatment of v1beta1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +26,7 @@ pub(crate) enum Old {
     Served,
 }
 
-/// Creates the missing CRDs, updates those that differ, and waits until all are served.
+/// Creates the missing CRDs, updates those that differ without dropping a field, and waits until all are served.
 pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: Old) -> Result<(), Failure> {
     let failed = |name: &str, error| match error {
         Error::Api(status) => {
@@ -72,27 +74,44 @@ impl Names {
     }
 }
 
+/// Starts again if the CRD changes meanwhile, as it does while another replica installs it.
 async fn write(client: &Client, crd: &Json) -> Result<(), Error> {
-    let path = format!("{CRDS}/{}", field(crd, "/metadata/name"));
-    match send::<Json>(client, "GET", &path, None).await {
-        Ok(installed)
-            if ["versions", "names"].iter().all(|part| installed["spec"][part] == crd["spec"][part]) =>
-        {
-            return Ok(());
+    for _ in 1..ATTEMPTS {
+        match try_write(client, crd).await {
+            Err(Error::Api(status)) if status.code == 409 => {}
+            written => return written,
         }
-        Ok(_) => {}
-        // Reading only saves work, so a role that may just create and patch is enough.
-        Err(Error::Api(status)) if matches!(status.code, 403 | 404) => {
-            match send::<IgnoredAny>(client, "POST", &format!("{CRDS}?fieldManager=coffer"), Some(crd)).await
-            {
-                Err(Error::Api(status)) if status.code == 409 => {}
-                created => return created.map(drop),
-            }
-        }
-        Err(error) => return Err(error),
     }
-    let patch = json!({"spec": crd["spec"]});
-    send::<IgnoredAny>(client, "PATCH", &format!("{path}?fieldManager=coffer"), Some(&patch)).await.map(drop)
+    try_write(client, crd).await
+}
+
+async fn try_write(client: &Client, crd: &Json) -> Result<(), Error> {
+    let path = format!("{CRDS}/{}?fieldManager=coffer", field(crd, "/metadata/name"));
+    let installed = match send::<Json>(client, "GET", &path, None).await {
+        // A role that may just create and patch is enough, because an empty patch reads the object.
+        Err(Error::Api(status)) if status.code == 403 => send(client, "PATCH", &path, Some(&json!({}))).await,
+        read => read,
+    };
+    let installed = match installed {
+        Err(Error::Api(status)) if matches!(status.code, 403 | 404) => {
+            let path = format!("{CRDS}?fieldManager=coffer");
+            return match send::<IgnoredAny>(client, "POST", &path, Some(crd)).await {
+                Err(Error::Api(exists)) if exists.code == 409 && status.code == 403 => {
+                    Err(Error::Api(status))
+                }
+                created => created.map(drop),
+            };
+        }
+        read => read?,
+    };
+    let mut wanted = crd.clone();
+    crd::widen(&mut wanted, &installed);
+    if ["versions", "names"].iter().all(|part| installed["spec"][part] == wanted["spec"][part]) {
+        return Ok(());
+    }
+    let metadata = json!({"resourceVersion": installed["metadata"]["resourceVersion"]});
+    let patch = json!({"metadata": metadata, "spec": wanted["spec"].take()});
+    send::<IgnoredAny>(client, "PATCH", &path, Some(&patch)).await.map(drop)
 }
 
 /// Uses discovery, because listing would make the API server start a cache for every kind.

@@ -45,7 +45,9 @@ pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         say(&format!("Warning: the namespace {:?} does not exist.", namespace.name));
     }
     put(&match global.output {
-        Output::Table => table(&report) + &push_table(&report) + &child_table(&report),
+        Output::Table => {
+            table(&report) + &push_table(&report) + &child_table(&report) + &field_table(&report)
+        }
         Output::Json | Output::Yaml => document(&report, global.output)?,
         Output::Name => {
             let affected = report.items.iter().filter(|entry| entry.verdict != Verdict::Unchanged);
@@ -120,6 +122,18 @@ fn child_table(report: &Report) -> String {
         vec![child.namespace.clone(), name, child.parent.clone(), child.change.to_string()]
     }));
     format!("\n{}\nThe effects of these changes are not in the plan above.\n", columns(&rows, ""))
+}
+
+/// Empty if every field is known.
+fn field_table(report: &Report) -> String {
+    if report.unknown_fields.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![["NAMESPACE", "OBJECT", "UNSUPPORTED FIELD"].map(str::to_owned).to_vec()];
+    rows.extend(report.unknown_fields.iter().map(|field| {
+        vec![field.namespace.clone(), format!("{}/{}", field.kind, field.name), field.path.clone()]
+    }));
+    format!("\n{}\nCoffer would keep these fields, but ignore them.\n", columns(&rows, ""))
 }
 
 /// One line without control characters: it contains text from manifests and stores.

@@ -1,0 +1,161 @@
+//! A switch from an ESO whose CRDs have fields that Coffer's lack.
+
+use std::process::Command;
+
+use coffer_operator::crd;
+use coffer_sim::pages;
+use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, Kubectl, Process, program, run, until};
+use serde_json::{Value, json};
+
+use super::{CHART, documents, find, succeeds, template};
+use crate::quiet;
+
+const SPEC: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties";
+const OBJECTS: &str = "apiVersion: external-secrets.io/v1
+kind: SecretStore
+metadata: {name: good}
+spec: {provider: {fake: {laterOption: store, data: [{key: k, value: v}]}}}
+---
+apiVersion: generators.external-secrets.io/v1alpha1
+kind: Password
+metadata: {name: strong}
+spec: {length: 8, noUpper: false, allowRepeat: true, laterOption: generator}
+---
+apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata: {name: later}
+spec:
+  laterOption: important
+  secretStoreRef: {name: good}
+  data: [{secretKey: k, remoteRef: {key: k}}]
+---
+apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata: {name: generated}
+spec: {dataFrom: [{sourceRef: {generatorRef: {kind: Password, name: strong}}}]}
+---
+apiVersion: external-secrets.io/v1
+kind: ClusterExternalSecret
+metadata: {name: child}
+spec:
+  namespaces: [default]
+  externalSecretSpec: {laterOption: '', secretStoreRef: {name: good}, data: [{secretKey: k, remoteRef: {key: k}}]}";
+const PLAN: &str = "\
+NAMESPACE   OBJECT                        UNSUPPORTED FIELD
+            ClusterExternalSecret/child   spec.externalSecretSpec.laterOption
+default     ExternalSecret/later          spec.laterOption
+default     Password/strong               spec.laterOption
+default     SecretStore/good              spec.provider.fake.laterOption
+";
+
+/// Coffer's CRDs with `laterOption` in four places, and without ExternalSecret's `syncWindows`.
+fn newer_cluster(etcd: &Etcd) -> KubeApiserver {
+    let server = KubeApiserver::start(etcd, &ApiserverOptions::default());
+    let mut crds = crd::all();
+    for crd in &mut crds {
+        let below = match crd["spec"]["names"]["kind"].as_str() {
+            Some("ExternalSecret" | "Password") => "",
+            Some("SecretStore") => "/provider/properties/fake/properties",
+            Some("ClusterExternalSecret") => "/externalSecretSpec/properties",
+            _ => continue,
+        };
+        let fields = crd.pointer_mut(&format!("{SPEC}{below}")).and_then(Value::as_object_mut).expect(below);
+        fields.insert("laterOption".to_owned(), json!({"type": "string"}));
+        fields.remove("syncWindows");
+    }
+    let (kubectl, list) = (server.kubectl(), json!({"apiVersion": "v1", "kind": "List", "items": crds}));
+    succeeds(kubectl.run_with_input(&["create", "-f-"], &list.to_string()));
+    until("the CRDs", || (kubectl.run_with_input(&["apply", "-f-"], OBJECTS).code == 0).then_some(()));
+    server
+}
+
+/// Waits until the API server uses the new schema, and then writes and reads the newer field.
+fn assert_both_fields_work(kubectl: &Kubectl) {
+    let windows = json!({"spec": {"syncWindows": {"kind": "deny", "windows": [{"schedule": "0 0 29 2 *", "duration": "1s"}]}}});
+    until("the new schema", || {
+        let patched =
+            kubectl.run(&["patch", "es/later", "--type=merge", "-ojson", "-p", &windows.to_string()]);
+        patched.stdout.contains("0 0 29 2 *").then_some(())
+    });
+    let path = "-o=jsonpath={.items[*].spec..laterOption}";
+    assert_eq!(
+        kubectl.ok(&["get", "es/later", "ss/good", "password/strong", path]),
+        "important store generator"
+    );
+}
+
+#[test]
+fn the_chart_keeps_the_fields_of_newer_crds() {
+    let (etcd, home) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let server = newer_cluster(&etcd);
+    let mut helm = Command::new(program("helm"));
+    helm.args(["install", "coffer", CHART, "--take-ownership", "--set=webhook.create=false"]);
+    helm.env("KUBECONFIG", server.kubeconfig()).env("HOME", home.path());
+    succeeds(run(helm.current_dir(pages::path(""))));
+    assert_both_fields_work(&server.kubectl());
+}
+
+#[test]
+fn a_crd_that_the_chart_cannot_read_keeps_any_field() {
+    let etcd = Etcd::start();
+    let server = newer_cluster(&etcd);
+    let kinds = "external-secrets.io/v1/ExternalSecret,external-secrets.io/v1/SecretStore,\
+                 generators.external-secrets.io/v1alpha1/Password";
+    let flags = format!("--set=installCRDs=true --api-versions={kinds} --show-only=templates/crds.yaml");
+    let manifests = succeeds(template(&flags));
+    let kubectl = server.kubectl();
+    succeeds(kubectl.run_with_input(&["apply", "--server-side", "--force-conflicts", "-f-"], &manifests));
+    assert_both_fields_work(&kubectl);
+
+    let mut expected = crd::all().swap_remove(0);
+    let name = expected["metadata"]["name"].as_str().expect("a name").to_owned();
+    let rendered =
+        |manifests: &str| find(&documents(manifests), "CustomResourceDefinition", &name)["spec"].clone();
+    let strict = succeeds(template(&format!("{flags} --set=crds.keepInstalledFields=false")));
+    assert!(rendered(&strict) == expected["spec"]);
+    let open = json!({"openAPIV3Schema": {"x-kubernetes-preserve-unknown-fields": true}});
+    crd::widen(&mut expected, &json!({"spec": {"versions": [{"served": true, "schema": open}]}}));
+    assert!(rendered(&manifests) == expected["spec"], "the chart and --install-crds differ");
+}
+
+#[test]
+fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
+    let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let server = newer_cluster(&etcd);
+    let kubectl = server.kubectl();
+    let plan = run(quiet().env("KUBECONFIG", server.kubeconfig()).args(["operator", "plan"]));
+    assert_eq!(plan.code, 1, "{plan:?}");
+    for expected in [
+        PLAN,
+        "2 unsupported.",
+        "k; unknown field spec.laterOption, spec.provider.fake.laterOption of SecretStore/good; otherwise would change",
+        "unknown field spec.laterOption of Password/strong",
+    ] {
+        assert!(plan.stdout.contains(expected), "{expected}\n{}", plan.stdout);
+    }
+
+    let mut command = quiet();
+    command.env("KUBECONFIG", server.kubeconfig());
+    command.args(["operator", "--install-crds", "--metrics-addr=0", "--live-addr=0"]);
+    let mut operator = Process::start("operator", &mut command, directory.path());
+    operator.wait_until(|| kubectl.run(&["get", "secret", "later", "generated", "child"]).code == 0);
+    assert_both_fields_work(&kubectl);
+    assert!(kubectl.ok(&["get", "es/child", "-o=jsonpath={.spec}"]).contains(r#""laterOption":"""#));
+    let warnings = || {
+        let shown =
+            "-o=jsonpath={range .items[*]}{.involvedObject.kind}/{.involvedObject.name} {.count}{'\\n'}{end}";
+        let events = kubectl.ok(&["get", "events", "--field-selector=reason=UnknownField", shown]);
+        let mut lines = Vec::from_iter(events.lines().map(str::to_owned));
+        lines.sort();
+        lines
+    };
+    operator.wait_until(|| warnings().len() == 5);
+    let objects = [
+        "ClusterExternalSecret/child",
+        "ExternalSecret/child",
+        "ExternalSecret/later",
+        "Password/strong",
+        "SecretStore/good",
+    ];
+    assert_eq!(warnings(), objects.map(|object| format!("{object} 1")));
+}

@@ -1,0 +1,147 @@
+//! The names of the fields in a spec that this build knows. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{LazyLock, OnceLock};
+
+use coffer_runtime::api::Resource;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+/// How many paths are reported for one object.
+const MAX_PATHS: usize = 20;
+const MAX_NAME: usize = 63;
+
+/// A schema, without anything but the names.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Fields {
+    properties: BTreeMap<Box<str>, Fields>,
+    /// Of a list's items, or a map's values.
+    #[serde(alias = "additionalProperties")]
+    items: Option<Box<Fields>>,
+    #[serde(rename = "x-kubernetes-preserve-unknown-fields")]
+    is_open: bool,
+}
+
+/// Knows every field.
+pub(crate) static ANY: Fields = Fields { properties: BTreeMap::new(), items: None, is_open: true };
+
+impl Fields {
+    /// The fields of a resource's `spec`. Each CRD is decoded when it is first needed.
+    pub(crate) fn of(resource: &Resource) -> &'static Self {
+        static CRDS: LazyLock<Vec<(&str, OnceLock<Fields>)>> =
+            LazyLock::new(|| super::GENERATED.lines().map(|line| (line, OnceLock::new())).collect());
+        // The name is part of the metadata, which comes before the long spec.
+        let name = format!(r#""name":"{}.{}""#, resource.plural, resource.group);
+        let is_named = |line: &str| line.split_once(r#""spec":"#).is_some_and(|it| it.0.contains(&name));
+        let crd = CRDS.iter().find(|(line, _)| is_named(line));
+        crd.and_then(|(line, fields)| fields.get_or_init(|| decode(line)).member("spec")).unwrap_or(&ANY)
+    }
+
+    /// The fields of a member of a map, or `None` if that member is unknown.
+    pub(crate) fn member(&self, name: &str) -> Option<&Self> {
+        self.properties.get(name).or(self.items.as_deref()).or(self.is_open.then_some(&ANY))
+    }
+
+    /// The fields of each item of a list.
+    pub(crate) fn item(&self) -> &Self {
+        self.items.as_deref().unwrap_or(&ANY)
+    }
+
+    /// The first paths in `spec` that are unknown, with `[]` for any index and `*` for any key of a map.
+    pub(crate) fn unknown(&self, spec: &Json) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        self.search(spec, &mut "spec".to_owned(), &mut found);
+        found
+    }
+
+    fn search(&self, value: &Json, path: &mut String, found: &mut BTreeSet<String>) {
+        let length = path.len();
+        for item in value.as_array().into_iter().flatten() {
+            path.push_str("[]");
+            self.item().search(item, path, found);
+            path.truncate(length);
+        }
+        for (name, member) in value.as_object().into_iter().flatten() {
+            path.push('.');
+            path.push_str(if self.items.is_some() { "*" } else { printable(name) });
+            match self.member(name) {
+                Some(fields) => fields.search(member, path, found),
+                None if found.len() < MAX_PATHS => drop(found.insert(path.clone())),
+                None => {}
+            }
+            path.truncate(length);
+        }
+    }
+}
+
+/// YAML reads `{key:value}` without a space as one name, whose value must not be printed.
+fn printable(name: &str) -> &str {
+    let end = name.find(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
+    &name[..end.unwrap_or(name.len()).min(MAX_NAME)]
+}
+
+/// The fields of a CRD's first version.
+fn decode(crd: &str) -> Fields {
+    #[derive(Deserialize)]
+    struct Crd {
+        spec: Spec,
+    }
+    #[derive(Deserialize)]
+    struct Spec {
+        versions: Vec<Version>,
+    }
+    #[derive(Deserialize)]
+    struct Version {
+        schema: Schema,
+    }
+    #[derive(Deserialize)]
+    struct Schema {
+        #[serde(rename = "openAPIV3Schema")]
+        root: Fields,
+    }
+    let mut crd: Crd = serde_json::from_str(crd).expect("generated CRDs have schemas");
+    crd.spec.versions.swap_remove(0).schema.root
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_resolver::{EXTERNAL_SECRETS, SECRET_STORES};
+    use serde_json::json;
+
+    use super::*;
+
+    fn unknown(resource: &Resource, spec: &Json) -> Vec<String> {
+        Fields::of(resource).unknown(spec).into_iter().collect()
+    }
+
+    #[test]
+    fn unknown_fields_are_found_at_any_depth_but_not_among_free_keys() {
+        let entry = json!({"secretKey": "a", "remoteRef": {"key": "a", "later": false}});
+        let spec = json!({
+            "laterOption": {"inner": 1}, "data": [entry, entry],
+            "target": {"template": {"data": {"any key": "x"}, "metadata": {"labels": {"any": "x"}}}},
+        });
+        assert_eq!(unknown(&EXTERNAL_SECRETS, &spec), ["spec.data[].remoteRef.later", "spec.laterOption"]);
+        let store = json!({"provider": {"vault": {"headers": {"any": "x"}, "token:hunter2": null}}});
+        assert_eq!(unknown(&SECRET_STORES, &store), ["spec.provider.vault.token"]);
+        let push = json!({"data": [{"metadata": {"any": {"thing": [{"goes": 1}]}}}]});
+        assert!(unknown(&crate::push_secret::PUSH_SECRETS, &push).is_empty());
+    }
+
+    #[test]
+    fn the_report_is_bounded() {
+        let spec: Json = (0..1000).map(|index| (format!("{index}{}", "x".repeat(1000)), 1)).collect();
+        let paths = unknown(&EXTERNAL_SECRETS, &spec);
+        assert_eq!((paths.len(), paths[0].len()), (MAX_PATHS, "spec.".len() + MAX_NAME));
+    }
+
+    #[test]
+    fn every_crd_has_fields() {
+        for crd in crate::crd::each(false) {
+            let text = |pointer| &*crd.pointer(pointer).unwrap().as_str().unwrap().to_owned().leak();
+            let resource = Resource::cluster(text("/spec/group"), "", text("/spec/names/plural"), "");
+            assert_eq!(unknown(&resource, &json!({"later": 1})), ["spec.later"], "{}", resource.plural);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+{{- /*
+Adds to the schema `ours` the fields and enumerated values of `theirs`, which is a part of the schema `parent`.
+A parent that keeps unknown fields accepts anything in a part that it lacks. `--install-crds` follows the same rules.
+*/ -}}
+{{- define "coffer.widen" -}}
+{{- $open := "x-kubernetes-preserve-unknown-fields" -}}
+{{- $ours := .ours -}}
+{{- $theirs := .theirs | default (pick .parent $open) -}}
+{{- if $theirs -}}
+{{- if and $ours.enum $theirs.enum -}}
+{{- $_ := set $ours "enum" (concat $ours.enum $theirs.enum | uniq) -}}
+{{- end -}}
+{{- if $ours.items -}}
+{{- include "coffer.widen" (dict "ours" $ours.items "theirs" $theirs.items "parent" $theirs) -}}
+{{- else if $ours.additionalProperties -}}
+{{- include "coffer.widen" (dict "ours" $ours.additionalProperties "theirs" $theirs.additionalProperties "parent" $theirs) -}}
+{{- else if eq (get $ours "type") "object" -}}
+{{- $fields := $theirs.properties | default dict -}}
+{{- range $name, $inner := $ours.properties -}}
+{{- include "coffer.widen" (dict "ours" $inner "theirs" (get $fields $name) "parent" $theirs) -}}
+{{- end -}}
+{{- if get $theirs $open -}}
+{{- $_ := set $ours $open true -}}
+{{- end -}}
+{{- range $name, $inner := $fields -}}
+{{- $known := $ours.properties | default dict -}}
+{{- if not (hasKey $known $name) -}}
+{{- $_ := set $ours "properties" (set $known $name (deepCopy $inner)) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /*
+Widens `crd` by the installed one, because the API server drops from each object the fields that its CRD lacks.
+Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD may have any field.
+*/ -}}
+{{- define "coffer.keepInstalledFields" -}}
+{{- $crd := .crd -}}
+{{- $installed := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name -}}
+{{- $kind := printf "%s/%s/%s" $crd.spec.group (first $crd.spec.versions).name $crd.spec.names.kind -}}
+{{- $roots := list -}}
+{{- range dig "spec" "versions" list $installed -}}
+{{- if .served -}}
+{{- $roots = append $roots .schema.openAPIV3Schema -}}
+{{- end -}}
+{{- end -}}
+{{- if and (not $installed) (.root.Capabilities.APIVersions.Has $kind) -}}
+{{- $roots = list (dict "x-kubernetes-preserve-unknown-fields" true) -}}
+{{- end -}}
+{{- range $version := $crd.spec.versions -}}
+{{- range $root := ternary $roots list $version.served -}}
+{{- range $part, $ours := pick $version.schema.openAPIV3Schema.properties "spec" "status" -}}
+{{- include "coffer.widen" (dict "ours" $ours "theirs" (dig "properties" $part dict $root) "parent" $root) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -231,7 +231,9 @@ impl Judge<'_> {
     fn secret(&self, facts: &Facts<'_>, found: &mut Findings) {
         let Subject { kind, key, .. } = self.subject;
         let object = format!("{} {key}", kind.lowercase());
-        let is_unused = facts.sources.is_empty() && facts.holders.is_empty() && facts.referrers.is_empty();
+        let is_unused = facts.sources.is_empty()
+            && facts.holders.iter().all(|it| it.pod.finished)
+            && facts.referrers.is_empty();
         let problem = match &facts.secret {
             None if self.subject.unreadable => Some(format!(
                 "{object} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"

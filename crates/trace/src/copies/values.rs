@@ -287,7 +287,15 @@ pub(crate) fn has_any(copy: &SecretMap, source: &SecretMap) -> bool {
 #[derive(Default)]
 pub struct ValueSearch {
     given: Arc<[Given]>,
-    seen: Mutex<BTreeMap<ObjectKey, Vec<(String, Needle)>>>,
+    seen: Mutex<BTreeMap<ObjectKey, Seen>>,
+}
+
+/// The values of one Secret, each with its name.
+#[derive(Default)]
+struct Seen {
+    all: Vec<(String, Needle)>,
+    /// Those of its last version.
+    last: Vec<(String, Needle)>,
 }
 
 /// An old value from a file.
@@ -308,11 +316,14 @@ impl ValueSearch {
         let mut needles = Needles { given: self.given.clone(), ..Needles::default() };
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
-        let seen = seen.entry(subject.key.clone()).or_default();
+        let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
         let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
         for (age, data) in versions.enumerate() {
             if needles.has_unfound_value() {
                 needles.note_given(&Views::of(data));
+            }
+            if age == 0 && !data.is_empty() {
+                last.clear();
             }
             for (key, bytes) in data.iter().filter(|(_, bytes)| !bytes.is_empty()) {
                 if table.is_public(key) {
@@ -329,6 +340,7 @@ impl ValueSearch {
                 let parts = value.parts().into_iter().map(|(name, it)| (format!("{key}{PART}{name}"), it));
                 for pair in parts.chain([(key.clone(), value)]) {
                     needles.current.extend(is_current.then(|| pair.clone()));
+                    last.extend((age == 0).then(|| pair.clone()));
                     if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
                         seen.push(pair);
                     }
@@ -341,6 +353,7 @@ impl ValueSearch {
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
         let given = self.given.iter().flat_map(|it| &it.value.0).map(|form| (None, form.clone()));
         needles.old = old.chain(given).collect();
+        needles.last.clone_from(last);
         needles
     }
 }
@@ -354,6 +367,8 @@ fn unnumbered(name: &str) -> &str {
 #[derive(Default, Clone)]
 pub(crate) struct Needles {
     current: BTreeMap<String, Needle>,
+    /// Those of its last version, also if it has been deleted.
+    last: Vec<(String, Needle)>,
     /// With the key, unless a person gave the value.
     old: Vec<(Option<String>, Needle)>,
     given: Arc<[Given]>,
@@ -369,13 +384,15 @@ pub(crate) struct Contained {
 }
 
 impl Needles {
-    /// Those of a deleted Secret, without the values that were not rotated: all of its `successors` that have their
-    /// key have them there. A value that a person gave stays old.
+    /// Those of a deleted Secret, without the values that were not rotated: it had them to the end, and all of its
+    /// `successors` that have their key have them there. A value that a person gave stays old.
     pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
         let is_kept = |name: &str, value: &Needle| {
             let key = name.split(PART).next().unwrap_or(name);
             let mut heirs = successors.iter().filter(|(data, _)| data.contains_key(key)).peekable();
-            heirs.peek().is_some() && heirs.all(|(_, heir)| heir.is_current(name, value))
+            self.last.iter().any(|(_, it)| it == value)
+                && heirs.peek().is_some()
+                && heirs.all(|(_, heir)| heir.is_current(name, value))
         };
         let mut needles = self.clone();
         needles.old.retain(|(name, value)| name.as_ref().is_none_or(|name| !is_kept(name, value)));

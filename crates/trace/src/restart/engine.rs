@@ -44,11 +44,14 @@ pub(super) enum Status {
     Stuck(Hindrance, String),
 }
 
+#[derive(Default)]
 pub(super) struct Round {
     /// One for each member.
     pub(super) statuses: Vec<Status>,
     /// The final halts of automatic restarts.
     pub(super) halted: BTreeMap<Input, Halt>,
+    /// Their provisional ones.
+    pub(super) doubted: BTreeMap<Input, Halt>,
     /// That of a command.
     pub(super) stopped: Option<Halt>,
     /// Whether a record could not be written.
@@ -127,7 +130,7 @@ impl Engine {
                 _ => status(member, &seat.stage, order, None),
             });
         }
-        Round { statuses, halted: BTreeMap::new(), stopped: None, is_unrecorded: false }
+        Round { statuses, ..Round::default() }
     }
 
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
@@ -164,12 +167,13 @@ impl Engine {
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
             );
         }
-        let mut round = Round { statuses, halted: BTreeMap::new(), stopped: None, is_unrecorded };
+        let mut round = Round { statuses, is_unrecorded, ..Round::default() };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
-        for (lane, halt) in plan.halts.into_iter().filter(|(_, halt)| !halt.provisional) {
+        for (lane, halt) in plan.halts {
             match lane {
+                Lane::Input(input) if halt.provisional => drop(round.doubted.insert(input.clone(), halt)),
                 Lane::Input(input) => drop(round.halted.insert(input.clone(), halt)),
-                Lane::Command => round.stopped = Some(halt),
+                Lane::Command => round.stopped = Some(halt).filter(|it| !it.provisional),
             }
         }
         round

@@ -30,8 +30,8 @@ pub(super) struct Member<'a> {
     pub(super) cured: BTreeSet<Input>,
     /// The halts of copies in other namespaces.
     pub(super) inherited: BTreeMap<Input, Halt>,
-    /// Whether another namespace is trying a copy of a change that it would get.
-    pub(super) awaits_copy: bool,
+    /// The namespace that is trying a copy of a change that it would get.
+    pub(super) awaits_copy: Option<String>,
     /// For a command, the last change of any key of those inputs. A later restart counts as part of the rollout.
     pub(super) last_write: Option<i64>,
     /// The inputs of which a pod holds an older value.
@@ -69,7 +69,7 @@ impl<'a> Member<'a> {
             named: BTreeSet::new(),
             cured: BTreeSet::new(),
             inherited: BTreeMap::new(),
-            awaits_copy: false,
+            awaits_copy: None,
             last_write: None,
             stale: BTreeSet::new(),
             stale_pods: BTreeMap::new(),

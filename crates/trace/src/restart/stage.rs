@@ -187,7 +187,8 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
 fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {
     let (controller, now, is_asked) = (member.controller, member.now, rules.asked_at.is_some());
     if controller.would_lose_only_pod() || (controller.keeps_only_pod && method == Some(Method::Eviction)) {
-        return Stage::Stuck(Hindrance::OnlyPod, format!("{}; {ONLY_POD}", member.reason));
+        let obstacle = controller.obstacle.map(|it| format!("{}; ", it.text())).unwrap_or_default();
+        return Stage::Stuck(Hindrance::OnlyPod, format!("{}; {obstacle}{ONLY_POD}", member.reason));
     }
     // The unavailable pod of a repair is the one that a rolling update replaces first.
     let method = match controller.obstacle.filter(|it| !(is_repair && *it == Obstacle::Degraded)) {
@@ -214,7 +215,7 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
     let is_broken = is_repair && controller.available < controller.wanted;
     let deferrals = [
         window.map(Deferral::Window),
-        (member.awaits_copy && !is_repair).then_some(Deferral::Copy),
+        (member.awaits_copy.is_some() && !is_repair).then_some(Deferral::Copy),
         last.filter(|last| !is_asked && !is_broken && now.abs_diff(*last) < cooldown)
             .map(|_| Deferral::Cooldown),
         // Times have whole seconds. A second later, a new pod is provably younger than the change.

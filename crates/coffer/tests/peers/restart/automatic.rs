@@ -445,19 +445,20 @@ pub(super) fn a_halt_outlasts_a_newer_value_of_only_one_of_its_keys(ns: &Namespa
 
 pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Namespace<'_>) {
     const FLAGS: &str = "--restart-namespace-selector=copies";
+    const BOTH: [(&str, &str); 2] = [("a", BAD), ("b", NEW)];
     let [second, late, unrelated] =
         ["copies-second", "copies-late", "copies-unrelated"].map(|it| Namespace::create(ns.cluster, it));
     for it in [ns, &second, &late, &unrelated] {
         let label = json!({"metadata": {"labels": {"copies": ""}}});
         ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
         it.input("secrets/db");
-        it.workload("deployments/a", DB, auto());
+        it.whole("deployments/a", auto());
     }
     ns.sentinel();
     let _ = [ns, &second, &late, &unrelated].map(Namespace::settle);
     let operator = ns.operator(FLAGS);
     next_second();
-    [ns, &second].iter().for_each(|it| it.patch("secrets/db", &content("secrets/db", &[("a", BAD)])));
+    [ns, &second].iter().for_each(|it| it.patch("secrets/db", &content("secrets/db", &BOTH)));
     unrelated.rotate("unrelated");
     unrelated.wait_for(&["a"], "unrelated");
     wait_for_halts(&operator, 2);
@@ -467,13 +468,38 @@ pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Na
 
     drop(operator);
     let operator = ns.operator(FLAGS);
-    late.rotate(BAD);
+    late.change("secrets/db", &BOTH);
     wait_for_halts(&operator, 3);
-    // The other copies lag behind the correction.
+    // Only one key is corrected, and the other copies lag behind.
     first.rotate(NEW);
     first.wait_for(&["a"], NEW);
     (0..2).for_each(|_| operator.catch_up());
     assert_eq!([other, &late].map(Namespace::restarted), [[""; 0]; 2]);
     [other, &late].iter().for_each(|it| it.rotate(NEW));
     [other, &late].iter().for_each(|it| it.wait_for(&["a"], NEW));
+}
+
+pub(super) fn a_failure_that_is_ended_early_halts_the_copies_too(ns: &Namespace<'_>) {
+    let late = Namespace::create(ns.cluster, "brief-late");
+    for it in [ns, &late] {
+        let label = json!({"metadata": {"labels": {"brief": ""}}});
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
+        it.input("secrets/db");
+        it.whole("deployments/a", auto());
+    }
+    ns.sentinel();
+    let _ = [ns, &late].map(Namespace::settle);
+    let operator = ns.operator("--restart-namespace-selector=brief");
+    ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
+    until("the new pod", || (ns.pods("a").len() == 2).then_some(()));
+    (0..2).for_each(|_| operator.catch_up());
+    ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
+    until("the pods to go", || ns.pods("a").is_empty().then_some(()));
+    operator.catch_up();
+    late.change("secrets/db", &[("a", BAD), ("b", NEW)]);
+    let message = until("the event", || late.event("a", "RestartHalted"));
+    assert!(message.contains("because brief:Deployment/a failed"), "{message}");
+    assert_eq!(late.restarted(), [""; 0]);
+    late.change("secrets/db", &[("a", NEW), ("b", "third")]);
+    late.wait_for(&["a"], NEW);
 }

@@ -17,6 +17,7 @@ type Scenario = fn(&Namespace<'_>);
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
+    ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
     ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),

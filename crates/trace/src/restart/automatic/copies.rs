@@ -1,43 +1,43 @@
-//! Lets one namespace try a value before its copies in other namespaces do. Pure.
+//! Lets one namespace try a value before its copies in other namespaces do. Pure. Times are monotonic.
 //!
-//! Objects with the same name and the same data are copies. A namespace that has begun is left to its own rollout.
-//! For a stale workload of any other, the first row that applies decides.
-//!
-//! | With its changed keys, another namespace | The workload |
-//! |---|---|
-//! | has finished a workload | goes on |
-//! | has a final halt | inherits that halt, which its record then keeps |
-//! | is rolling, or has not been examined by this leader | waits |
+//! Objects with the same name and the same data are copies, and share a [`Trial`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
 
+use super::trial::{Activity, Admission, Finding, PATIENCE, Trial};
 use crate::Input;
-use crate::restart::Controller;
 use crate::restart::engine::{Round, Status};
 use crate::restart::member::Member;
-use crate::restart::record::{Halt, Record};
+use crate::restart::record::Record;
+use crate::restart::stage::Deferral;
+
+/// How long a finished trial is kept for the copies that are late.
+const MEMORY: Duration = Duration::from_secs(24 * 3600);
+const SWEEP: Duration = Duration::from_secs(3600);
 
 /// The inputs of one round, each with a keyed hash of its data.
 pub(super) type Contents = BTreeMap<Input, u64>;
 
+/// One namespace in one round.
+pub(super) struct Visit<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) contents: &'a Contents,
+    /// One for each member, from before the round.
+    pub(super) records: &'a [Record],
+    pub(super) now: Duration,
+}
+
 #[derive(Default)]
 pub(super) struct Copies {
     trials: BTreeMap<(Input, u64), Trial>,
+    /// The trials in which each namespace takes part.
+    joined: HashMap<String, Contents>,
     /// The inputs of the restarts that an earlier leader has left, by namespace.
     unexamined: BTreeMap<String, BTreeSet<Input>>,
-}
-
-/// What is known of one content.
-#[derive(Default)]
-struct Trial {
-    /// Those that have it and have not finished. The trial ends with the last.
-    namespaces: BTreeSet<String>,
-    /// Those that roll it, or are about to.
-    trying: BTreeSet<String>,
-    /// The keys with which a workload has worked.
-    worked: BTreeSet<String>,
-    /// With its namespace.
-    failure: Option<(String, Halt)>,
+    /// The first round.
+    began: Option<Duration>,
+    swept: Duration,
 }
 
 impl Copies {
@@ -49,39 +49,38 @@ impl Copies {
     }
 
     /// Holds back the members that another namespace has to precede. [`Self::note`] must follow.
-    pub(super) fn admit(
-        &mut self,
-        namespace: &str,
-        contents: &Contents,
-        members: &mut [Member<'_>],
-        record: impl Fn(&Controller) -> Record,
-    ) {
+    pub(super) fn admit(&mut self, visit: &Visit<'_>, members: &mut [Member<'_>]) {
+        let Visit { namespace, contents, records, now } = *visit;
         self.unexamined.remove(namespace);
-        let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
+        if *self.began.get_or_insert(now) + PATIENCE < now {
+            self.unexamined.clear();
+        }
         for (input, hash) in contents {
-            let is_unexamined = self.unexamined.values().any(|inputs| inputs.contains(input));
+            let unexamined = self.unexamined.iter().find(|it| it.1.contains(input)).map(|it| it.0);
             let trial = self.trials.entry((input.clone(), *hash)).or_default();
-            trial.namespaces.insert(namespace.to_owned());
-            if records.iter().flat_map(|it| &it.attempt).any(|it| it.inputs.contains(input)) {
-                trial.trying.insert(namespace.to_owned());
-                continue;
-            }
-            for (member, record) in members.iter_mut().zip(&records) {
-                let lacks = !member.stale.is_empty() && member.lacked().any(|it| it == input);
-                let Some(change) = member.change(input).filter(|_| lacks) else { continue };
-                let (keys, started) = (change.all_keys(), change.changed + 1);
+            for (member, record) in members.iter_mut().zip(records) {
+                let Some(change) = member.change(input).cloned() else { continue };
+                let attempt = record.attempt.as_ref().filter(|it| it.inputs.contains(input));
+                if attempt.is_some_and(|it| change.changed < it.started) {
+                    trial.claim(namespace, now);
+                    continue;
+                }
+                if member.stale.is_empty() || !member.lacked().any(|it| it == input) {
+                    continue;
+                }
                 let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-                if keys.is_subset(&trial.worked) {
-                    member.cured.extend(halt.is_some_and(Halt::is_inherited).then(|| input.clone()));
-                } else if let Some((other, failure)) = trial.failure.as_ref().filter(|it| it.0 != namespace) {
-                    let halt =
-                        Halt { by: format!("{other}:{}", failure.by), started, keys, ..failure.clone() };
-                    member.cured.remove(input);
-                    member.inherited.insert(input.clone(), halt);
-                } else if is_unexamined || trial.trying.iter().any(|it| it != namespace) {
-                    member.awaits_copy = true;
-                } else {
-                    trial.trying.insert(namespace.to_owned());
+                if halt.is_some_and(|it| it.is_inherited() && trial.has_worked(&it.keys)) {
+                    member.cured.insert(input.clone());
+                }
+                match (trial.admit(namespace, &change, now), unexamined) {
+                    (Admission::Proven, _) => {}
+                    (Admission::Inherit(halt), _) => {
+                        member.cured.remove(input);
+                        member.inherited.insert(input.clone(), halt);
+                    }
+                    (Admission::Wait(other), _) => member.awaits_copy = Some(other),
+                    (Admission::Try, Some(other)) => member.awaits_copy = Some(other.clone()),
+                    (Admission::Try, None) => trial.claim(namespace, now),
                 }
             }
         }
@@ -90,50 +89,75 @@ impl Copies {
     /// Takes the result of a round, whose unfinished inputs are `open`. Returns the namespaces for which it is news.
     pub(super) fn note(
         &mut self,
-        namespace: &str,
-        contents: &Contents,
+        visit: &Visit<'_>,
         open: &BTreeSet<Input>,
         members: &[Member<'_>],
         round: &Round,
     ) -> BTreeSet<String> {
-        let mut concerned = BTreeSet::new();
-        self.trials.retain(|(input, hash), trial| {
-            let is_present = contents.get(input) == Some(hash);
-            trial.trying.remove(namespace);
-            if is_present && trial.note(namespace, input, members, round) {
-                concerned.extend(trial.namespaces.iter().filter(|it| *it != namespace).cloned());
+        let Visit { namespace, contents, now, .. } = *visit;
+        let earlier = self.joined.remove(namespace).unwrap_or_default();
+        let (mut concerned, mut joined) = (BTreeSet::new(), Contents::new());
+        for (input, hash) in BTreeSet::from_iter(earlier.iter().chain(contents)) {
+            let (key, present) = ((input.clone(), *hash), contents.get(input));
+            let trial = self.trials.entry(key.clone()).or_default();
+            let is_news = match present {
+                Some(present) if present != hash => trial.leave(namespace, now),
+                Some(_) => {
+                    let finding = finding(visit, input, members, round);
+                    trial.note(namespace, Finding { is_open: open.contains(input), ..finding }, now)
+                }
+                None => trial.open.contains(namespace) && trial.note(namespace, Finding::default(), now),
+            };
+            if is_news {
+                concerned.extend(trial.open.iter().filter(|it| *it != namespace).cloned());
             }
-            if !(is_present && open.contains(input)) {
-                trial.namespaces.remove(namespace);
-                trial.trying.remove(namespace);
+            if trial.is_blank() {
+                self.trials.remove(&key);
+            } else if present.is_none_or(|it| it == hash) {
+                joined.insert(key.0, key.1);
             }
-            !trial.namespaces.is_empty()
-        });
+        }
+        if !joined.is_empty() {
+            self.joined.insert(namespace.to_owned(), joined);
+        }
+        self.sweep(now);
         concerned
+    }
+
+    fn sweep(&mut self, now: Duration) {
+        if now < self.swept + SWEEP {
+            return;
+        }
+        self.swept = now;
+        self.trials.retain(|_, trial| now < trial.examined + MEMORY);
+        self.joined.retain(|_, contents| {
+            contents.retain(|input, hash| self.trials.contains_key(&(input.clone(), *hash)));
+            !contents.is_empty()
+        });
     }
 }
 
-impl Trial {
-    /// Returns whether a key has worked or the content has failed for the first time.
-    fn note(&mut self, namespace: &str, input: &Input, members: &[Member<'_>], round: &Round) -> bool {
-        let before = (self.worked.len(), self.failure.is_some());
-        for (member, status) in members.iter().zip(&round.statuses) {
-            let Some(change) = member.change(input) else { continue };
-            match status {
-                Status::Idle if Some(change.changed) < member.proven(input) => {
-                    self.worked.extend(change.all_keys());
-                }
-                Status::Started(_) | Status::Rolling(..) | Status::Retrying(_) => {
-                    self.trying.insert(namespace.to_owned());
-                }
-                _ => {}
+fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Round) -> Finding {
+    let halt = round.halted.get(input).or(round.doubted.get(input)).filter(|it| !it.is_inherited());
+    let mut finding = Finding { halt: halt.cloned(), ..Finding::default() };
+    for ((member, status), record) in members.iter().zip(&round.statuses).zip(visit.records) {
+        let Some(change) = member.change(input) else { continue };
+        // A halt from before the change is about another content.
+        finding
+            .halt
+            .take_if(|it| it.started <= change.changed && it.by == member.controller.object.to_string());
+        let activity = match status {
+            Status::Idle if Some(change.changed) < member.proven(input) => {
+                finding.worked.extend(change.all_keys());
+                Activity::None
             }
-        }
-        match round.halted.get(input).filter(|it| !it.is_inherited()) {
-            Some(halt) if self.failure.is_none() => self.failure = Some((namespace.to_owned(), halt.clone())),
-            None if self.trying.contains(namespace) => drop(self.failure.take_if(|it| it.0 == namespace)),
-            _ => {}
-        }
-        before != (self.worked.len(), self.failure.is_some())
+            Status::Started(_) | Status::Rolling(..) => Activity::Rolling,
+            // A repair waits for no other namespace.
+            Status::Deferred(Deferral::Moment) if record.attempt.is_some() => Activity::Rolling,
+            Status::Retrying(_) => Activity::Stalled,
+            _ => Activity::None,
+        };
+        finding.activity = finding.activity.max(activity);
     }
+    finding
 }

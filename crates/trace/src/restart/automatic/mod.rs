@@ -11,6 +11,7 @@ mod notices;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -29,7 +30,7 @@ use kube::Client;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use self::copies::{Contents, Copies};
+use self::copies::{Contents, Copies, Visit};
 use self::ledger::Ledger;
 use self::notices::Notices;
 pub use self::notices::{Listener, Notice, Reason};
@@ -273,9 +274,11 @@ impl Restarter {
         let ordered = changes.iter().filter(|_| self.controls.max_parallel != 0);
         let contents: Contents =
             ordered.filter_map(|it| Some((it.input.clone(), it.hash(&self.hasher)?))).collect();
-        self.copies.lock().admit(namespace, &contents, &mut members, record);
+        let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
+        let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
+        self.copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;
-        let concerned = self.copies.lock().note(namespace, &contents, &open, &members, &round);
+        let concerned = self.copies.lock().note(&visit, &open, &members, &round);
         concerned.into_iter().for_each(|other| self.queue.add_after(other, (), Duration::ZERO));
         self.notices.tell(namespace, &members, &round);
         let moves = |status: &Status| {

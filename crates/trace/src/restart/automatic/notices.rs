@@ -19,7 +19,7 @@ use crate::restart::stage::{Deferral, Hindrance};
 pub enum Reason {
     /// Its restart has begun.
     Restarted,
-    /// It waits for its window, for a lower wave that cannot move, or for a disruption budget.
+    /// It waits for its window, for a lower wave that cannot move, for a disruption budget, or for a copy.
     RestartPostponed,
     /// It is stale, but a restart would not work or would do harm.
     RestartSkipped,
@@ -157,6 +157,9 @@ fn news(member: &Member<'_>, status: &Status, is_moving: bool) -> Option<(Reason
         Status::Started(_) => (Reason::Restarted, member.reason.clone()),
         Status::Deferred(why @ (Deferral::Window(_) | Deferral::Budget)) => {
             (Reason::RestartPostponed, why.to_string())
+        }
+        Status::Deferred(why @ Deferral::Copy) => {
+            (Reason::RestartPostponed, format!("{why}: {}", member.awaits_copy.as_deref()?))
         }
         Status::Waiting(first) if !is_moving => {
             (Reason::RestartPostponed, format!("it waits for {first}, which is in a lower wave"))

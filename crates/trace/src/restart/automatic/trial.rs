@@ -1,0 +1,227 @@
+//! What the namespaces that have one content have learned about it. Pure. Times are monotonic.
+//!
+//! For a stale workload that has not begun, the first row that applies decides.
+//!
+//! | Its changed keys | The workload |
+//! |---|---|
+//! | have all worked | goes on |
+//! | include an unproven one with which another namespace has failed | inherits that halt, which its record then keeps |
+//! | are unproven while another namespace is trying | waits |
+//! | otherwise | tries them |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::restart::record::{Halt, KeyChange};
+
+/// How long a namespace holds the others while its requests fail.
+pub(super) const PATIENCE: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(super) struct Trial {
+    /// Those that have not finished.
+    pub(super) open: BTreeSet<String>,
+    /// Those that roll it or are about to, each with the last sign of that.
+    trying: BTreeMap<String, Duration>,
+    /// The keys with which a workload has worked, each with the first such namespace.
+    worked: BTreeMap<String, String>,
+    /// With its namespace. A provisional one becomes final if that stops trying.
+    failure: Option<(String, Halt)>,
+    pub(super) examined: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Proven,
+    Inherit(Halt),
+    /// With the namespace that goes first.
+    Wait(String),
+    Try,
+}
+
+/// What a round has found in one namespace.
+#[derive(Default)]
+pub(super) struct Finding {
+    pub(super) is_open: bool,
+    pub(super) activity: Activity,
+    pub(super) worked: BTreeSet<String>,
+    pub(super) halt: Option<Halt>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Activity {
+    #[default]
+    None,
+    /// A write was refused for now, or its result is unknown.
+    Stalled,
+    Rolling,
+}
+
+impl Trial {
+    pub(super) fn has_worked(&self, keys: &BTreeSet<String>) -> bool {
+        !self.worked.is_empty() && keys.iter().all(|key| self.worked.contains_key(key))
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.open.is_empty() && self.worked.is_empty() && self.failure.is_none()
+    }
+
+    pub(super) fn admit(&self, namespace: &str, change: &KeyChange, now: Duration) -> Admission {
+        let mut keys = change.all_keys();
+        keys.retain(|key| !self.worked.contains_key(key));
+        if keys.is_empty() {
+            return Admission::Proven;
+        }
+        if let Some((other, halt)) = self.failure.as_ref().filter(|it| it.0 != namespace && !it.1.provisional)
+        {
+            keys.retain(|key| halt.keys.is_empty() || halt.keys.contains(key));
+            if !keys.is_empty() {
+                let (by, started) = (format!("{other}:{}", halt.by), change.changed + 1);
+                return Admission::Inherit(Halt { by, started, keys, ..halt.clone() });
+            }
+        }
+        let first = self.trying.iter().find(|(other, seen)| *other != namespace && now < **seen + PATIENCE);
+        first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
+    }
+
+    /// Keeps other namespaces waiting until the round of this one has ended.
+    pub(super) fn claim(&mut self, namespace: &str, now: Duration) {
+        self.trying.entry(namespace.to_owned()).or_insert(now);
+        self.open.insert(namespace.to_owned());
+    }
+
+    /// Returns whether that is news for the others.
+    pub(super) fn note(&mut self, namespace: &str, finding: Finding, now: Duration) -> bool {
+        let Finding { is_open, activity, worked, halt } = finding;
+        let summary = |it: &Self| (it.worked.len(), it.failure.as_ref().is_some_and(|it| !it.1.provisional));
+        let before = summary(self);
+        self.examined = now;
+        match is_open {
+            true => self.open.insert(namespace.to_owned()),
+            false => self.open.remove(namespace),
+        };
+        match activity {
+            Activity::None => drop(self.trying.remove(namespace)),
+            Activity::Stalled => self.claim(namespace, now),
+            Activity::Rolling => drop(self.trying.insert(namespace.to_owned(), now)),
+        }
+        // A halt outlasts the recovery of its workload, here as in its own namespace.
+        let halted = halt.as_ref().filter(|it| !it.provisional);
+        for key in worked.into_iter().filter(|key| halted.is_none_or(|it| !it.keys.contains(key))) {
+            self.worked.entry(key).or_insert_with(|| namespace.to_owned());
+        }
+        if let Some(halt) = halt.filter(|it| self.failure.as_ref().is_none_or(|known| outranks(it, &known.1)))
+        {
+            self.failure = Some((namespace.to_owned(), halt));
+        }
+        if let Some((_, halt)) = self.failure.as_mut().filter(|it| it.0 == namespace) {
+            halt.provisional &= activity != Activity::None;
+        }
+        if self.failure.as_ref().is_some_and(|it| self.has_worked(&it.1.keys)) {
+            self.failure = None;
+        }
+        before != summary(self)
+    }
+
+    /// The namespace has another content now. What has worked there may have been revoked since.
+    pub(super) fn leave(&mut self, namespace: &str, now: Duration) -> bool {
+        let is_news = self.note(namespace, Finding::default(), now);
+        self.worked.retain(|_, by| by != namespace);
+        is_news
+    }
+}
+
+fn outranks(halt: &Halt, known: &Halt) -> bool {
+    known.provisional && !halt.provisional
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1000);
+
+    fn keys(text: &str) -> BTreeSet<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    fn halt(by: &str, tried: &str, provisional: bool) -> Halt {
+        Halt { by: by.to_owned(), started: 11, keys: keys(tried), reason: "crashes".to_owned(), provisional }
+    }
+
+    fn admit(trial: &Trial, changed: &str, now: Duration) -> Admission {
+        trial.admit("b", &KeyChange { changed: 10, keys: keys(changed), earlier: BTreeSet::new() }, now)
+    }
+
+    fn after(findings: impl IntoIterator<Item = Finding>) -> Trial {
+        let mut trial = Trial::default();
+        for finding in findings {
+            trial.note("a", finding, NOW);
+        }
+        trial
+    }
+
+    fn rolling(halt: Option<Halt>) -> Finding {
+        Finding { is_open: true, activity: Activity::Rolling, halt, ..Finding::default() }
+    }
+
+    fn failed(tried: &str) -> Finding {
+        Finding { is_open: true, halt: Some(halt("Deployment/x", tried, false)), ..Finding::default() }
+    }
+
+    fn worked(with: &str) -> Finding {
+        Finding { worked: keys(with), ..Finding::default() }
+    }
+
+    fn inherited(tried: &str) -> Admission {
+        Admission::Inherit(halt("a:Deployment/x", tried, false))
+    }
+
+    #[test]
+    fn trouble_is_a_failure_unless_it_ends_with_a_working_pod() {
+        let trouble = || rolling(Some(halt("Deployment/x", "password", true)));
+        assert_eq!(admit(&after([trouble()]), "password", NOW), Admission::Wait("a".to_owned()));
+        assert_eq!(admit(&after([trouble(), worked("password")]), "password", NOW), Admission::Proven);
+        let (rolled_back, mut corrected) = (after([trouble(), Finding::default()]), after([trouble()]));
+        corrected.leave("a", NOW);
+        for trial in [rolled_back, corrected] {
+            assert!(!trial.is_blank());
+            assert_eq!(admit(&trial, "password", NOW), inherited("password"));
+        }
+    }
+
+    #[test]
+    fn a_failure_halts_only_the_keys_that_it_has_tried() {
+        let trial = after([failed("password user")]);
+        assert_eq!(admit(&trial, "token", NOW), Admission::Try);
+        assert_eq!(admit(&trial, "password token", NOW), inherited("password"));
+    }
+
+    #[test]
+    fn a_recovery_counts_only_once_its_own_namespace_is_no_longer_halted() {
+        let recovered = Finding { worked: keys("password"), ..failed("password") };
+        let mut trial = after([failed("password"), recovered]);
+        assert_eq!(admit(&trial, "password", NOW), inherited("password"));
+        assert!(trial.note("a", worked("password"), NOW));
+        assert_eq!(admit(&trial, "password", NOW), Admission::Proven);
+        assert_eq!(admit(&trial, "password token", NOW), Admission::Try);
+    }
+
+    #[test]
+    fn a_value_that_returns_is_tried_again() {
+        let mut trial = after([rolling(Some(halt("Deployment/x", "password", true))), worked("password")]);
+        assert!(!trial.is_blank());
+        trial.leave("a", NOW);
+        assert!(trial.is_blank());
+        assert_eq!(admit(&trial, "password", NOW), Admission::Try);
+    }
+
+    #[test]
+    fn a_namespace_whose_requests_fail_holds_the_others_for_a_limited_time() {
+        let (mut trial, later) = (after([rolling(None)]), NOW + PATIENCE);
+        trial.note("a", Finding { activity: Activity::Stalled, ..rolling(None) }, later);
+        assert_eq!(admit(&trial, "password", later), Admission::Try);
+        trial.note("a", rolling(None), later);
+        assert_eq!(admit(&trial, "password", later), Admission::Wait("a".to_owned()));
+    }
+}

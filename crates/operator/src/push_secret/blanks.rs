@@ -22,8 +22,9 @@ pub(super) async fn obstacle(
 ) -> Result<Option<String>, String> {
     // A store that does not compare would also report a value that was always empty as another.
     let is_proven = remote.compares() || write.data.is_empty();
-    let differs = found == Found::Marked { equal: false } || found == Found::Foreign && is_proven;
-    if !(may_erase(write, rules) && differs && matches!(step, Step::Write(_))) {
+    let may_differ = matches!(found, Found::Marked { equal: false } | Found::Unknown)
+        || found == Found::Foreign && is_proven;
+    if !(may_erase(write, rules) && may_differ && matches!(step, Step::Write(_))) {
         return Ok(None);
     }
     let id = write.entry.id();
@@ -32,8 +33,11 @@ pub(super) async fn obstacle(
     } else if !write.entry.route.secret_key.is_empty() {
         "the new value is empty".to_owned()
     } else {
-        // A store that returns no keys may not keep this one at all, as a certificate store drops `ca.crt`.
-        let stored = remote.members(&write.entry).await?.unwrap_or_default();
+        let stored = remote.members(&write.entry).await.map_err(|error| {
+            format!(
+                "{error}; {id} may have a value for an empty key; to push it anyway, set {ADOPT}: \"true\""
+            )
+        })?;
         // The kubernetes provider returns the members of a property as JSON.
         let is_filled =
             |key: &&String| stored.get(*key).is_some_and(|it| !matches!(it.expose(), b"" | b"\"\""));

@@ -125,14 +125,18 @@ impl Remote {
         read.ok().and_then(Result::ok).flatten().filter(|it| it.len() <= VERSION_BYTES).unwrap_or_default()
     }
 
-    /// The keys of the Secret that `entry` has pushed whole, if the store can return them. A denied read fails.
-    pub(super) async fn members(&self, entry: &Entry) -> Result<Option<SecretMap>, String> {
-        let Some(reader) = self.reader(entry).await? else { return Ok(None) };
-        let remote = reference(entry, String::new());
-        match self.read(reader.get_secret_map(&remote)).await? {
-            Err(error @ ProviderError::Auth(_)) => Err(format!("could not read the value: {error}")),
-            result => Ok(result.ok()),
+    /// The keys that the store keeps of the Secret that `entry` has pushed whole. The value exists, so even "not
+    /// found" leaves them unknown.
+    pub(super) async fn members(&self, entry: &Entry) -> Result<SecretMap, String> {
+        if !self.writer.stores_keys() {
+            return Ok(SecretMap::new());
         }
+        let reader =
+            self.reader(entry).await?.ok_or("the store reads at another address than it writes to")?;
+        let remote = reference(entry, String::new());
+        self.read(reader.get_secret_map(&remote))
+            .await?
+            .map_err(|error| format!("could not read the value: {error}"))
     }
 
     /// The inner error is lasting, like that of a version that was disabled.

@@ -515,8 +515,9 @@ impl<'a> Attempt<'a> {
         }
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
-        let (location, identity) =
-            (Some(delivered?), remote.identity(&write.entry).await.unwrap_or_default());
+        let location = Some(delivered?);
+        // Without an identity, the receipt would cover any later secret of this name.
+        let identity = remote.identity(&write.entry).await.unwrap_or_else(|_| record.identity.clone());
         let receipt = Record { location, standing, input: Some(input), version, identity, ..record };
         self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());

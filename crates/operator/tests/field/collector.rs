@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::takeover::{
+use crate::target_world::{
     FAILED, SYNCED, adopt, message, object, owners, password, reading, rotating, setting, state,
 };
 use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};

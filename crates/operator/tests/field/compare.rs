@@ -64,7 +64,7 @@ async fn a_generated_key_is_neither_stale_nor_mistaken_for_a_stored_one() {
         (json!([find, generator, {"find": {"path": "k"}}]), r#"{} {"password"}; unknown []"#),
         (json!([find, renamed]), r#"{"password"} {"z"}; would change ["password"]"#),
     ] {
-        let world = crate::takeover::setting();
+        let world = crate::target_world::setting();
         world.remote.set("password", "equal");
         world.api.put("fakes", "ns", "f", json!({"spec": {"data": {"made": "equal"}}}));
         let object = json!({"spec": {"secretStoreRef": {"name": "s"}, "dataFrom": entries}});

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::takeover::{message, password, reading, setting};
+use crate::target_world::{message, password, reading, setting};
 use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};
 
 /// Writes of Secrets and ExternalSecrets, without the events.
@@ -262,7 +262,7 @@ async fn a_generic_target_that_someone_else_made_needs_the_annotation() {
     assert!(message(&world, "es").contains("coffer.dev/adopt"));
     let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert!(plan.items[0].detail.contains("coffer.dev/adopt"));
-    crate::takeover::adopt(&world).await;
+    crate::target_world::adopt(&world).await;
     assert_eq!(data(), json!({"k": "v"}));
     operator.end().await;
 }
@@ -277,7 +277,7 @@ async fn an_edit_that_waits_for_its_store_is_not_ready() {
     world.api.edit(ES, "ns", "es", |es| es["spec"]["secretStoreRef"]["name"] = "slow".into());
     for (time, expected) in [(2, "Unknown SecretSyncPending"), (20, "True SecretSynced")] {
         world.pass(seconds(time)).await;
-        assert_eq!(crate::takeover::state(&world, "es"), expected);
+        assert_eq!(crate::target_world::state(&world, "es"), expected);
     }
     operator.end().await;
 }

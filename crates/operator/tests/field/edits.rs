@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::push_world::{PUSHES, Pushing, push_secret};
-use crate::takeover::{FAILED, SYNCED, adopt, message, once, password, reading, setting, state};
+use crate::target_world::{FAILED, SYNCED, adopt, message, once, password, reading, setting, state};
 use crate::world::{ES, SECRETS, World, encode, external_secret, generated, seconds, shown, with};
 use crate::writable::{Fault, Verb};
 

@@ -587,7 +587,7 @@ async fn a_first_interval_counts_from_the_edit_that_sets_it() {
         let operator = world.start("second", |_| {}).await;
         world.pass(seconds(2400)).await;
         assert_eq!(
-            (tokens.0.lock().issued, crate::takeover::state(&world, "es").as_str()),
+            (tokens.0.lock().issued, crate::target_world::state(&world, "es").as_str()),
             (1, "True SecretSynced")
         );
         world.pass(seconds(700)).await;

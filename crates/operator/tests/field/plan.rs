@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::json;
 
 use crate::generators::Tokens;
-use crate::takeover::{reading, setting};
+use crate::target_world::{reading, setting};
 use crate::world::{ES, SECRETS, STORES, World, encode, external_secret, generated, with};
 
 #[tokio::test]

@@ -525,16 +525,46 @@ async fn a_whole_push_empties_a_key_only_with_the_annotation() {
 }
 
 #[tokio::test]
-async fn an_empty_key_holds_up_a_whole_push_if_the_read_is_denied() {
+async fn an_empty_value_is_not_pushed_over_one_that_cannot_be_read() {
+    for (store, entry, cause) in [
+        (json!({"keys": "denied"}), ">k", "permission denied"),
+        (json!({"keys": "invalid"}), ">k", "unsupported"),
+        (json!({"opaque": true}), "a>k", "the new value is empty"),
+    ] {
+        let test = Pushing::new();
+        test.provider("readable", json!({}));
+        test.source("filled");
+        test.start().await;
+        test.apply("p", push_secret(&[entry])).await;
+        test.provider("readable", store);
+        test.world.settle().await;
+        test.source("");
+        test.world.pass(seconds(60)).await;
+        assert!(test.backends.shown().contains("filled"), "{cause}");
+        test.expect_message("p", cause);
+        test.expect_message("p", "coffer.dev/adopt");
+        test.adopt("p").await;
+        assert!(!test.backends.shown().contains("filled"), "{cause}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_read_after_a_write_does_not_forget_which_secret_was_written() {
     let test = Pushing::new();
-    test.provider("readable", json!({"keys": "denied", "marker": true}));
-    test.source("filled");
+    test.store("s", json!({"identities": true}));
     test.start().await;
-    test.apply("p", push_secret(&[">k"])).await;
-    test.source("");
+    test.apply("p", push_secret(&["a>k"])).await;
+    let mut has_written = false;
+    test.backends.fail(move |call| {
+        let fails = std::mem::replace(&mut has_written, call.verb == Verb::Write);
+        if fails { Fault::Unavailable } else { Fault::None }
+    });
+    test.source("2");
     test.world.pass(seconds(60)).await;
-    assert!(test.backends.shown().contains("filled"));
-    test.expect_message("p", "permission denied");
+    test.backends.set("main/k", "", "theirs");
+    test.backends.objects.lock().get_mut("main/k").unwrap().identity += 1;
+    test.world.pass(seconds(4000)).await;
+    assert_eq!(test.backends.shown(), "main/k=theirs");
 }
 
 #[tokio::test]

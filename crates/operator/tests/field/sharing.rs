@@ -319,7 +319,7 @@ async fn o29_a_namespace_with_200_failing_ones_and_a_hung_remote_goes_at_once() 
 
 #[tokio::test]
 async fn a_value_that_is_read_only_once_is_not_older_than_its_external_secret() {
-    let world = crate::takeover::setting();
+    let world = crate::target_world::setting();
     let operator = world.start("operator", |_| {}).await;
     for name in ["first", "second"] {
         world.remote.set("k", name);

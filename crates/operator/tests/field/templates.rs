@@ -243,7 +243,7 @@ async fn generic_targets_are_disabled_by_default() {
 #[tokio::test]
 async fn a_random_value_from_template_from_lasts_like_an_inline_one() {
     for (text, is_random) in [("{{ randAlphaNum 16 }}", true), ("{{/* randAlphaNum */}}{{ .k }}", false)] {
-        let world = crate::takeover::setting();
+        let world = crate::target_world::setting();
         world.api.put("configmaps", "ns", "t", json!({"data": {"salt": text}}));
         let from = json!([{"configMap": {"name": "t", "items": [{"key": "salt"}]}}]);
         let target = json!({"template": {"mergePolicy": "Merge", "templateFrom": from}});
@@ -255,7 +255,7 @@ async fn a_random_value_from_template_from_lasts_like_an_inline_one() {
         let operator = world.start("second", |_| {}).await;
         world.pass(seconds(5)).await;
         assert_eq!(world.secret("es").unwrap()["salt"] == before, is_random, "{text}");
-        assert_eq!(crate::takeover::message(&world, "es").contains("salt would be replaced"), is_random);
+        assert_eq!(crate::target_world::message(&world, "es").contains("salt would be replaced"), is_random);
         let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
         assert_eq!(report.items[0].detail.contains("salt would be replaced"), is_random, "{text}");
         operator.end().await;

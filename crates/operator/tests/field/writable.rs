@@ -76,7 +76,10 @@ impl Backends {
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
     /// - `identities`: whether it tells a secret from an earlier one of that name.
-    /// - `keys`: "never" if it cannot return the keys of a secret, and "separately" if a document does not show them.
+    /// - `keys`: "never" if it stores no keys, "separately" if a document does not show them, and "denied" or
+    ///   "invalid" if reading them fails.
+    /// - `history`: whether a deletion would destroy earlier versions.
+    /// - `opaque`: whether it cannot tell that a value exists.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
     /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
@@ -259,6 +262,8 @@ impl SecretsClient for Writer {
             members(&document.content)
         } else if self.spec["keys"] == "denied" {
             Err(ProviderError::Auth("permission denied".to_owned()))
+        } else if self.spec["keys"] == "invalid" {
+            Err(ProviderError::Config("unsupported".to_owned()))
         } else {
             self.map(&document, remote)
         }
@@ -294,6 +299,10 @@ fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
 impl SecretWriter for Writer {
     fn version_prefix(&self) -> Option<&'static str> {
         self.spec["versions"].is_string().then_some("")
+    }
+
+    fn stores_keys(&self) -> bool {
+        self.spec["keys"] != "never"
     }
 
     fn reader_at(&self, to: &Destination) -> Option<Arc<dyn SecretsClient>> {
@@ -344,6 +353,7 @@ impl SecretWriter for Writer {
             stored.retain(|key, _| push.remote.property.is_empty() || *key == push.remote.property);
             let equal = fields(push).as_ref() == Some(&stored);
             match () {
+                () if self.spec["opaque"] == true => Found::Unknown,
                 () if stored.is_empty() => Found::Absent,
                 () if object.marked => Found::Marked { equal },
                 () if self.spec["blind"] == true => Found::Foreign,
@@ -365,6 +375,9 @@ impl SecretWriter for Writer {
         let to = &receipt.destination;
         assert_eq!(self.address_of(to).await?, receipt.address);
         let path = format!("{}/{}", self.backend(to), to.remote.key);
+        if receipt.moved && self.spec["history"] == true {
+            return Ok(Some(Leftover::Irrecoverable));
+        }
         let is_controlled = self.backends.objects.lock().get(&path).is_some_and(|object| object.controlled);
         if is_controlled { Ok(Some(Leftover::Controlled)) } else { self.delete_at(to).await }
     }

@@ -150,6 +150,12 @@ pub enum Leftover {
          delete the secret's metadata by hand to destroy them all"
     )]
     History,
+    /// The value has moved, and a deletion would destroy its earlier versions. Nothing was changed.
+    #[error(
+        "its earlier versions do not move with its entry, and the store could not restore them; if the new \
+         address is right and nothing needs them, delete the secret by hand"
+    )]
+    Irrecoverable,
 }
 
 /// The record of a write, which a deletion requires.
@@ -160,12 +166,15 @@ pub struct Receipt {
     pub address: Address,
     /// The entry that resolved to it.
     pub destination: Destination,
+    /// Whether the value is deleted because it now goes to another address, which may be mistyped. Its earlier
+    /// versions have no successor there, so the deletion must not destroy them.
+    pub moved: bool,
 }
 
 impl Receipt {
     /// Rebuilds a receipt from its stored form.
     pub fn new(address: Address, destination: Destination) -> Self {
-        Self { address, destination }
+        Self { address, destination, moved: false }
     }
 
     /// Fails unless `current`, the address to which the entry resolves now, is the recorded one.

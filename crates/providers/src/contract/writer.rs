@@ -62,6 +62,11 @@ pub trait SecretWriter: Send + Sync {
         None
     }
 
+    /// Whether a Secret that is pushed whole is stored key by key, so that an empty key erases a value.
+    fn stores_keys(&self) -> bool {
+        true
+    }
+
     /// What tells the remote secret at `destination` from an earlier one of its name. `None` if it is absent, or if
     /// the store has no such thing.
     async fn identity(&self, _destination: &Destination) -> Result<Option<String>> {
@@ -77,7 +82,7 @@ pub trait SecretWriter: Send + Sync {
     }
 
     /// Deletes what `receipt` records, as [`Self::delete_at`] does. Fails if its entry now resolves
-    /// to another address.
+    /// to another address. A writer whose deletion destroys versions overrides it to honor [`Receipt::moved`].
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_at(&receipt.destination).await

@@ -460,6 +460,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.version_prefix()
     }
 
+    fn stores_keys(&self) -> bool {
+        self.writer.stores_keys()
+    }
+
     fn reader_at(&self, destination: &Destination) -> Option<Arc<dyn SecretsClient>> {
         self.writer.reader_at(destination)
     }

@@ -28,6 +28,10 @@ struct Metadata {
 
 #[async_trait]
 impl SecretWriter for CertificateManager {
+    fn stores_keys(&self) -> bool {
+        false
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (chain, mut input) = import_input(push)?;
         let key = &push.remote.key;

@@ -1,0 +1,378 @@
+//! A value that was generated once outlasts repairs, edits and restores.
+
+use serde_json::{Value as Json, json};
+
+use crate::generators::Tokens;
+use crate::target_world::{
+    FAILED, SYNCED, adopt, config_map, delete_orphaning, message, object, once, password, reading, rotating,
+    setting, state,
+};
+use crate::world::{ES, SECRETS, encode, generated, seconds, shown, with};
+
+#[tokio::test]
+async fn a_repair_does_not_replace_a_password_that_upstream_generated() {
+    type Edit = fn(&mut Json);
+    let edits: [(Edit, &str, bool); 3] = [
+        (|secret| secret["metadata"]["labels"] = json!({}), SYNCED, true),
+        (|secret| secret["data"]["user"] = encode("x").into(), FAILED, true),
+        (|secret| secret["data"] = json!({}), SYNCED, false),
+    ];
+    for (edit, expected, kept) in edits {
+        let world = setting();
+        let template = json!({"mergePolicy": "Merge", "data": {"user": "app"}});
+        world.api.put(ES, "ns", "es", password(json!({"template": template})));
+        world.start("operator", |_| {}).await.end().await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+            annotations.retain(|key, _| !key.starts_with("coffer.dev/"));
+            edit(secret);
+        });
+        world.start("operator", |_| {}).await.end().await;
+        let after = world.secret("es").unwrap()["password"].clone();
+        assert_eq!((state(&world, "es").as_str(), after == before, after.len()), (expected, kept, 24));
+    }
+}
+
+#[tokio::test]
+async fn a_password_stays_with_its_key_when_entries_move() {
+    let entries = |keys: &[&str]| -> Json {
+        let source = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+        let entry = |key| json!({"sourceRef": source, "rewrite": [{"regexp": {"source": "password", "target": key}}]});
+        keys.iter().map(entry).collect()
+    };
+    for (edited, expected) in [
+        (&["admin", "db"][..], SYNCED),
+        (&["cache", "db", "admin"], SYNCED),
+        (&["admin"], FAILED),
+        (&["database", "admin"], FAILED),
+    ] {
+        let world = setting();
+        let object = password(json!({"template": {"mergePolicy": "Merge", "data": {"user": "app"}}}));
+        world.api.put(ES, "ns", "es", with(object, "dataFrom", entries(&["db", "admin"])));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap();
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["dataFrom"] = entries(edited));
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["user"] = encode("x").into());
+        world.pass(seconds(5)).await;
+        let after = world.secret("es").unwrap();
+        assert!(after["admin"] == before["admin"], "{edited:?}");
+        assert!(after["db"] == before["db"], "{edited:?}");
+        assert_eq!(state(&world, "es"), expected, "{edited:?}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_template_that_omits_a_lasting_password_is_not_applied() {
+    for case in ["created again", "renamed", "repaired"] {
+        let world = setting();
+        let omitting = json!({"data": {"user": "app"}});
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            password(json!({"template": {"mergePolicy": "Merge", "data": omitting["data"]}})),
+        );
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        let edited =
+            password(json!({"template": omitting, "name": if case == "renamed" { "new" } else { "es" }}));
+        if case == "created again" {
+            delete_orphaning(&world, "es", "es").await;
+            world.api.put(ES, "ns", "es", edited);
+        } else {
+            world.api.edit(ES, "ns", "es", |es| es["spec"] = edited["spec"].clone());
+            world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["user"] = encode("x").into());
+        }
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es").unwrap()["password"] == before, "{case}");
+        assert!(message(&world, "es").contains("the template omits"), "{case}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_random_value_of_a_template_lasts_like_a_generated_one() {
+    let world = setting();
+    let template = json!({"mergePolicy": "Merge", "data": {"salt": "{{ randAlphaNum 16 }}"}});
+    let object = once(reading(json!({"template": template})));
+    world.api.put(ES, "ns", "es", object.clone());
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es").unwrap()["salt"].clone();
+    delete_orphaning(&world, "es", "es").await;
+    world.api.put(ES, "ns", "es", object);
+    world.pass(seconds(5)).await;
+    assert_eq!(state(&world, "es"), SYNCED);
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es").unwrap()["salt"] == before);
+    assert!(message(&world, "es").contains("salt would be replaced"), "{}", message(&world, "es"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_backup_does_not_bring_back_a_revoked_token() {
+    for creation in ["Owner", "Orphan"] {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            with(generated("Token", "t", "1h"), "target", json!({"creationPolicy": creation})),
+        );
+        let operator = world.start("operator", |_| {}).await;
+        let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.pass(seconds(3 * 3600 + 600)).await;
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            secret["data"] = backup["data"].clone();
+            secret["metadata"]["annotations"] = backup["metadata"]["annotations"].clone();
+        });
+        world.settle().await;
+        let token: u64 = world.secret("es").unwrap()["token"].parse().unwrap();
+        assert!(tokens.0.lock().live.contains(&token), "{creation} {token}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_random_value_of_a_template_outlasts_the_loss_of_the_metadata() {
+    let world = setting();
+    let template = json!({"data": {"salt": "{{ randAlphaNum 16 }}"}});
+    world.api.put(ES, "ns", "es", once(reading(json!({"template": template}))));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        secret["metadata"]["labels"] = json!({});
+        secret["metadata"]["annotations"] = json!({});
+    });
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es") == before);
+    assert_eq!(state(&world, "es"), SYNCED);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_removed_generator_loses_no_password_at_a_later_repair() {
+    let world = setting();
+    let plain = once(reading(json!({})));
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        with(plain.clone(), "dataFrom", password(json!({}))["spec"]["dataFrom"].clone()),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es").unwrap()["password"].clone();
+    world.api.edit(ES, "ns", "es", |es| es["spec"] = plain["spec"].clone());
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es").unwrap()["password"] == before);
+    assert!(message(&world, "es").contains("no longer generates password"), "{}", message(&world, "es"));
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"] = json!({}));
+    world.pass(seconds(5)).await;
+    assert_eq!((shown(world.secret("es")).as_str(), state(&world, "es").as_str()), ("k=v", SYNCED));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_generic_target_keeps_a_lasting_password_after_an_edit_or_a_lost_status() {
+    for creation in ["Owner", "Orphan"] {
+        let mut world = setting();
+        world.options.generic_targets = true;
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            password(json!({"creationPolicy": creation, "manifest": config_map()})),
+        );
+        let mut operator = world.start("operator", |_| {}).await;
+        let value = || world.api.get("configmaps", "ns", "es").unwrap()["data"]["password"].clone();
+        let before = value();
+        assert!(before.is_string());
+        if creation == "Owner" {
+            world.api.edit("configmaps", "ns", "es", |target| target["data"]["user"] = "app".into());
+        } else {
+            operator.end().await;
+            world.api.edit(ES, "ns", "es", |es| es["status"] = json!({}));
+            operator = world.start("operator", |_| {}).await;
+        }
+        world.pass(seconds(5)).await;
+        assert!(value() == before, "{creation}");
+        assert!(message(&world, "es").contains("would replace its generated values"), "{creation}");
+        adopt(&world).await;
+        assert!(value() != before, "{creation}");
+        assert_eq!(state(&world, "es"), "True ResourceSynced");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn only_a_call_of_a_random_function_blocks_a_repair() {
+    for (text, expected) in
+        [(r#"uuidv4 <</* genCA */>><< "randAlphaNum" >>"#, SYNCED), ("<< randAlphaNum 16 >>", FAILED)]
+    {
+        let mut world = setting();
+        (world.options.template_left_delimiter, world.options.template_right_delimiter) =
+            ("<<".into(), ">>".into());
+        // It renders another value after the store has changed.
+        let template = json!({"mergePolicy": "Merge", "data": {"text": format!("{text}<< .k >>")}});
+        world.api.put(ES, "ns", "es", once(reading(json!({"template": template}))));
+        let operator = world.start("operator", |_| {}).await;
+        world.remote.set("k", "w");
+        world.pass(seconds(60)).await;
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+        world.pass(seconds(5)).await;
+        assert_eq!(state(&world, "es"), expected, "{text}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_restored_status_of_a_later_generation_is_no_edit() {
+    for policy in ["OnChange", "Periodic"] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", with(rotating(json!({})), "refreshPolicy", json!(policy)));
+        let operator = world.start("operator", |_| {}).await;
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshInterval"] = "2h".into());
+        world.pass(seconds(5)).await;
+        let (before, backup) = (world.secret("es"), object(&world, "es"));
+        let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        operator.end().await;
+        secret["metadata"]["ownerReferences"] = Json::Null;
+        world.api.put(SECRETS, "ns", "es", secret);
+        world.api.put(ES, "ns", "es", backup);
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") == before, "{policy}");
+        assert_eq!(state(&world, "es"), SYNCED, "{policy}");
+        world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") != before, "{policy}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
+    for policy in ["Periodic", "CreatedOnce"] {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        let mut es = with(generated("Token", "t", "1h"), "refreshPolicy", json!(policy));
+        es["spec"]["dataFrom"]
+            .as_array_mut()
+            .unwrap()
+            .push(rotating(json!({}))["spec"]["dataFrom"][0].clone());
+        world.api.put(ES, "ns", "es", es);
+        let operator = world.start("operator", |_| {}).await;
+        let (before, backup) = (world.secret("es").unwrap(), object(&world, "es"));
+        let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(61)).await;
+        operator.end().await;
+        assert!(tokens.0.lock().live.is_empty(), "{policy}");
+        secret["metadata"]["ownerReferences"] = Json::Null;
+        world.api.put(SECRETS, "ns", "es", secret);
+        world.api.put(ES, "ns", "es", backup);
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert!(!report.is_unchanged(), "{policy}");
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(5)).await;
+        let after = world.secret("es").unwrap();
+        assert!(after["password"] == before["password"], "{policy}");
+        assert_eq!((after["token"].as_str(), state(&world, "es").as_str()), ("2", SYNCED), "{policy}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_edit_of_the_target_policies_keeps_a_password() {
+    for policy in ["OnChange", "Periodic"] {
+        for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
+            let world = setting();
+            let es = with(rotating(json!({"template": template})), "refreshPolicy", json!(policy));
+            world.api.put(ES, "ns", "es", es);
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("es");
+            for (field, value) in [
+                ("creationPolicy", "Orphan"),
+                ("creationPolicy", "None"),
+                ("creationPolicy", "Owner"),
+                ("deletionPolicy", "Delete"),
+            ] {
+                world.api.edit(ES, "ns", "es", |es| {
+                    es["spec"]["target"][field] = value.into();
+                    let applied = json!({"spec": es["spec"]}).to_string();
+                    es["metadata"]["annotations"] =
+                        json!({"kubectl.kubernetes.io/last-applied-configuration": applied});
+                });
+                world.pass(seconds(5)).await;
+                assert!(world.secret("es") == before, "{policy} {template} {value}");
+                assert_eq!(state(&world, "es"), SYNCED, "{policy} {template} {value}");
+            }
+            world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
+            world.settle().await;
+            assert!(world.secret("es") != before, "{policy} {template}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_policy_edit_keeps_an_encoded_password_beside_an_added_key() {
+    let world = setting();
+    let target = json!({"template": {"data": {"encoded": "{{ b64enc .password }}"}}});
+    world.api.put(ES, "ns", "es", with(rotating(target), "refreshPolicy", json!("OnChange")));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["added"] = encode("by hand").into());
+    world.settle().await;
+    let before = world.secret("es");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["deletionPolicy"] = "Delete".into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es") == before);
+    assert_eq!(state(&world, "es"), SYNCED);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_lasting_password_outlasts_another_spec_under_the_same_name() {
+    let target = json!({"name": "t", "creationPolicy": "Orphan"});
+    for new in [rotating(target.clone()), reading(target.clone())] {
+        for is_recreated in [false, true] {
+            let world = setting();
+            world.api.put(ES, "ns", "es", password(target.clone()));
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("t");
+            if is_recreated {
+                world.api.delete_object(ES, "ns", "es");
+                world.settle().await;
+                world.api.put(ES, "ns", "es", new.clone());
+            } else {
+                world.api.edit(ES, "ns", "es", |es| es["spec"] = new["spec"].clone());
+            }
+            world.pass(seconds(8000)).await;
+            assert!(world.secret("t") == before && state(&world, "es") == FAILED, "{is_recreated} {new}");
+            adopt(&world).await;
+            world.pass(seconds(4000)).await;
+            assert!(world.secret("t") != before && state(&world, "es") == SYNCED, "{is_recreated} {new}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_refresh_policy_alone_keeps_a_password() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    for (policy, expected) in [("Periodic", FAILED), ("OnChange", SYNCED), ("CreatedOnce", SYNCED)] {
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshPolicy"] = policy.into());
+        world.pass(seconds(8000)).await;
+        assert!(world.secret("t") == before && state(&world, "es") == expected, "{policy}");
+    }
+    operator.end().await;
+}

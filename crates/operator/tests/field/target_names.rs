@@ -1,0 +1,200 @@
+//! A new `target.name` loses nothing in the earlier Secret or in the new one.
+
+use serde_json::{Value as Json, json};
+
+use crate::target_world::{
+    FAILED, SYNCED, adopt, delete_orphaning, hand_made, message, once, password, reading, rotating, setting,
+    state,
+};
+use crate::world::{ES, SECRETS, encode, external_secret, generated, seconds, with};
+
+#[tokio::test]
+async fn a_renamed_target_does_not_replace_a_hand_made_password() {
+    let world = setting();
+    let theirs = hand_made(&world, "theirs", &["password"]);
+    world.api.put(ES, "ns", "es", password(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    let ours = world.secret("es");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "theirs".into());
+    world.settle().await;
+    assert_eq!((state(&world, "es").as_str(), world.api.get(SECRETS, "ns", "theirs")), (FAILED, theirs));
+    assert!(world.secret("es") == ours);
+    adopt(&world).await;
+    assert!(world.secret("theirs") == ours);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_rename_does_not_delete_a_password_that_it_cannot_move() {
+    for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", password(json!({"template": template})));
+        world.start("operator", |_| {}).await.end().await;
+        if template.is_null() {
+            // ESO writes no record.
+            world.api.edit(SECRETS, "ns", "es", |secret| {
+                let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+                annotations.retain(|key, _| !key.starts_with("coffer.dev/"));
+            });
+        }
+        let before = world.secret("es");
+        let operator = world.start("operator", |_| {}).await;
+        for (name, expected) in [("new", FAILED), ("es", SYNCED), ("new", FAILED)] {
+            world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = name.into());
+            world.pass(seconds(5)).await;
+            assert!(world.secret("es") == before && world.secret("new").is_none(), "{template} {name}");
+            assert_eq!(state(&world, "es"), expected, "{template} {name}");
+        }
+        adopt(&world).await;
+        assert!(world.secret("es").is_none() && world.secret("new").is_some(), "{template}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_plan_reports_a_rename_that_upstream_ignored() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", once(reading(json!({"creationPolicy": "Orphan"}))));
+    world.start("operator", |_| {}).await.end().await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].verdict.to_string(), "would change");
+}
+
+#[tokio::test]
+async fn the_password_of_an_immutable_target_moves_with_its_name() {
+    let world = setting();
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        with(generated("Password", "p", "1h"), "target", json!({"immutable": true})),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    world.pass(seconds(4000)).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("new") == before && world.secret("es").is_none());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_rename_onto_an_earlier_password_keeps_both() {
+    for immutable in [true, false] {
+        let world = setting();
+        let named = |name| password(json!({"name": name, "immutable": immutable}));
+        world.api.put(ES, "ns", "es", named("right"));
+        let operator = world.start("operator", |_| {}).await;
+        delete_orphaning(&world, "es", "right").await;
+        world.api.put(ES, "ns", "es", named("typo"));
+        world.settle().await;
+        let before = ["right", "typo"].map(|name| world.secret(name));
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "right".into());
+        world.pass_collecting(seconds(5)).await;
+        assert!(["right", "typo"].map(|name| world.secret(name)) == before, "{immutable}");
+        assert_eq!(state(&world, "es"), FAILED);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn leaving_the_owner_policy_also_releases_an_earlier_target() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    world
+        .api
+        .edit(ES, "ns", "es", |es| es["spec"]["target"] = json!({"name": "new", "creationPolicy": "None"}));
+    world.settle().await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("es").is_some());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn renaming_a_target_that_the_deletion_policy_removed_is_no_failure() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({"deletionPolicy": "Delete"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.remote.remove("k");
+    world.pass(seconds(4000)).await;
+    assert!(world.secret("es").is_none());
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
+    world.pass(seconds(5)).await;
+    assert_eq!(state(&world, "es"), "True SecretDeleted");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_removed_generator_blocks_only_a_rename_that_deletes_its_password() {
+    for (policy, expected) in [("Owner", FAILED), ("Orphan", SYNCED)] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", password(json!({"creationPolicy": policy})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        let renamed = once(reading(json!({"creationPolicy": policy, "name": "new"})));
+        world.api.edit(ES, "ns", "es", |es| es["spec"] = renamed["spec"].clone());
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es").unwrap()["password"] == before, "{policy}");
+        assert_eq!(state(&world, "es"), expected, "{policy}");
+        assert_eq!(world.secret("new").is_some(), expected == SYNCED, "{policy}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_target_that_lacks_entries_leaves_the_earlier_secret() {
+    for entries in [&["k=k"][..], &["k=k", "other=other"]] {
+        let world = setting();
+        world.remote.set("other", "o");
+        let target = json!({"name": "t", "deletionPolicy": "Merge"});
+        world.api.put(ES, "ns", "es", with(external_secret("s", "1h", entries), "target", target));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.api.edit(ES, "ns", "es", |es| {
+            es["spec"]["target"]["name"] = "new".into();
+            es["spec"]["data"][0]["remoteRef"]["key"] = "typo".into();
+        });
+        world.pass(seconds(60)).await;
+        assert!(world.secret("t") == before && state(&world, "es") == FAILED);
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "k".into());
+        world.pass(seconds(60)).await;
+        assert!(world.secret("new") == before && world.secret("t").is_none());
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_target_keeps_its_password_and_waits_for_keys_of_others() {
+    for policy in ["OnChange", "CreatedOnce"] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", with(password(json!({"name": "t"})), "refreshPolicy", json!(policy)));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "typo".into());
+        world.pass(seconds(60)).await;
+        assert!(world.secret("typo") == before && world.secret("t").is_none(), "{policy}");
+        operator.end().await;
+        world.api.edit(SECRETS, "ns", "typo", |it| it["data"]["added"] = encode("by hand").into());
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "t".into());
+        let operator = world.start("operator", |_| {}).await;
+        assert!(world.secret("typo").is_some_and(|it| it.contains_key("added")), "{policy}");
+        assert_eq!(state(&world, "es"), FAILED);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_rename_that_also_starts_a_rotation_keeps_a_lasting_password() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    world.api.edit(ES, "ns", "es", |es| es["spec"] = rotating(json!({"name": "new"}))["spec"].take());
+    world.pass(seconds(60)).await;
+    assert!(world.secret("t") == before);
+    assert!(message(&world, "es").contains("generated once"), "{}", message(&world, "es"));
+    operator.end().await;
+}

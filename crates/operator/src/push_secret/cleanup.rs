@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coffer_providers::contract::SourceSecret;
+use coffer_providers::contract::{Leftover, SourceSecret};
 use coffer_runtime::events::Severity;
 use serde_json::json;
 
@@ -82,10 +82,11 @@ impl Attempt<'_> {
         let reason = match survey.object {
             object if object.seeds() => Reason::OnlyCopy,
             object if object.selects_by_label() => Reason::Deselected,
-            _ => return Ok(()),
+            _ => Reason::Versions,
         };
         let stale = survey.ledger.records().filter(|record| record.stale && is_deleting(&record.store));
-        let held: Vec<Record> = stale.cloned().collect();
+        let held: Vec<Record> =
+            stale.filter(|record| reason != Reason::Versions || survey.is_moved(record)).cloned().collect();
         if held.is_empty() {
             return Ok(());
         }
@@ -151,6 +152,11 @@ impl Attempt<'_> {
         }
     }
 
+    fn report_held(&self, record: &Record, reason: impl std::fmt::Display) {
+        let message = format!("did not delete {} for now: {reason}", record.describe());
+        self.controller.event(&self.survey.object.meta, Severity::Warning, LEFT, &message);
+    }
+
     /// Returns the reason and text of an event if the value stays and its record is to be dropped.
     async fn retract_one(
         &mut self,
@@ -181,15 +187,14 @@ impl Attempt<'_> {
                 return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
             }
             Verdict::Hold(reason) => {
-                let message = format!("did not delete {} for now: {reason}", record.describe());
-                self.controller.event(meta, Severity::Warning, LEFT, &message);
+                self.report_held(record, reason);
                 return Ok(None);
             }
             Verdict::Keep => return Ok(None),
             Verdict::Delete(_) if self.may_orphan => return Ok(Some((LEFT, Reason::MayOrphan.to_string()))),
             Verdict::Delete(_) if contested => return Err("another PushSecret is writing to it".to_owned()),
             Verdict::Delete(proof) => {
-                self.retracted = true;
+                let had_retracted = std::mem::replace(&mut self.retracted, true);
                 let mut errors = Vec::new();
                 for remote in routes? {
                     let retracted = tokio::select! {
@@ -198,6 +203,11 @@ impl Attempt<'_> {
                         retracted = remote.retract(&proof) => retracted,
                     };
                     match retracted {
+                        Ok(Some(left @ Leftover::Irrecoverable)) if self.survey.can_hold(record) => {
+                            self.retracted = had_retracted || !errors.is_empty();
+                            self.report_held(record, left);
+                            return Ok(None);
+                        }
                         Ok(Some(left)) => return Ok(Some((LEFT, left.to_string()))),
                         Ok(None) => {
                             errors.clear();

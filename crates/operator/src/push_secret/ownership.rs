@@ -40,6 +40,7 @@
 //! | Its remote secret was created again | leave |
 //! | It has a version or was written once, and neither the store's versions nor its source show it unchanged | leave |
 //! | It was written once, its entry was removed, and no push could write it again | hold |
+//! | Its key is now pushed to another address, and the store would destroy earlier versions | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -206,6 +207,8 @@ pub(super) enum Reason {
     MayBeReplaced,
     #[error("it may be the only copy, because it was written once")]
     OnlyCopy,
+    #[error("its earlier versions did not move with its entry; delete it by hand if nothing needs them")]
+    Versions,
     #[error("its source Secret is no longer selected, or has not been restored")]
     Deselected,
     #[error("a PushSecret in another namespace wants the address, but has not been able to push to it")]
@@ -303,6 +306,7 @@ impl Unwanted<'_> {
     pub(super) fn prove(
         self,
         named_as_source: bool,
+        moved: bool,
         found: Option<Found>,
         seed: Seed,
     ) -> Result<Option<Proof>, Reason> {
@@ -314,7 +318,7 @@ impl Unwanted<'_> {
             Some(Found::Absent) if !is_receipt => Ok(None),
             _ if named_as_source && !self.record.replica => Err(Reason::Source),
             _ if is_receipt || matches!(found, Some(Found::Marked { .. } | Found::Equal)) => {
-                Ok(Some(Proof { entry: self.record.entry.clone(), location: self.location.clone() }))
+                Ok(Some(Proof { entry: self.record.entry.clone(), location: self.location.clone(), moved }))
             }
             _ => Err(Reason::Unproven),
         }
@@ -325,9 +329,15 @@ impl Unwanted<'_> {
 pub(super) struct Proof {
     entry: Entry,
     location: Location,
+    moved: bool,
 }
 
 impl Proof {
+    /// Whether the value goes to another address now. The proof then does not cover its earlier versions.
+    pub(super) fn is_moved(&self) -> bool {
+        self.moved
+    }
+
     pub(super) fn entry(&self) -> &Entry {
         &self.entry
     }

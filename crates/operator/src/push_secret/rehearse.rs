@@ -309,7 +309,10 @@ impl Rehearsal<'_> {
             let (action, detail) = match review.verdict(&self.survey, record, &routes).await {
                 Ok(Verdict::Forget) => continue,
                 // A receipt needs no read, but only one shows that the store responds.
-                Ok(Verdict::Delete(_)) => match review.find(record, &routes).await {
+                Ok(Verdict::Delete(proof)) => match review.find(record, &routes).await {
+                    Ok(_) if proof.is_moved() => {
+                        (Action::Delete, "unless that would destroy earlier versions".to_owned())
+                    }
                     Ok(_) => (Action::Delete, String::new()),
                     Err(error) => (Action::Unknown, error),
                 },

@@ -202,7 +202,9 @@ impl Remote {
         if address.backend == self.identity {
             address.backend.clear();
         }
-        self.count(self.writer.retract(&Receipt::new(address, destination(proof.entry()))).await)
+        let mut receipt = Receipt::new(address, destination(proof.entry()));
+        receipt.moved = proof.is_moved();
+        self.count(self.writer.retract(&receipt).await)
     }
 
     /// Equal for all stores that may lead to the remote secret at `location`.

@@ -202,7 +202,7 @@ impl<'a> Review<'a> {
             found = Ok(None);
         }
         let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
-        Ok(match unwanted.prove(named_as_source, found?, seed) {
+        Ok(match unwanted.prove(named_as_source, survey.is_moved(record), found?, seed) {
             Ok(Some(_)) if self.is_irreplaceable(survey, remote, record).await => {
                 hold(survey, record, Reason::OnlyCopy)
             }
@@ -307,9 +307,7 @@ fn may_be_only_copy(survey: &Survey<'_>, record: &Record) -> bool {
 }
 
 fn hold(survey: &Survey<'_>, record: &Record, reason: Reason) -> Verdict {
-    // A record would keep its store from being deleted.
-    let stays = survey.view.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
-    if stays { Verdict::Hold(reason) } else { Verdict::Leave(reason) }
+    if survey.can_hold(record) { Verdict::Hold(reason) } else { Verdict::Leave(reason) }
 }
 
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.

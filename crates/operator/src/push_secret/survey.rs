@@ -183,6 +183,18 @@ impl<'a> Survey<'a> {
         moved
     }
 
+    /// Whether a current entry pushes the source key of the stale `record`, as after an edit of its remote key or store.
+    pub(super) fn is_moved(&self, record: &Record) -> bool {
+        let is_successor =
+            |other: &Record| !other.stale && other.entry.route.secret_key == record.entry.route.secret_key;
+        !self.is_ending && self.ledger.records().any(is_successor)
+    }
+
+    /// Whether `record` may stay. It would keep its store from being deleted.
+    pub(super) fn can_hold(&self, record: &Record) -> bool {
+        self.view.store(&self.key_of(&record.store)).is_some_and(|store| !store.deleting)
+    }
+
     /// Whether the push has read other Secrets than the source of `record`, which is not known to be deleted.
     pub(super) fn is_deselected(&self, record: &Record) -> bool {
         let name = record.input.as_ref().map_or("", |input| &input.secret);

@@ -29,6 +29,7 @@ mod probes;
 mod push_credentials;
 mod push_entries;
 mod push_generated;
+mod push_moves;
 mod push_orphaning;
 mod push_ownership;
 mod push_plan;

@@ -22,6 +22,7 @@ impl Suite<'_> {
         self.an_empty_value_is_not_taken_for_another(&clients).await;
         if self.can_retract() {
             self.a_version_shows_a_later_write(&clients).await;
+            self.a_move_destroys_no_earlier_version(&clients).await;
             self.a_property_is_retracted_alone(&clients).await;
             self.a_foreign_property_is_kept(&clients).await;
         }
@@ -112,6 +113,33 @@ impl Suite<'_> {
         let gone = fetch(String::new()).await.err();
         assert!(matches!(gone, Some(ProviderError::NotFound | ProviderError::Config(_))), "{gone:?}");
         assert_eq!(entry.inspect(OURS).await, Ok(Found::Absent));
+    }
+
+    async fn a_move_destroys_no_earlier_version(&self, clients: &Clients) {
+        for values in [&[OURS][..], &[OURS, b"canary-later"]] {
+            let entry = self.entry(clients, &self.new_name());
+            let (Some(prefix), key) = (entry.writer.version_prefix(), &entry.destination.remote.key) else {
+                return;
+            };
+            let mut receipt = entry.deliver(values[0]).await.unwrap();
+            let first = clients.reader.current_version(key).await.unwrap().unwrap();
+            for value in &values[1..] {
+                entry.deliver(value).await.unwrap();
+            }
+            receipt.moved = true;
+            // Azure and Secrets Manager can recover a deleted secret, and Kubernetes has no history.
+            let expected = match self.subject.key() {
+                _ if values.len() == 1 => None,
+                "vault" | "gcpsm" | "aws" if first == "1" => Some(Leftover::Irrecoverable),
+                _ => None,
+            };
+            assert_eq!(entry.writer.retract(&receipt).await, Ok(expected));
+            let is_absent = entry.inspect(OURS).await == Ok(Found::Absent);
+            assert_eq!(is_absent, expected.is_none());
+            let earlier =
+                RemoteKey { key: key.clone(), version: format!("{prefix}{first}"), metadata: false };
+            assert_eq!(clients.reader.fetch(&earlier).await.is_ok(), expected.is_some());
+        }
     }
 
     async fn a_property_is_retracted_alone(&self, clients: &Clients) {

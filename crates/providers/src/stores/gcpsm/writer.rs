@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::client::{Client, is_missing, resource, succeeded};
 use crate::client::{Method, Request};
 use crate::contract::{
-    Address, Destination, Found, Leftover, Push, PushRef, RemoteRef, Result, SecretWriter, config,
+    Address, Destination, Found, Leftover, Push, PushRef, Receipt, RemoteRef, Result, SecretWriter, config,
 };
 use crate::sjson::Rest;
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, tags_of};
@@ -68,31 +68,13 @@ impl SecretWriter for Client {
         self.delete_at(&remote.destination()).await.map(drop)
     }
 
-    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
-        let _writing = self.writing.lock().await;
-        let Some(secret) = self.secret(&remote.key).await? else { return Ok(None) };
-        let marked = cloud::is_managed(&tags_of(&secret["labels"]));
-        if !remote.property.is_empty() {
-            let current = self.access(&remote.key, "latest", false).await?.map(|current| current.content);
-            match cloud::without_property(current.as_deref(), &remote.property)? {
-                Rest::Unchanged => return Ok(None),
-                Rest::Document(rest) => {
-                    return self.add_version(&remote.key, rest.into()).await.map(|()| None);
-                }
-                // A push may add a property to any secret, which then stays its author's.
-                Rest::Nothing if !marked => {
-                    return self.add_version(&remote.key, "{}".to_owned().into()).await.map(|()| None);
-                }
-                Rest::Nothing => {}
-            }
-        }
-        if !marked {
-            return Ok(Some(Leftover::Unmarked));
-        }
-        let etag = secret["etag"].as_str().unwrap_or_default();
-        let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);
-        let response = self.send("DeleteSecret", request).await?;
-        if is_missing(&response) { Ok(None) } else { succeeded(&response)?.json::<Json>().map(|_| None) }
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        self.delete_value(&destination.remote, false).await
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
+        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
+        self.delete_value(&receipt.destination.remote, receipt.moved).await
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -122,6 +104,36 @@ impl SecretWriter for Client {
 }
 
 impl Client {
+    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
+        let _writing = self.writing.lock().await;
+        let Some(secret) = self.secret(&remote.key).await? else { return Ok(None) };
+        let marked = cloud::is_managed(&tags_of(&secret["labels"]));
+        if !remote.property.is_empty() {
+            let current = self.access(&remote.key, "latest", false).await?.map(|current| current.content);
+            match cloud::without_property(current.as_deref(), &remote.property)? {
+                Rest::Unchanged => return Ok(None),
+                Rest::Document(rest) => {
+                    return self.add_version(&remote.key, rest.into()).await.map(|()| None);
+                }
+                // A push may add a property to any secret, which then stays its author's.
+                Rest::Nothing if !marked => {
+                    return self.add_version(&remote.key, "{}".to_owned().into()).await.map(|()| None);
+                }
+                Rest::Nothing => {}
+            }
+        }
+        if !marked {
+            return Ok(Some(Leftover::Unmarked));
+        }
+        if moved && self.access(&remote.key, "latest", false).await?.is_some_and(|it| it.version != "1") {
+            return Ok(Some(Leftover::Irrecoverable));
+        }
+        let etag = secret["etag"].as_str().unwrap_or_default();
+        let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);
+        let response = self.send("DeleteSecret", request).await?;
+        if is_missing(&response) { Ok(None) } else { succeeded(&response)?.json::<Json>().map(|_| None) }
+    }
+
     async fn add_version(&self, key: &str, data: SecretBytes) -> Result<()> {
         let request = Request::post(format!("{}:addVersion", self.url(key)?))
             .json(&json!({"payload": {"data": STANDARD.encode(data)}}));

@@ -10,8 +10,8 @@ use super::history::{CHECKPOINT, DELETED, Pushed};
 use super::{Client, kv};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, RemoteKey, Result, SecretWriter,
-    SecretsClient as _, config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey, Result,
+    SecretWriter, SecretsClient as _, config,
 };
 use crate::stores::cloud;
 use crate::stores::location::backend;
@@ -87,26 +87,12 @@ impl SecretWriter for Client {
     }
 
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
-        let PushRef { key, property } = &destination.remote;
-        let _writing = self.writing.lock().await;
-        let current = self.current(key).await?;
-        if !current.managed {
-            return Ok(current.is_foreign().then_some(Leftover::Unmarked));
-        }
-        let pushed = if property.is_empty() { Pushed::Whole } else { Pushed::Properties };
-        if pushed == Pushed::Properties {
-            let Some(mut fields) = current.fields.clone() else {
-                return Ok((current.version > 0).then_some(Leftover::History));
-            };
-            if fields.remove(property).is_none() {
-                return Ok(None);
-            }
-            if !fields.is_empty() {
-                self.checkpoint(key, &current, pushed, &fields).await?;
-                return self.store(key, fields, current.version).await.map(|_| None);
-            }
-        }
-        self.remove_secret(key, &current, pushed).await
+        self.delete_value(&destination.remote, false).await
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
+        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
+        self.delete_value(&receipt.destination.remote, receipt.moved).await
     }
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
@@ -146,6 +132,32 @@ impl SecretWriter for Client {
 }
 
 impl Client {
+    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
+        let PushRef { key, property } = remote;
+        let _writing = self.writing.lock().await;
+        let current = self.current(key).await?;
+        if !current.managed {
+            return Ok(current.is_foreign().then_some(Leftover::Unmarked));
+        }
+        let pushed = if property.is_empty() { Pushed::Whole } else { Pushed::Properties };
+        if pushed == Pushed::Properties {
+            let Some(mut fields) = current.fields.clone() else {
+                return Ok((current.version > 0).then_some(Leftover::History));
+            };
+            if fields.remove(property).is_none() {
+                return Ok(None);
+            }
+            if !fields.is_empty() {
+                self.checkpoint(key, &current, pushed, &fields).await?;
+                return self.store(key, fields, current.version).await.map(|_| None);
+            }
+        }
+        if moved && 1 < current.version {
+            return Ok(Some(Leftover::Irrecoverable));
+        }
+        self.remove_secret(key, &current, pushed).await
+    }
+
     async fn current(&self, key: &str) -> Result<Current> {
         let mut current = Current::default();
         if let Some(body) = self.read(&self.mount.data(key)?, "").await? {

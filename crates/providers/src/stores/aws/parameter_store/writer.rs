@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{ParameterStore, resource};
-use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter};
+use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretWriter};
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
 use crate::stores::cloud::{self, Tags};
@@ -70,16 +70,13 @@ impl SecretWriter for ParameterStore {
         self.delete_at(&remote.destination()).await.map(drop)
     }
 
-    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
-        let name = self.names.of(&remote.key);
-        if !self.exists(remote).await? {
-            return Ok(None);
-        }
-        if !cloud::is_managed(&self.tags(&name).await?) {
-            return Ok(Some(Leftover::Unmarked));
-        }
-        self.api.look_up("DeleteParameter", &json!({"Name": name})).await?;
-        Ok(None)
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        self.delete_value(&destination.remote, false).await
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
+        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
+        self.delete_value(&receipt.destination.remote, receipt.moved).await
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -97,6 +94,21 @@ impl SecretWriter for ParameterStore {
         let found =
             Found::by_encoding(push, Some(current.content.expose()), value(push, &push.metadata_spec()?));
         Ok(found.with_marker(cloud::is_managed(&self.tags(&name).await?)))
+    }
+}
+
+impl ParameterStore {
+    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
+        let name = self.names.of(&remote.key);
+        let Some(current) = self.read(name.clone(), false).await? else { return Ok(None) };
+        if !cloud::is_managed(&self.tags(&name).await?) {
+            return Ok(Some(Leftover::Unmarked));
+        }
+        if moved && current.version != "1" {
+            return Ok(Some(Leftover::Irrecoverable));
+        }
+        self.api.look_up("DeleteParameter", &json!({"Name": name})).await?;
+        Ok(None)
     }
 }
 

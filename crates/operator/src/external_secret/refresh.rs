@@ -321,6 +321,7 @@ impl Controller {
         }
         let is_empty = data.is_empty();
         let stored = takeover::stored_values(spec, &data, &run.values());
+        let merges_random = takeover::merges_random(&self.shared.resolver, spec, &sources).boxed().await;
         let content = self.shared.resolver.render(object, spec, data, &sources).await;
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
@@ -331,7 +332,7 @@ impl Controller {
         self.sync_secret(
             object,
             spec,
-            Fetched { content, stored, is_empty, absent, unmatched, templates, refresh },
+            Fetched { content, stored, merges_random, is_empty, absent, unmatched, templates, refresh },
         )
         .await
     }

@@ -10,8 +10,10 @@ use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::Resolver;
 use coffer_resolver::fetch::{EntryPath, Unmatched};
 use coffer_resolver::managed::{self, Owned};
+use coffer_resolver::render::TemplateSources;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 
@@ -34,6 +36,8 @@ pub(crate) struct Write<'a> {
     pub(crate) living: &'a Informer<ExternalSecret>,
     /// Whether the write brings new values that nothing revokes, instead of those that the Secret had.
     pub(crate) generates: bool,
+    /// The result of [`merges_random`].
+    pub(crate) merges_random: bool,
     pub(crate) lacks_entries: bool,
     /// The entries that the store reported as not found. Unlike for `lacks_entries`, an empty result does not count.
     pub(crate) absent: &'a [EntryPath],
@@ -344,12 +348,17 @@ impl<'a> Write<'a> {
     fn protected_values(&self) -> Vec<String> {
         let (owner, spec, existing) = (self.owner, self.spec, self.existing);
         // `others_values` covers the periodic generators of the policies that do not merge.
-        let starts_merging =
-            spec.has_generators() && spec.target.creation.keeps_foreign_keys() && self.is_takeover();
-        if !(generates_once(spec) || starts_merging) {
-            return Vec::new();
-        }
+        let merges = self.merges_random || spec.has_generators() && spec.target.creation.keeps_foreign_keys();
         let record = Provenance::of(existing, owner);
+        // An edit can bring a generated value to any key that this ExternalSecret has not written.
+        let mut unwritten = self.claimed_keys().filter(|_| merges).unwrap_or_default();
+        unwritten.retain(|key| {
+            existing.data.get(key).is_some_and(|value| !value.expose().is_empty())
+                && !record.as_ref().is_some_and(|it| it.keys().contains(key))
+        });
+        if !(generates_once(spec) || merges && self.is_takeover()) {
+            return unwritten;
+        }
         // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
         let is_restored = !has_synced(owner)
             && !record.as_ref().is_some_and(|it| it.is_by(owner) || it.accounts_for(spec, existing));
@@ -363,6 +372,7 @@ impl<'a> Write<'a> {
                 BTreeSet::new()
             };
         keys.retain(|key| existing.data.get(key).is_some_and(|value| !value.expose().is_empty()));
+        keys.extend(unwritten);
         // A successor keeps the passwords of its predecessor, so what it replaces is due for a rotation.
         if let Some(record) = Provenance::of_predecessor(existing, owner, spec, self.living)
             && record.is_in(existing)
@@ -521,6 +531,14 @@ pub(crate) fn only_copy_depends_on_secret(owner: &ExternalSecret) -> bool {
     })
 }
 
+/// Whether `spec` merges, with a template that makes a credential. Unlike `renders_random`, it covers a periodic one.
+pub(crate) async fn merges_random(resolver: &Resolver, spec: &Spec, sources: &TemplateSources) -> bool {
+    match spec.target.template.as_deref().filter(|_| spec.target.creation.keeps_foreign_keys()) {
+        Some(template) => resolver.makes_credential(template, sources).await,
+        None => false,
+    }
+}
+
 /// The values of `fetched` that are known to come from a store. It is empty if no check needs them.
 pub(crate) fn stored_values(
     spec: &Spec,
@@ -529,8 +547,8 @@ pub(crate) fn stored_values(
 ) -> SecretMap {
     // A merge turns generated values into others, which would look like those of a store.
     let mut rewrites = spec.generators().flat_map(|(index, _)| spec.data_from[index].rewrites.iter());
-    let is_needed =
-        generates_once(spec) || spec.has_generators() && spec.target.creation.keeps_foreign_keys();
+    let may_generate = spec.has_generators() || spec.target.template.is_some();
+    let is_needed = generates_once(spec) || may_generate && spec.target.creation.keeps_foreign_keys();
     if !is_needed || rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(_))) {
         return SecretMap::new();
     }

@@ -27,6 +27,8 @@ pub(super) struct Fetched<'a> {
     pub(super) content: Result<Rendered, Error>,
     /// The fetched values that no generator made; see [`takeover::stored_values`].
     pub(super) stored: SecretMap,
+    /// See [`takeover::merges_random`].
+    pub(super) merges_random: bool,
     pub(super) is_empty: bool,
     /// The entries that the store lacks.
     pub(super) absent: &'a [EntryPath],
@@ -197,7 +199,8 @@ impl Controller {
         create: bool,
     ) -> Result<(End, Delivery), End> {
         let key = object.target();
-        let Fetched { content, stored, is_empty, absent, unmatched, templates, refresh } = fetched;
+        let Fetched { content, stored, merges_random, is_empty, absent, unmatched, templates, refresh } =
+            fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
                 &(
@@ -245,6 +248,7 @@ impl Controller {
             stored: &stored,
             living: &self.shared.caches.external_secrets,
             generates,
+            merges_random,
             lacks_entries: is_empty || !absent.is_empty(),
             absent,
             unmatched: &unmatched,

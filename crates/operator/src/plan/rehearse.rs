@@ -111,7 +111,8 @@ impl<'a> Rehearsal<'a> {
                 (secret.as_ref().map(|secret| json!(secret)), secret)
             }
         };
-        Ok(Case { view, object, spec, data, absent, unmatched, sources, existing, secret })
+        let merges_random = takeover::merges_random(&view.resolver, spec, &sources).await;
+        Ok(Case { view, object, spec, data, absent, unmatched, sources, merges_random, existing, secret })
     }
 
     async fn must_stay(&self, object: &ExternalSecret) -> Result<bool, Finding> {
@@ -165,6 +166,7 @@ struct Case<'a> {
     absent: Vec<EntryPath>,
     unmatched: Unmatched,
     sources: TemplateSources,
+    merges_random: bool,
     existing: Option<Json>,
     /// `existing`, unless the target is generic.
     secret: Option<Secret>,
@@ -275,6 +277,7 @@ impl Case<'_> {
             living: &self.view.caches.external_secrets,
             generates: self.spec.renders_random
                 && !Provenance::of(existing, self.object).is_some_and(|it| it.is_in(existing)),
+            merges_random: self.merges_random,
             lacks_entries: !self.absent.is_empty() || (self.data.is_empty() && !self.spec.has_generators()),
             absent: &self.absent,
             unmatched: &self.unmatched,

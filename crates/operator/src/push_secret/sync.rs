@@ -6,7 +6,6 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
-use coffer_resolver::spec::calls_random_function;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
@@ -255,8 +254,7 @@ impl<'a> Attempt<'a> {
         let (shared, meta, interval) = (&controller.shared, &object.meta, interval(spec)?);
         let Some(template) = &spec.template else { return Ok(()) };
         let texts = shared.resolver.template_sources(&meta.namespace, Some(template)).await?;
-        self.is_random = calls_random_function(template, None)
-            || shared.resolver.has_random_text(template, &texts).await == Some(true);
+        self.is_random = shared.resolver.makes_credential(template, &texts).await;
         if self.is_random && object.origin.is_none() && object.origin_if_random.is_some() {
             return Err("a source of templateFrom has changed during the push".to_owned());
         }

@@ -451,3 +451,36 @@ async fn a_first_merge_replaces_no_value_of_another_controller_and_reports_any_o
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_merge_puts_no_generated_value_in_place_of_a_hand_made_one() {
+    let merging = json!({"creationPolicy": "Merge"});
+    let rendering = |template| reading(json!({"creationPolicy": "Merge", "template": template}));
+    let from = json!([{"configMap": {"name": "t", "items": [{"key": "password"}]}}]);
+    for generating in [
+        rotating(merging.clone()),
+        with(rotating(merging.clone()), "refreshPolicy", json!("OnChange")),
+        rendering(json!({"data": {"password": "{{ randAlphaNum 24 }}"}})),
+        rendering(json!({"templateFrom": from})),
+    ] {
+        for is_edit in [false, true] {
+            let world = setting();
+            world.api.put("configmaps", "ns", "t", json!({"data": {"password": "{{ randAlphaNum 24 }}"}}));
+            hand_made(&world, "es", &["password"]);
+            let operator = world.start("operator", |_| {}).await;
+            if is_edit {
+                world.api.put(ES, "ns", "es", reading(merging.clone()));
+                world.pass(seconds(5)).await;
+                world.api.edit(ES, "ns", "es", |es| es["spec"] = generating["spec"].clone());
+            } else {
+                world.api.put(ES, "ns", "es", generating.clone());
+            }
+            world.pass(seconds(4000)).await;
+            assert!(world.secret("es").unwrap()["password"] == "by hand", "{is_edit} {generating}");
+            assert!(message(&world, "es").contains("password would be replaced"), "{is_edit} {generating}");
+            adopt(&world).await;
+            assert_eq!(world.secret("es").unwrap()["password"].len(), 24, "{is_edit} {generating}");
+            operator.end().await;
+        }
+    }
+}

@@ -47,6 +47,11 @@ impl Resolver {
         texts.iter().all(Option::is_some).then_some(false)
     }
 
+    /// Whether `template` or one of its `sources` may make a credential.
+    pub async fn makes_credential(&self, template: &Template, sources: &TemplateSources) -> bool {
+        calls_random_function(template, None) || self.has_random_text(template, sources).await == Some(true)
+    }
+
     /// [`Self::has_random_text`] for the texts in the cluster. Rendering them reports a read that fails.
     pub async fn reads_random_text(&self, namespace: &str, template: &Template) -> Option<bool> {
         let sources =

@@ -10,6 +10,7 @@ mod ignored;
 pub(crate) mod machine;
 pub(crate) mod origin;
 mod pending;
+mod placeholder;
 pub(crate) mod provenance;
 mod refresh;
 mod release;

@@ -269,6 +269,14 @@ impl Provenance {
         hash::data_hash(&own.collect()) == self.hash
     }
 
+    /// The keys that may have the generated values of `spec`.
+    pub(crate) fn may_be_generated(&self, spec: &Spec) -> Vec<String> {
+        if !self.locates(spec) {
+            return self.keys.clone();
+        }
+        self.generated.values().flat_map(|entry| entry.values.values()).map(|(key, ..)| key.clone()).collect()
+    }
+
     /// Whether it locates generated values, and `secret` still has all of them.
     pub(crate) fn has_generated_values_in(&self, secret: &Secret) -> bool {
         !self.generated.is_empty()

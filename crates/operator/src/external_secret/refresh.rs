@@ -98,6 +98,7 @@ impl Controller {
                 failed(Ending::GenericDisabled, generic::DISABLED)
             }
             Ok(spec) => {
+                self.put_back(object, spec).boxed().await?;
                 let why = match self.decide(object, spec, now).await? {
                     Decision::Refresh(why) => why,
                     Decision::Wait(time) => {

@@ -17,9 +17,9 @@ use coffer_resolver::render::TemplateSources;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 
-use super::origin;
 use super::provenance::{self, Provenance};
 use super::target::{self, Wanted};
+use super::{origin, placeholder};
 use crate::object::ADOPT;
 
 /// The most keys that one list in a message names.
@@ -58,6 +58,8 @@ pub(crate) enum Blocked {
     Unmatched { index: usize, keys: Vec<String> },
     /// The Secret would be claimed and frozen, although it keeps other values.
     Immutable,
+    /// Values that were generated once have been wiped, and no earlier state has them.
+    Wiped,
     /// The Secret was handed over to the ExternalSecret of this name.
     Promised(String),
     /// The takeover needs the annotation.
@@ -74,6 +76,14 @@ impl<'a> Replaceable<'a> {
     /// A write that changes no value needs no other check.
     pub(super) fn with_same_values(secret: &'a Secret, wanted: &Secret) -> Option<Self> {
         (secret.data == wanted.data).then(|| Self { secret, dropped: Vec::new() })
+    }
+
+    /// Neither does one that changes only empty values.
+    pub(super) fn with_filled_values(secret: &'a Secret, wanted: &Secret) -> Option<Self> {
+        let mut filled = secret.data.iter().filter(|(_, value)| !value.expose().is_empty());
+        filled
+            .all(|(key, value)| wanted.data.get(key) == Some(value))
+            .then(|| Self { secret, dropped: Vec::new() })
     }
 
     pub(super) fn secret(&self) -> &'a Secret {
@@ -95,6 +105,12 @@ impl<'a> Write<'a> {
         }
         let dropped = self.check_values(wanted)?;
         self.check_lasting()?;
+        if self.may_replace_lasting_values()
+            && !is_adopted(self.owner)
+            && placeholder::awaits_values(self.owner, self.spec, self.existing)
+        {
+            return Err(Blocked::Wiped);
+        }
         Ok(Replaceable { secret: self.existing, dropped })
     }
 
@@ -592,6 +608,11 @@ impl fmt::Display for Blocked {
                 "spec.dataFrom[{index}].find matches nothing, and {} would be dropped or shortened. Correct or \
                  remove that entry, or accept the loss with deletionPolicy Merge",
                 named(keys)
+            ),
+            Self::Wiped => write!(
+                formatter,
+                "its generated values were emptied, and its earlier states are gone. Restore it from a backup. To \
+                 generate new values, delete the secret or annotate the ExternalSecret with {ADOPT}: \"true\""
             ),
             Self::Promised(name) => write!(
                 formatter,

@@ -371,7 +371,7 @@ impl Controller {
     }
 
     /// Writes, unless nothing would change; the version of the Secret afterwards. Without a proof, it can only create.
-    async fn put(
+    pub(super) async fn put(
         &self,
         object: &ExternalSecret,
         key: &ObjectKey,

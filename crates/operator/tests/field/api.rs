@@ -51,7 +51,8 @@ impl Seen {
 struct State {
     objects: BTreeMap<Place, Json>,
     version: u64,
-    /// The states of PushSecrets and of deleted objects since the last compaction, by their resource versions.
+    /// The states of PushSecrets, of Secrets with `managedFields` and of deleted objects since the last compaction,
+    /// by their resource versions.
     history: BTreeMap<u64, (Place, Json)>,
     watches: Vec<Watch>,
     seen: Vec<Seen>,
@@ -265,7 +266,8 @@ impl Server {
             new["metadata"]["managedFields"].take();
         }
         drop_nulls(&mut new["metadata"]);
-        if place.0 == "pushsecrets" || new["metadata"]["deletionTimestamp"].is_string() {
+        let is_tracked = place.0 == "secrets" && state.tracks_fields;
+        if place.0 == "pushsecrets" || is_tracked || new["metadata"]["deletionTimestamp"].is_string() {
             state.history.insert(state.version, (place.clone(), new.clone()));
         }
         let finalizers = new["metadata"]["finalizers"].as_array().is_some_and(|list| !list.is_empty());
@@ -368,7 +370,9 @@ impl Server {
             Method::GET if request.uri().path() == "/api/v1" => success(
                 json!({"resources": [{"name": "configmaps", "kind": "ConfigMap", "namespaced": true}]}),
             ),
-            Method::GET if query.contains_key("resourceVersionMatch") => earlier(&state, &place, &query),
+            Method::GET if query.contains_key("resourceVersionMatch") => {
+                earlier(&state, &place, &query, partly)
+            }
             Method::GET if place.2.is_empty() => list(&state, &place, &query, partly),
             Method::GET => state.objects.get(&place).map_or_else(not_found, |object| {
                 success(if partly { partial(object) } else { object.clone() })
@@ -513,12 +517,13 @@ fn list(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: 
 }
 
 /// A list of one object at an exact resource version.
-fn earlier(state: &State, place: &Place, query: &BTreeMap<String, String>) -> (Answer, usize) {
+fn earlier(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: bool) -> (Answer, usize) {
     assert_eq!(query["resourceVersionMatch"], "Exact");
     let name = query["fieldSelector"].strip_prefix("metadata.name%3D").unwrap();
     let mut states = state.history.range(..=query["resourceVersion"].parse::<u64>().unwrap()).rev();
     match states.find(|(_, (at, _))| at.0 == place.0 && at.1 == place.1 && at.2 == name) {
-        Some((_, (_, object))) => success(json!({"metadata": {}, "items": [partial(object)]})),
+        Some((_, (_, object))) if partly => success(json!({"metadata": {}, "items": [partial(object)]})),
+        Some((_, (_, object))) => success(json!({"metadata": {}, "items": [object]})),
         None => failure(410, "Expired", "the resource version is too old"),
     }
 }

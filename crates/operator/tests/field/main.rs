@@ -24,6 +24,7 @@ mod memory;
 mod notifications;
 mod outage;
 mod parents;
+mod placeholders;
 mod plan;
 mod probes;
 mod push_credentials;

@@ -50,6 +50,8 @@ pub(super) struct Memory {
     pub(super) own: Option<Own>,
     /// The provenance annotation as it was last seen, for a Secret that loses it.
     provenance: Option<Box<str>>,
+    /// Whether the Secret was checked for generated values without a record.
+    pub(super) is_backfilled: bool,
     /// The content hash of the generic target as the API server stored it.
     pub(super) generic_hash: Option<Box<str>>,
     /// The fingerprint of the template sources at the last sync.
@@ -89,11 +91,9 @@ impl Memory {
         }
     }
 
-    /// Whether the provenance annotation had a running interval when it was last seen.
-    pub(super) fn saw_interval(&self) -> bool {
-        let record =
-            self.provenance.as_deref().and_then(|text| serde_json::from_str::<Provenance>(text).ok());
-        record.is_some_and(|record| record.has_interval())
+    /// The provenance annotation as it was last seen.
+    pub(super) fn provenance(&self) -> Option<Provenance> {
+        serde_json::from_str(self.provenance.as_deref()?).ok()
     }
 
     /// `secret` with the annotation that it has lost, as with `kubectl replace`, if it still has the generated values.
@@ -198,6 +198,7 @@ impl Controller {
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
             Box::pin(self.anchor(object)).await?;
+            Box::pin(self.backfill(object)).await?;
             Box::pin(self.end_restore(object)).await?;
             Box::pin(self.suspend_interval(object)).await?;
         }

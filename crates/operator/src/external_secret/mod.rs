@@ -1,6 +1,7 @@
 //! ExternalSecret: from a store's values to a Secret.
 
 mod anchor;
+mod backfill;
 pub(crate) mod controller;
 pub(crate) mod delete;
 mod first_look;

@@ -97,6 +97,38 @@ impl Provenance {
         Self(record)
     }
 
+    /// Puts a record on `secret` for the values in `keys`, which another operator wrote at the last refresh of
+    /// `owner`. It locates none of them. Returns whether it did.
+    pub(super) fn backfill(
+        owner: &ExternalSecret,
+        spec: &Spec,
+        (keys, revocable): (&BTreeSet<String>, &BTreeSet<String>),
+        secret: &mut Secret,
+    ) -> bool {
+        let Some(time) = owner.status.refresh_time else { return false };
+        let data = secret.data.iter().filter(|(key, _)| keys.contains(*key));
+        let data: SecretMap = data.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let refresh = Refresh { time, generated: BTreeMap::new(), kept: Vec::new(), revocable };
+        let Self(mut record) = Self::new(owner, spec, &refresh, (&data, &SecretMap::new()));
+        if never_refreshes(spec) {
+            record.once = data.into_keys().collect();
+        }
+        if record.version != owner.status.synced {
+            (record.version, record.inputs) = (owner.status.synced.clone(), None);
+        }
+        let fits = serde_json::to_string(&record).is_ok_and(|text| text.len() <= MAX_BYTES);
+        if fits {
+            Self(record).annotate(owner, secret);
+        }
+        fits
+    }
+
+    /// Whether it may be from [`Self::backfill`], and ESO may have refreshed the values since. ESO keeps that record.
+    pub(super) fn may_be_outdated(&self, owner: &ExternalSecret) -> bool {
+        self.generated.is_empty()
+            && self.time().map(Timestamp::as_second) < owner.status.refresh_time.map(Timestamp::as_second)
+    }
+
     /// The record of `owner`, or of an earlier ExternalSecret of its name.
     pub(crate) fn of(secret: &Secret, owner: &ExternalSecret) -> Option<Self> {
         Record::of(secret, &owner.key.name).map(Self)
@@ -131,9 +163,7 @@ impl Provenance {
         let mut keys = BTreeSet::new();
         for (_, record) in Self::of_others(secret, owner) {
             keys.extend(record.abandoned(spec, secret));
-            // A template hid the value, so any of the keys may have it.
-            let is_hidden = record.is_generated() && record.generated.is_empty() && !record.is_revocable();
-            if is_hidden && !record.has_spec(spec) && record.is_in(secret) {
+            if record.hides_values() && !record.has_spec(spec) && record.is_in(secret) {
                 keys.extend(record.0.keys);
             }
         }
@@ -154,8 +184,12 @@ impl Provenance {
 
     /// The keys with values that were generated to last under the name of `owner`.
     pub(crate) fn lasting(secret: &Secret, owner: &ExternalSecret) -> BTreeSet<String> {
-        let record = Self::of(secret, owner).filter(|record| !record.rotates);
-        record.map(|record| record.generated_keys(secret, &BTreeSet::new())).unwrap_or_default()
+        let is_filled = |key: &String| secret.data.get(key).is_some_and(|value| !value.expose().is_empty());
+        match Self::of(secret, owner).filter(|record| !record.rotates) {
+            Some(record) if record.hides_values() => record.0.keys.into_iter().filter(is_filled).collect(),
+            Some(record) => record.generated_keys(secret, &BTreeSet::new()),
+            None => BTreeSet::new(),
+        }
     }
 
     /// The keys of `secret` whose values were made once, if `spec` is the first that would refresh them.
@@ -172,6 +206,14 @@ impl Provenance {
             record.0.once.clear();
             record.annotate(owner, secret);
         }
+    }
+
+    /// Ends the protection of whole keys in `secret`, which a spec that needs no record has written.
+    pub(crate) fn release_keys(owner: &ExternalSecret, secret: &mut Secret) {
+        if Self::of(secret, owner).is_some_and(|record| record.hides_values()) {
+            secret.metadata.annotations.get_or_insert_default().remove(&annotation(owner));
+        }
+        Self::end_once(owner, secret);
     }
 
     /// The records of other names, each with its annotation.
@@ -211,7 +253,8 @@ impl Provenance {
             return;
         }
         let earlier = earlier.filter(|earlier| {
-            let ends_once = !earlier.once.is_empty() && self.once.is_empty();
+            let ends_once = !earlier.once.is_empty() && self.once.is_empty()
+                || earlier.hides_values() && !self.is_generated();
             (&earlier.hash, &earlier.uid) == (&self.hash, &self.uid) && !ends_once
         });
         let text = serde_json::to_string(&earlier.unwrap_or(self)).unwrap_or_default();
@@ -286,6 +329,11 @@ impl Provenance {
     /// Whether the spec that wrote it had a generator or rendered random values.
     pub(crate) fn is_generated(&self) -> bool {
         !self.spec.is_empty()
+    }
+
+    /// Whether it has generated values that it does not locate, so that any of its keys may have them.
+    fn hides_values(&self) -> bool {
+        self.is_generated() && self.generated.is_empty() && !self.is_revocable()
     }
 
     /// Whether it names credentials that get revoked.

@@ -1,7 +1,7 @@
 //! Refreshes that already happened. A target can be ahead of the status after a crash, a failed status write or
 //! a restore, and repeating the refresh would replace values that cannot be read again.
 
-use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_resolver::managed;
@@ -142,7 +142,9 @@ impl Controller {
         let is_stopped = |spec: &Spec| {
             !spec.is_periodic() && spec.has_generators() && spec.target.creation != CreationPolicy::None
         };
-        if !object.spec.as_deref().is_ok_and(is_stopped) || !self.remember(object, |it| it.saw_interval()) {
+        if !object.spec.as_deref().is_ok_and(is_stopped)
+            || !self.remember(object, |memory| memory.provenance().is_some_and(|it| it.has_interval()))
+        {
             return Ok(());
         }
         let (api, key) = (&self.shared.api, object.target());
@@ -203,7 +205,11 @@ impl Evidence {
                     && !record.accounts_for(spec, &secret)
                     && !(spec.renders_random && record.is_revocable()))
         };
-        let is_complete = is_current && why != Why::Drifted && record.is_in(&secret) && needs_whole;
+        // If only its labels are gone, a refresh would replace the values that cannot be recovered.
+        let is_stripped =
+            secret.label(MANAGED_LABEL).is_none() && record.is_generated() && !record.locates(spec);
+        let is_complete =
+            is_current && (why != Why::Drifted || is_stripped) && record.is_in(&secret) && needs_whole;
         let completed = starts_interval.then_some(now).or(record.time().filter(|_| is_complete));
         Self {
             completed,

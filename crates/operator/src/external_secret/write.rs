@@ -274,7 +274,7 @@ impl Controller {
                 &mut wanted.secret,
             );
         } else if takes_values {
-            Provenance::end_once(object, &mut wanted.secret);
+            Provenance::release_keys(object, &mut wanted.secret);
         }
         if takes_values {
             unmatched.write(object, &mut wanted.secret);

@@ -41,17 +41,17 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// The origin of the next values of a PushSecret, or `None` if it has no generator. Without an interval, a
-    /// random template counts as one.
+    /// The origin of the next values of a PushSecret, or `None` if it has no generator. A random template counts
+    /// as one if no periodic push replaces its values.
     pub(super) fn of(object: &Json) -> Option<Self> {
         let spec = &object["spec"];
-        (spec["selector"]["generatorRef"].is_object() || renders_random(spec) && !has_interval(spec))
+        (spec["selector"]["generatorRef"].is_object() || renders_random(spec) && writes_once(spec))
             .then(|| Self::new(object))
     }
 
     /// The origin that a PushSecret without one gets if a ConfigMap or Secret of its template is random.
     pub(super) fn if_random(object: &Json) -> Option<Self> {
-        (reads_texts(&object["spec"]) && !has_interval(&object["spec"])).then(|| Self::new(object))
+        (reads_texts(&object["spec"]) && writes_once(&object["spec"])).then(|| Self::new(object))
     }
 
     /// The origin of the next values of a PushSecret whose pushes may each bring new ones.
@@ -142,7 +142,11 @@ impl Origin {
 /// Whether a PushSecret with `spec` may push a generated value that it never replaces by itself. It reads the JSON,
 /// because an object whose spec has become invalid still has its value.
 pub(crate) fn generates_once(spec: &Json) -> bool {
-    may_generate(spec) && (spec["updatePolicy"] == "IfNotExists" || !has_interval(spec))
+    may_generate(spec) && writes_once(spec)
+}
+
+fn writes_once(spec: &Json) -> bool {
+    spec["updatePolicy"] == "IfNotExists" || !has_interval(spec)
 }
 
 fn may_generate(spec: &Json) -> bool {

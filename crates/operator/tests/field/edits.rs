@@ -26,6 +26,7 @@ async fn a_pushed_value_that_was_made_once_starts_to_rotate_only_on_request() {
         (&generating, "refreshInterval", "0s", "1h"),
         (&generating, "updatePolicy", "IfNotExists", "Replace"),
         (&random, "refreshInterval", "0s", "1h"),
+        (&random, "updatePolicy", "IfNotExists", "Replace"),
     ] {
         let test = Pushing::new();
         test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
@@ -270,6 +271,76 @@ async fn a_merge_that_gets_another_target_replaces_a_value_only_with_the_annotat
         );
         adopt(&world).await;
         assert_eq!(shown(world.secret("second")), "k=v");
+        operator.end().await;
+    }
+}
+
+/// Syncs `object`, and leaves its Secret as ESO would have written it.
+async fn synced_by_upstream(object: &Json) -> World {
+    let world = setting();
+    world.api.put(ES, "ns", "es", object.clone());
+    world.start("upstream", |_| {}).await.end().await;
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+        annotations.retain(|key, _| !key.starts_with("coffer.dev/"));
+    });
+    world.api.compact();
+    world
+}
+
+#[tokio::test]
+async fn the_guards_against_edits_cover_a_secret_that_upstream_wrote() {
+    for creation in ["Owner", "Orphan", "CreateOrMerge"] {
+        let target = json!({"creationPolicy": creation});
+        let yearly = with(generated("Password", "p", "8760h"), "target", target.clone());
+        let on_change = with(yearly.clone(), "refreshPolicy", json!("OnChange"));
+        let mut random = reading(target.clone());
+        random["spec"]["target"]["template"] = json!({"data": {"salt": "{{ randAlphaNum 12 }}"}});
+        for (object, edited, expected) in [
+            (once(yearly.clone()), with(yearly.clone(), "refreshInterval", json!("1h")), FAILED),
+            (once(yearly.clone()), on_change.clone(), SYNCED),
+            (once(random.clone()), random, FAILED),
+            (on_change.clone(), with(on_change.clone(), "refreshInterval", json!("1h")), SYNCED),
+            (on_change.clone(), with(yearly.clone(), "refreshInterval", json!("1h")), FAILED),
+            (on_change, reading(target), FAILED),
+            (yearly.clone(), with(yearly, "refreshInterval", json!("9000h")), SYNCED),
+        ] {
+            let world = synced_by_upstream(&object).await;
+            let before = world.secret("es");
+            let operator = world.start("operator", |_| {}).await;
+            world.api.edit(SECRETS, "ns", "es", |secret| secret["metadata"]["labels"] = json!({}));
+            world.pass(seconds(5)).await;
+            assert_eq!(state(&world, "es"), SYNCED, "{object}");
+            edit(&world, &edited).await;
+            assert!(world.secret("es") == before, "{object} {edited}");
+            assert_eq!(state(&world, "es"), expected, "{object} {edited}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_random_value_outlasts_an_edit_that_makes_it_periodic_or_removes_it() {
+    let rendering = |text| reading(json!({"template": {"mergePolicy": "Merge", "data": {"salt": text}}}));
+    let (random, constant) = (rendering("{{ randAlphaNum 12 }}"), rendering("constant"));
+    let on_change = |object: &Json| with(object.clone(), "refreshPolicy", json!("OnChange"));
+    for (object, edited) in [
+        (on_change(&random), random.clone()),
+        (on_change(&random), on_change(&constant)),
+        (once(random.clone()), once(constant.clone())),
+    ] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", object);
+        let operator = world.start("operator", |_| {}).await;
+        let salt = || world.secret("es").unwrap()["salt"].clone();
+        let before = salt();
+        edit(&world, &edited).await;
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("edited").into());
+        world.pass(seconds(5)).await;
+        assert!(salt() == before, "{edited}");
+        assert!(message(&world, "es").contains("would be replaced"), "{edited}");
+        adopt(&world).await;
+        assert!(salt() != before, "{edited}");
         operator.end().await;
     }
 }

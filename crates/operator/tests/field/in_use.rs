@@ -418,7 +418,7 @@ async fn a_password_survives_a_rename_and_the_loss_of_its_annotations() {
 }
 
 #[tokio::test]
-async fn a_refresh_with_equal_values_adds_no_record() {
+async fn a_secret_without_a_record_gets_one_and_equal_values_cause_no_other_write() {
     let (world, _) = setting();
     world.api.put("fakes", "ns", "f", json!({"spec": {"data": {"k": "v"}}}));
     world.api.put(ES, "ns", "es", generated("Fake", "f", "1m"));
@@ -429,10 +429,11 @@ async fn a_refresh_with_equal_values_adds_no_record() {
             .unwrap()
             .retain(|key, _| !key.starts_with("coffer.dev/"));
     });
-    let before = world.api.get(SECRETS, "ns", "es");
     let operator = world.start("operator", |_| {}).await;
+    let before = world.api.get(SECRETS, "ns", "es").unwrap();
+    assert!(before["metadata"]["annotations"].to_string().contains("coffer.dev/provenance-"));
     world.pass(seconds(200)).await;
-    assert_eq!(world.api.get(SECRETS, "ns", "es"), before);
+    assert_eq!(world.api.get(SECRETS, "ns", "es"), Some(before));
     operator.end().await;
 }
 

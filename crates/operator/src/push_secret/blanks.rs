@@ -5,8 +5,29 @@ use coffer_providers::contract::Found;
 
 use super::entries::Write;
 use super::ownership::{Rules, Step};
-use super::remote::Remote;
+use super::remote::{Remote, RemoteError};
 use crate::object::ADOPT;
+
+/// Why a write would or may erase the value of the entry `id`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Erasure {
+    #[error("the source has no data, so {id} keeps its value")]
+    NoData { id: String },
+    #[error("the new value is empty, so {id} keeps its value; to erase it, set {ADOPT}: \"true\"")]
+    EmptyValue { id: String },
+    #[error(
+        "the new value of its key {key} is empty, so {id} keeps its value; to erase it, set {ADOPT}: \"true\""
+    )]
+    EmptyKey { id: String, key: String },
+    #[error("{error}; {id} may have a value for an empty key; to push it anyway, set {ADOPT}: \"true\"")]
+    Unread { id: String, error: RemoteError },
+}
+
+impl From<Erasure> for String {
+    fn from(error: Erasure) -> Self {
+        error.to_string()
+    }
+}
 
 /// Whether `write` is a whole Secret without keys, or has an empty value for which `rules` have no permission.
 pub(super) fn may_erase(write: &Write<'_>, rules: Rules) -> bool {
@@ -14,37 +35,31 @@ pub(super) fn may_erase(write: &Write<'_>, rules: Rules) -> bool {
         || !rules.adopt && empty_keys(write).next().is_some()
 }
 
-/// Why `step` must not be taken where the store has `found`, if it would empty a value. The error is a failed read.
-pub(super) async fn obstacle(
+/// Fails if `step` may empty a value where the store has `found`.
+pub(super) async fn check(
     remote: &Remote,
     write: &Write<'_>,
     (rules, step, found): (Rules, Step, Found),
-) -> Result<Option<String>, String> {
+) -> Result<(), Erasure> {
     // A store that does not compare would also report a value that was always empty as another.
     let is_proven = remote.compares() || write.data.is_empty();
     let may_differ = matches!(found, Found::Marked { equal: false } | Found::Unknown)
         || found == Found::Foreign && is_proven;
     if !(may_erase(write, rules) && may_differ && matches!(step, Step::Write(_))) {
-        return Ok(None);
+        return Ok(());
     }
     let id = write.entry.id();
-    let cause = if write.data.is_empty() {
-        return Ok(Some(format!("the source has no data, so {id} keeps its value")));
-    } else if !write.entry.route.secret_key.is_empty() {
-        "the new value is empty".to_owned()
-    } else {
-        let stored = remote.members(&write.entry).await.map_err(|error| {
-            format!(
-                "{error}; {id} may have a value for an empty key; to push it anyway, set {ADOPT}: \"true\""
-            )
-        })?;
-        // The kubernetes provider returns the members of a property as JSON.
-        let is_filled =
-            |key: &&String| stored.get(*key).is_some_and(|it| !matches!(it.expose(), b"" | b"\"\""));
-        let Some(key) = empty_keys(write).find(is_filled) else { return Ok(None) };
-        format!("the new value of its key {key} is empty")
-    };
-    Ok(Some(format!("{cause}, so {id} keeps its value; to erase it, set {ADOPT}: \"true\"")))
+    if write.data.is_empty() {
+        return Err(Erasure::NoData { id });
+    }
+    if !write.entry.route.secret_key.is_empty() {
+        return Err(Erasure::EmptyValue { id });
+    }
+    let stored =
+        remote.members(&write.entry).await.map_err(|error| Erasure::Unread { id: id.clone(), error })?;
+    // The kubernetes provider returns the members of a property as JSON.
+    let is_filled = |key: &&String| stored.get(*key).is_some_and(|it| !matches!(it.expose(), b"" | b"\"\""));
+    empty_keys(write).find(is_filled).map_or(Ok(()), |key| Err(Erasure::EmptyKey { id, key: key.clone() }))
 }
 
 fn empty_keys<'a>(write: &'a Write<'_>) -> impl Iterator<Item = &'a String> {

@@ -213,7 +213,7 @@ impl Attempt<'_> {
                             errors.clear();
                             break;
                         }
-                        Err(error) => errors.push(error),
+                        Err(error) => errors.push(error.to_string()),
                     }
                 }
                 summary(errors)?;

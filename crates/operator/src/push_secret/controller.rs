@@ -26,7 +26,7 @@ use super::ledger::Location;
 use super::locks::{Claims, Locks};
 use super::orphaning::{Cascade, Deletions};
 use super::ownership::Standing;
-use super::remote::STOPPING;
+use super::remote::RemoteError;
 use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
@@ -504,7 +504,7 @@ impl Controller {
         work: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
         let finished = shutdown::within(CALL_GRACE, &*self.shared.clock, stop, work).await;
-        finished.unwrap_or_else(|| Err(STOPPING.to_owned()))
+        finished.unwrap_or_else(|| Err(RemoteError::Stopping.into()))
     }
 
     async fn fail(&self, attempt: &mut Attempt<'_>, message: &str) -> Result<Outcome, ApiError> {

@@ -40,6 +40,20 @@ pub(super) struct Origin {
     once: bool,
 }
 
+/// A rotation would replace the value at this address.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} was generated once, and every push would now replace it; undo the edit, or start the rotation with a new \
+     force-sync annotation"
+)]
+pub(super) struct GeneratedOnce(String);
+
+impl From<GeneratedOnce> for String {
+    fn from(error: GeneratedOnce) -> Self {
+        error.to_string()
+    }
+}
+
 impl Origin {
     /// The origin of the next values of a PushSecret, or `None` if it has no generator. A random template counts
     /// as one if no periodic push replaces its values.
@@ -65,20 +79,15 @@ impl Origin {
         &self,
         records: impl Iterator<Item = &'a Record>,
         is_revocable: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), GeneratedOnce> {
         let lasts = |record: &&Record| {
             !record.stale
                 && Standing::Legacy <= record.standing
                 && record.origin.as_ref().is_some_and(|origin| origin.once)
                 && !(is_revocable && self.has_recipe_of(record))
         };
-        records.filter(lasts).find(|record| !self.replaces(record)).map_or(Ok(()), |record| {
-            Err(format!(
-                "{} was generated once, and every push would now replace it; undo the edit, or start the rotation \
-                 with a new force-sync annotation",
-                record.describe()
-            ))
-        })
+        let kept = records.filter(lasts).find(|record| !self.replaces(record));
+        kept.map_or(Ok(()), |record| Err(GeneratedOnce(record.describe())))
     }
 
     fn new(object: &Json) -> Self {

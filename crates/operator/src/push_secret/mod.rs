@@ -35,7 +35,7 @@ use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use self::generated::Origin;
+use self::generated::{GeneratedOnce, Origin};
 use self::ledger::{Ledger, Location, Record};
 use self::ownership::{Rules, Standing};
 use crate::object::{ADOPT, Meta, is_from_backup};
@@ -120,7 +120,7 @@ impl PushSecret {
     }
 
     /// See [`Origin::check_rotation`].
-    fn check_rotation(&self, is_revocable: bool) -> Result<(), String> {
+    fn check_rotation(&self, is_revocable: bool) -> Result<(), GeneratedOnce> {
         self.rotation.as_ref().map_or(Ok(()), |it| it.check_rotation(self.ledger.records(), is_revocable))
     }
 

@@ -195,7 +195,7 @@ impl Rehearsal<'_> {
     ) {
         let view = self.survey.view;
         let mut record = Record::new(&remote.id, &write.entry, None, Standing::Created);
-        let location = match valid.and(remote.locate(&write.entry).await) {
+        let location = match valid.and(remote.locate(&write.entry).await.map_err(String::from)) {
             Ok(location) => location,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
@@ -234,10 +234,12 @@ impl Rehearsal<'_> {
         self.outlook.add(rules, (&location, &write.entry), self.survey.ledger.best(&location), found, "");
         let step = rules.after_reading(prior, found);
         if self.survey.object.origin.is_none() {
-            match blanks::obstacle(remote, write, (rules, step, found)).await {
-                Ok(None) => {}
-                Ok(Some(detail)) => return self.add(Action::Blocked, &record, &detail),
-                Err(error) => return self.add(Action::Unknown, &record, &error),
+            match blanks::check(remote, write, (rules, step, found)).await {
+                Ok(()) => {}
+                Err(error @ blanks::Erasure::Unread { .. }) => {
+                    return self.add(Action::Unknown, &record, &error);
+                }
+                Err(erasure) => return self.add(Action::Blocked, &record, &erasure),
             }
         }
         let is_equal = matches!(found, Found::Equal | Found::Marked { equal: true });
@@ -327,9 +329,9 @@ impl Rehearsal<'_> {
         }
     }
 
-    fn add(&mut self, action: Action, record: &Record, detail: &str) {
+    fn add(&mut self, action: Action, record: &Record, detail: &(impl ToString + ?Sized)) {
         let address = record.location.as_ref().map(|at| at.address.clone());
-        let (store, entry, detail) = (record.store.clone(), record.entry.id(), detail.to_owned());
+        let (store, entry, detail) = (record.store.clone(), record.entry.id(), detail.to_string());
         self.effects.push(Effect { action, store, entry, address, detail });
     }
 

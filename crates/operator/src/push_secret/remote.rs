@@ -21,12 +21,34 @@ use super::seed::Seed;
 use crate::object::Meta;
 use crate::view::View;
 
-pub(super) const STOPPING: &str = "the operator is shutting down";
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
 /// wait for a timeout ahead of the other stores.
 const OUTAGE_CALLS: u32 = 5;
 /// A longer version or identity of a remote secret is not recorded.
 const VERSION_BYTES: usize = 128;
+
+/// Why a call to a store has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum RemoteError {
+    #[error("the operator is shutting down")]
+    Stopping,
+    #[error("not tried, because the last {OUTAGE_CALLS} calls to the store failed")]
+    Outage,
+    #[error("the store reads at another address than it writes to")]
+    NoReader,
+    #[error("could not verify if secret exists in store: {0}")]
+    Inspect(ProviderError),
+    #[error("could not read the value: {0}")]
+    Read(ProviderError),
+    #[error(transparent)]
+    Provider(#[from] ProviderError),
+}
+
+impl From<RemoteError> for String {
+    fn from(error: RemoteError) -> Self {
+        error.to_string()
+    }
+}
 
 /// At shutdown a read is abandoned, a write in flight continues, and no call starts.
 pub(super) struct Remote {
@@ -78,25 +100,33 @@ impl Remote {
         })
     }
 
-    pub(super) async fn locate(&self, entry: &Entry) -> Result<Location, String> {
+    pub(super) async fn locate(&self, entry: &Entry) -> Result<Location, RemoteError> {
         self.check()?;
         let address = until(&self.stop, self.writer.address_of(&destination(entry))).await?;
         // Most writers resolve an address without a request, so success does not show that the store is up.
-        address.or_else(|error| self.count(Err(error))).map(|address| self.qualify(address))
+        Ok(self.qualify(address.or_else(|error| self.count(Err(error)))?))
     }
 
-    pub(super) async fn inspect(&self, source: &SourceSecret, write: &Write<'_>) -> Result<Found, String> {
+    pub(super) async fn inspect(
+        &self,
+        source: &SourceSecret,
+        write: &Write<'_>,
+    ) -> Result<Found, RemoteError> {
         self.check()?;
         let (secret, to) = (write.secret(source), destination(&write.entry));
         let found = until(&self.stop, self.writer.inspect(&push(&secret, &to))).await?;
-        self.count(found).map_err(|error| format!("could not verify if secret exists in store: {error}"))
+        self.count(found).map_err(RemoteError::Inspect)
     }
 
-    pub(super) async fn deliver(&self, source: &SourceSecret, write: &Write<'_>) -> Result<Location, String> {
+    pub(super) async fn deliver(
+        &self,
+        source: &SourceSecret,
+        write: &Write<'_>,
+    ) -> Result<Location, RemoteError> {
         self.check()?;
         let (secret, to) = (write.secret(source), destination(&write.entry));
-        let receipt = self.count(self.writer.deliver(&push(&secret, &to)).await);
-        receipt.map(|receipt| self.qualify(receipt.address)).map_err(|error| self.write_failed(write, &error))
+        let receipt = self.count(self.writer.deliver(&push(&secret, &to)).await)?;
+        Ok(self.qualify(receipt.address))
     }
 
     /// Whether the store returns its values, so that a foreign one has to be taken for a different one.
@@ -110,7 +140,7 @@ impl Remote {
     }
 
     /// A reader that looks where `entry` is written. The store's own knows no metadata, which can lead a write elsewhere.
-    async fn reader(&self, entry: &Entry) -> Result<Option<Arc<dyn SecretsClient>>, String> {
+    async fn reader(&self, entry: &Entry) -> Result<Option<Arc<dyn SecretsClient>>, RemoteError> {
         let is_plain = entry.metadata.is_none()
             || self.locate(entry).await? == self.locate(&entry.with_metadata(None)).await?;
         Ok(if is_plain { Some(self.reader.clone()) } else { self.writer.reader_at(&destination(entry)) })
@@ -127,56 +157,49 @@ impl Remote {
 
     /// The keys that the store keeps of the Secret that `entry` has pushed whole. The value exists, so even "not
     /// found" leaves them unknown.
-    pub(super) async fn members(&self, entry: &Entry) -> Result<SecretMap, String> {
+    pub(super) async fn members(&self, entry: &Entry) -> Result<SecretMap, RemoteError> {
         if !self.writer.stores_keys() {
             return Ok(SecretMap::new());
         }
-        let reader =
-            self.reader(entry).await?.ok_or("the store reads at another address than it writes to")?;
+        let reader = self.reader(entry).await?.ok_or(RemoteError::NoReader)?;
         let remote = reference(entry, String::new());
-        self.read(reader.get_secret_map(&remote))
-            .await?
-            .map_err(|error| format!("could not read the value: {error}"))
+        self.read(reader.get_secret_map(&remote)).await?.map_err(RemoteError::Read)
     }
 
     /// The inner error is lasting, like that of a version that was disabled.
     async fn read<T>(
         &self,
         call: impl Future<Output = Result<T, ProviderError>>,
-    ) -> Result<Result<T, ProviderError>, String> {
+    ) -> Result<Result<T, ProviderError>, RemoteError> {
         self.check()?;
         match until(&self.stop, call).await? {
             Err(error) if !matches!(error, ProviderError::Retryable(_)) => Ok(Err(error)),
-            result => {
-                self.count(result).map(Ok).map_err(|error| format!("could not read the value: {error}"))
-            }
+            result => self.count(result).map(Ok).map_err(RemoteError::Read),
         }
     }
 
     /// The identity of the remote secret of `entry`, if it exists and has one.
-    pub(super) async fn identity(&self, entry: &Entry) -> Result<Option<String>, String> {
+    pub(super) async fn identity(&self, entry: &Entry) -> Result<Option<String>, RemoteError> {
         self.check()?;
         let identity = until(&self.stop, self.writer.identity(&destination(entry))).await?;
-        identity
-            .map(|identity| identity.filter(|it| it.len() <= VERSION_BYTES))
-            .or_else(|error| self.count(Err(error)))
+        Ok(identity.or_else(|error| self.count(Err(error)))?.filter(|it| it.len() <= VERSION_BYTES))
     }
 
     /// Whether someone has deleted the remote secret of `record`, and created another of its name.
-    pub(super) async fn is_recreated(&self, record: &Record) -> Result<bool, String> {
+    pub(super) async fn is_recreated(&self, record: &Record) -> Result<bool, RemoteError> {
         let Some(written) = &record.identity else { return Ok(false) };
         Ok(self.identity(&record.entry).await?.is_some_and(|now| now != *written))
     }
 
     /// Compares the value of `entry` with the one in the `written` version.
-    pub(super) async fn compare(&self, entry: &Entry, written: &str) -> Result<Seed, String> {
+    pub(super) async fn compare(&self, entry: &Entry, written: &str) -> Result<Seed, RemoteError> {
         let (true, Some(reader)) = (self.has_versions(), self.reader(entry).await?) else {
             return Ok(Seed::Unknown);
         };
         let read = async |version: String| {
             let remote = reference(entry, version);
             let document = self.read(reader.fetch(&remote.remote)).await?;
-            Ok::<_, String>(document.map(|it| (it.version.clone(), reader.value(&it, &remote).ok())))
+            Ok::<_, RemoteError>(document.map(|it| (it.version.clone(), reader.value(&it, &remote).ok())))
         };
         let value = match read(String::new()).await? {
             Err(ProviderError::NotFound) => return Ok(Seed::Ours),
@@ -191,12 +214,12 @@ impl Remote {
         })
     }
 
-    pub(super) fn write_failed(&self, write: &Write<'_>, error: &str) -> String {
+    pub(super) fn write_failed(&self, write: &Write<'_>, error: &RemoteError) -> String {
         let key = &write.entry.route.secret_key;
         format!("could not write remote ref {key} to target secretstore {}: {error}", self.name)
     }
 
-    pub(super) async fn retract(&self, proof: &Proof) -> Result<Option<Leftover>, String> {
+    pub(super) async fn retract(&self, proof: &Proof) -> Result<Option<Leftover>, RemoteError> {
         self.check()?;
         let mut address = proof.location().address.clone();
         if address.backend == self.identity {
@@ -204,7 +227,7 @@ impl Remote {
         }
         let mut receipt = Receipt::new(address, destination(proof.entry()));
         receipt.moved = proof.is_moved();
-        self.count(self.writer.retract(&receipt).await)
+        Ok(self.count(self.writer.retract(&receipt).await)?)
     }
 
     /// Equal for all stores that may lead to the remote secret at `location`.
@@ -222,23 +245,23 @@ impl Remote {
     }
 
     /// Fails if no further call may start.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), RemoteError> {
         if self.stop.is_cancelled() {
-            Err(STOPPING.to_owned())
+            Err(RemoteError::Stopping)
         } else if OUTAGE_CALLS <= self.failures.load(Ordering::Relaxed) {
-            Err(format!("not tried, because the last {OUTAGE_CALLS} calls to the store failed"))
+            Err(RemoteError::Outage)
         } else {
             Ok(())
         }
     }
 
-    fn count<T>(&self, result: Result<T, ProviderError>) -> Result<T, String> {
+    fn count<T>(&self, result: Result<T, ProviderError>) -> Result<T, ProviderError> {
         if matches!(result, Err(ProviderError::Retryable(_))) {
             self.failures.fetch_add(1, Ordering::Relaxed);
         } else {
             self.failures.store(0, Ordering::Relaxed);
         }
-        result.map_err(|error| error.to_string())
+        result
     }
 
     fn qualify(&self, mut address: Address) -> Location {
@@ -249,10 +272,10 @@ impl Remote {
     }
 }
 
-async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, String> {
+async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, RemoteError> {
     tokio::select! {
         biased;
-        () = stop.cancelled() => Err(STOPPING.to_owned()),
+        () = stop.cancelled() => Err(RemoteError::Stopping),
         result = read => Ok(result),
     }
 }

@@ -270,7 +270,7 @@ impl<'a> Review<'a> {
         let none = SourceSecret::default();
         match found {
             Some(found) => Ok(found),
-            None => remote.inspect(&none, &Write::new(&record.entry, &none.data)?).await,
+            None => Ok(remote.inspect(&none, &Write::new(&record.entry, &none.data)?).await?),
         }
     }
 }

@@ -8,7 +8,7 @@ use coffer_providers::contract::{Found, SourceSecret};
 use super::entries::Write;
 use super::ledger::{Input, Key, Location, Record};
 use super::ownership::{Reason, Standing, differs};
-use super::remote::Remote;
+use super::remote::{Remote, RemoteError};
 use super::survey::Survey;
 use crate::view::View;
 
@@ -41,7 +41,7 @@ pub(super) async fn claim(
     remote: &Remote,
     (source, write): (&SourceSecret, &Write<'_>),
     location: &Location,
-) -> Result<Option<Record>, String> {
+) -> Result<Option<Record>, RemoteError> {
     let Some(mut record) = survey.ledger.best(location).cloned() else { return Ok(None) };
     let is_gone = record.identity.is_some() && remote.identity(&record.entry).await? != record.identity;
     let is_doubtful = record.is_restored() && !survey.object.seeds() && !survey.object.adopts();
@@ -74,7 +74,7 @@ pub(super) async fn standing(
     }
 }
 
-pub(super) type Seeds = BTreeMap<Key, Result<Seed, String>>;
+pub(super) type Seeds = BTreeMap<Key, Result<Seed, RemoteError>>;
 
 /// Compares all of `stale` before any is deleted, because deleting a property changes the version of the others.
 pub(super) async fn compare(survey: &mut Survey<'_>, stale: &[Record]) -> Seeds {

@@ -160,7 +160,7 @@ impl<'a> Survey<'a> {
 
     /// Where `store` leads the entry of `record` now.
     pub(super) async fn locate(&mut self, store: &str, record: &Record) -> Result<Location, String> {
-        self.open(store).await?.locate(&record.entry).await
+        Ok(self.open(store).await?.locate(&record.entry).await?)
     }
 
     /// The stores that were edited and now lead elsewhere. After a complete push, one record of each is enough, and

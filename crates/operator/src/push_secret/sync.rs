@@ -21,7 +21,7 @@ use super::journal::Journal;
 use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step, differs};
-use super::remote::{Remote, STOPPING};
+use super::remote::{Remote, RemoteError};
 use super::survey::Survey;
 use super::{
     PUSH_SECRETS, PushSecret, blanks, blocked, conflict, draws, guards, interval, seed, source, undo,
@@ -149,7 +149,7 @@ impl<'a> Attempt<'a> {
             return summary(unresolved).map(|()| Finished::Skipped);
         }
         if self.survey.stop.is_cancelled() {
-            return Err(STOPPING.to_owned());
+            return Err(RemoteError::Stopping.into());
         }
         let mut secrets = match source::read(shared, meta, &spec.selector, &mut self.run).await {
             Ok(source::Found::Secrets(secrets, versions)) => {
@@ -470,7 +470,7 @@ impl<'a> Attempt<'a> {
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
-                blanks::obstacle(remote, write, (rules, step, found)).await?.map_or(Ok(step), Err)?
+                blanks::check(remote, write, (rules, step, found)).await.map(|()| step)?
             }
         };
         remote.check().map_err(|error| remote.write_failed(write, &error))?;
@@ -513,7 +513,7 @@ impl<'a> Attempt<'a> {
         }
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
-        let location = Some(delivered?);
+        let location = Some(delivered.map_err(|error| remote.write_failed(write, &error))?);
         // Without an identity, the receipt would cover any later secret of this name.
         let identity = remote.identity(&write.entry).await.unwrap_or_else(|_| record.identity.clone());
         let receipt = Record { location, standing, input: Some(input), version, identity, ..record };

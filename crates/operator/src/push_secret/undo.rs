@@ -10,7 +10,7 @@ use coffer_types::time::Timestamp;
 
 use super::entries::Write;
 use super::ledger::{Location, Record};
-use super::remote::Remote;
+use super::remote::{Remote, RemoteError};
 use super::seed::Seed;
 use super::survey::Survey;
 use super::{PushSecret, conflict};
@@ -39,7 +39,7 @@ pub(super) async fn resume(
     remote: &Remote,
     (source, write): (&SourceSecret, &Write<'_>),
     location: &Location,
-) -> Result<(), String> {
+) -> Result<(), RemoteError> {
     let Some((left, record)) = survey.ledger.shelf.0.get(location).cloned() else { return Ok(()) };
     let is_needed = survey.ledger.best(location).is_none_or(|known| known.standing < record.standing);
     if is_needed
@@ -59,7 +59,7 @@ async fn is_ours(
     remote: &Remote,
     (source, write): (&SourceSecret, &Write<'_>),
     record: &Record,
-) -> Result<bool, String> {
+) -> Result<bool, RemoteError> {
     let found = remote.inspect(source, write).await?;
     if matches!(found, Found::Absent | Found::Equal | Found::Marked { equal: true }) {
         return Ok(true);

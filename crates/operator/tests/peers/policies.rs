@@ -3,7 +3,9 @@
 use coffer_runtime::api::{CONFIG_MAPS, SECRETS};
 use serde_json::{Value as Json, json};
 
-use crate::world::{CLUSTER_STORES, EXTERNAL_SECRETS, STORES, SYNCED, World, condition, external_secret};
+use crate::world::{
+    CLUSTER_STORES, EXTERNAL_SECRETS, STORES, SYNCED, World, condition, decoded, external_secret,
+};
 
 fn with_target(mut object: Json, target: Json) -> Json {
     object["spec"]["target"] = target;
@@ -338,5 +340,28 @@ async fn defaults_in_a_generic_target_are_no_drift_and_its_errors_hold_no_value(
     world.until("the watch event", async || (2.0 <= world.reconciled("good")).then_some(())).await;
     let requests = world.operator().requests.take();
     assert!(requests.iter().all(|request| !request.starts_with("PUT")), "{requests:?}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wiped_random_value_returns_from_the_history_of_its_secret() {
+    let mut world = World::new("placeholder").await;
+    world.start(|_| {});
+    world.fake("store", &[("k", "v")]).await;
+    let placeholder = json!({"data": {"password": ""}});
+    world.create(&SECRETS, "es", placeholder.clone()).await;
+    let target =
+        json!({"creationPolicy": "Merge", "template": {"data": {"password": "{{ randAlphaNum 16 }}"}}});
+    let object = with_target(external_secret("store", "0s", &[("k", "k")]), target);
+    world.create(&EXTERNAL_SECRETS, "es", object).await;
+    world.ready("es", SYNCED).await;
+    let password = decoded(&world.get(&SECRETS, "es").await.unwrap()).remove("password").unwrap();
+    assert_eq!(password.len(), 16);
+    let replacement = json!({"metadata": {"labels": null, "annotations": null}, "data": null});
+    for wipe in [placeholder, replacement] {
+        world.patch(&SECRETS, "es", wipe).await;
+        world.secret("es", &[("password", &password)]).await;
+        world.ready("es", SYNCED).await;
+    }
     world.stop().await;
 }

@@ -79,11 +79,8 @@ impl Pod {
                 .filter_map(move |it| Some((string(&it["name"]).to_owned(), run(it, is_init)?)))
         });
         let containers: Vec<(String, Run)> = containers.collect();
-        let started = |container: &str| match containers.iter().find(|(name, _)| name == container) {
-            Some((_, Run::Running(at))) => Some(*at),
-            _ => None,
-        };
-        let uses = uses::of_kinds(&object.spec, inputs, started);
+        let run = |container: &str| containers.iter().find(|(name, _)| name == container).map(|it| it.1);
+        let uses = uses::of_kinds(&object.spec, inputs, run);
         let finished = matches!(string(&status["phase"]), "Succeeded" | "Failed");
         let terminating = !metadata.deletion_timestamp.is_null();
         Self {
@@ -113,6 +110,14 @@ impl Pod {
     /// The state of a container, if the node has reported it.
     pub(crate) fn run(&self, container: &str) -> Option<Run> {
         self.containers.iter().find(|(name, _)| name == container).map(|(_, run)| *run)
+    }
+
+    /// The latest start among its running containers.
+    pub(crate) fn running_since(&self) -> Option<i64> {
+        self.containers
+            .iter()
+            .filter_map(|(_, run)| if let Run::Running(at) = run { Some(*at) } else { None })
+            .max()
     }
 
     /// Its uses of one input. A volume that is mounted only through subPaths is represented by those.

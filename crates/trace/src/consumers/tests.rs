@@ -175,6 +175,17 @@ fn a_restarted_container_does_not_hide_an_older_reader_of_the_same_file() {
 }
 
 #[test]
+fn an_init_container_counts_beside_a_container_that_mounts_the_same_volume() {
+    let mut pod = pod("file", 100, 101);
+    pod["spec"]["initContainers"] =
+        json!([{"name": "copy", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
+    let ended = json!({"terminated": {"exitCode": 0, "startedAt": time(100)}});
+    pod["status"]["initContainerStatuses"] = json!([{"name": "copy", "state": ended}]);
+    let pod = Pod::new(&serde_json::from_value(pod).unwrap(), &[InputKind::Secret]);
+    assert_eq!(Vec::from_iter(pod.uses.iter().map(|it| it.container.as_str())), ["c", "copy"]);
+}
+
+#[test]
 fn automatic_restarts_ignore_old_writes_that_may_have_changed_only_a_label() {
     let change = |versions: &[(i64, &str)]| {
         let versions = Vec::from_iter(versions.iter().map(|(at, a)| version(*at, json!({"a": a}))));

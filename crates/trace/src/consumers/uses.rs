@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde_json::Value as Json;
 
+use super::pod::Run;
 use crate::cluster::object::{filled, items, members, string};
 use crate::{Input, InputKind, csi};
 
@@ -49,7 +50,7 @@ pub(crate) struct Use {
     pub(crate) secret: String,
     pub(crate) from: InputKind,
     pub(crate) kind: UseKind,
-    /// For a volume, the longest-running container that mounts all of it.
+    /// For a volume, the longest-running container that mounts all of it, or the first such init container.
     pub(crate) container: String,
     pub(crate) volume: String,
     pub(crate) mount_path: String,
@@ -214,23 +215,25 @@ pub(crate) fn of(spec: &Json) -> Vec<Use> {
     of_kinds(spec, &[InputKind::Secret], |_| None)
 }
 
-/// Every use of these kinds in a pod. `started` returns the start time of a container that is running.
-pub(crate) fn of_kinds(spec: &Json, kinds: &[InputKind], started: impl Fn(&str) -> Option<i64>) -> Vec<Use> {
+/// Every use of these kinds in a pod. `run` returns the state of a container.
+pub(crate) fn of_kinds(spec: &Json, kinds: &[InputKind], run: impl Fn(&str) -> Option<Run>) -> Vec<Use> {
     let mut uses = Vec::new();
-    kinds.iter().for_each(|from| add(spec, &Use { from: *from, ..Use::default() }, &started, &mut uses));
+    kinds.iter().for_each(|from| add(spec, &Use { from: *from, ..Use::default() }, &run, &mut uses));
     uses.shrink_to_fit();
     uses
 }
 
-fn add(spec: &Json, base: &Use, started: impl Fn(&str) -> Option<i64>, uses: &mut Vec<Use>) {
+fn add(spec: &Json, base: &Use, run: impl Fn(&str) -> Option<Run>, uses: &mut Vec<Use>) {
     let lists = ["containers", "initContainers", "ephemeralContainers"];
-    let mut containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
+    let containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
     for container in &containers {
         let base = Use { container: string(&container["name"]).to_owned(), ..base.clone() };
         split(&base, &variables(container), uses);
     }
     // Of the programs that read a file only once, the oldest has the oldest value.
-    containers.sort_by_key(|container| started(string(&container["name"])).unwrap_or(i64::MAX));
+    let mut containers = Vec::from_iter(containers.into_iter().map(|it| (it, run(string(&it["name"])))));
+    containers
+        .sort_by_key(|(_, run)| if let Some(Run::Running(started)) = run { *started } else { i64::MAX });
     for volume in items(&spec["volumes"]) {
         volume_uses(base, volume, &containers, uses);
     }
@@ -295,7 +298,7 @@ fn files(volume: &Json) -> Vec<Part> {
     parts
 }
 
-fn volume_uses(base: &Use, volume: &Json, containers: &[&Json], uses: &mut Vec<Use>) {
+fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], uses: &mut Vec<Use>) {
     let base = Use { kind: UseKind::File, volume: string(&volume["name"]).to_owned(), ..base.clone() };
     let drivers =
         members(volume).flat_map(|(_, source)| [&source["secretRef"], &source["nodePublishSecretRef"]]);
@@ -304,7 +307,9 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[&Json], uses: &mut Vec<U
         split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
     }
     let (parts, mut whole) = (files(volume), None);
-    for container in containers {
+    // An init container may have passed on the files that the others see updated.
+    let mut initialized = None;
+    for (container, run) in containers {
         for mount in items(&container["volumeMounts"]).iter().filter(|mount| mount["name"] == volume["name"])
         {
             let expression = filled(&mount["subPathExpr"]);
@@ -316,11 +321,15 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[&Json], uses: &mut Vec<U
                 ..base.clone()
             };
             if mounted.sub_path.is_empty() {
-                whole.get_or_insert(mounted);
+                let first =
+                    if matches!(run, Some(Run::Initialized(_))) { &mut initialized } else { &mut whole };
+                first.get_or_insert(mounted);
             } else {
                 split(&Use { kind: UseKind::SubPath, ..mounted }, &parts, uses);
             }
         }
     }
-    split(&whole.unwrap_or(base), &parts, uses);
+    for usage in [whole.or(initialized.is_none().then_some(base)), initialized].iter().flatten() {
+        split(usage, &parts, uses);
+    }
 }

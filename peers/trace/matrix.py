@@ -169,7 +169,7 @@ def change() -> None:
 
 def finish_rotation() -> None:
     stale = {f"Deployment/{name}" for (name, _), real in truth().items() if real == "stale"}
-    code, report = coffer("restart", "secret", *CHANGES, "--verify")
+    code, report = coffer("restart", "secret", *CHANGES, "--verify", "--probation=0s")
     assert (code, {it["name"] for it in report["workloads"] if it["action"] == "restarted"}) == (0, stale), report
     code, report = coffer("trace", "secret", *(name.split("/")[1] for name in stale), "--wait")
     assert code == 0, report

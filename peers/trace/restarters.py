@@ -56,7 +56,7 @@ def install_crds() -> None:
 @contextmanager
 def coffer(*flags: str) -> Iterator[Restarter]:
     """Restarts for ConfigMaps too, and with short pauses."""
-    pace = ["--restart-delay=1s", "--restart-interval=0s", "--restart-cooldown=0s"]
+    pace = ["--restart-delay=1s", "--restart-interval=0s", "--restart-cooldown=0s", "--restart-probation=0s"]
     with operator("--enable-restarts", "--restart-config-maps", *pace, *flags) as it:
         yield it
 

@@ -98,10 +98,11 @@ restarts:
   evict: false
   # The workloads of one change that roll at once; 0 for all.
   maxParallel: 1
-  # These default to 10s, 5s and 1m.
+  # These default to 10s, 5s, 1m and 30s.
   delay: ""
   interval: ""
   cooldown: ""
+  probation: ""
   # Label selectors, such as team=shop, for namespaces and for Secrets and ConfigMaps.
   namespaceSelector: ""
   resourceSelector: ""

@@ -39,6 +39,10 @@ pub(crate) struct Restart {
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub(crate) max_parallel: usize,
 
+    /// Time for which the first new pod of each workload has to run
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration)]
+    pub(crate) probation: Duration,
+
     /// Also wait until the last workload is available
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) wait: bool,
@@ -108,6 +112,10 @@ pub(crate) struct RestartFlags {
     /// Workloads of one change that may roll at once; 0 for all
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub(crate) restart_max_parallel: usize,
+
+    /// Time for which the first new pod of each workload has to run
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration)]
+    pub(crate) restart_probation: Duration,
 
     /// Restart only in the namespaces with these labels
     #[arg(long, value_name = "SELECTOR", value_parser = LabelSelector::parse)]

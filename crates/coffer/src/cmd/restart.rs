@@ -33,6 +33,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     request.selector.clone_from(&flags.selector);
     request.timeout = flags.timeout.filter(|limit| !limit.is_zero());
     (request.evict, request.max_parallel) = (flags.evict, flags.max_parallel);
+    request.probation = flags.probation;
     (request.wait, request.dry_run) = (flags.wait, flags.dry_run);
     if !flags.dry_run {
         require_active(Site::read(&Api::new(client.clone()), &*options.clock).await)?;

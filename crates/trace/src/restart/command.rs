@@ -46,6 +46,8 @@ pub struct Request {
     pub evict: bool,
     /// The workloads that may roll at once, or 0 for all.
     pub max_parallel: usize,
+    /// How long the first new pod of each workload has to run.
+    pub probation: Duration,
     /// Whether the last restarts are awaited too.
     pub wait: bool,
     /// The limit of the whole rollout. Each workload has its own deadline in any case.
@@ -63,6 +65,7 @@ impl Default for Request {
             excluded: Vec::new(),
             evict: false,
             max_parallel: 1,
+            probation: progress::PROBATION,
             wait: false,
             timeout: None,
             dry_run: false,
@@ -326,7 +329,7 @@ impl Command<'_> {
     /// Returns the selected workloads that can be rolled, and notes the advice of a trace for all that are selected.
     async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, inventory } = evidence;
-        let mut members = Member::all(inventory);
+        let mut members = Member::all(inventory, self.request.probation);
         let foreign = |test| self.foreign(inventory, members.values(), subjects, test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
         let untried = foreign(progress::is_untried);

@@ -65,6 +65,8 @@ pub(crate) struct Controller {
     pub(super) available: usize,
     /// Whether it has one pod, which works, and does not accept its eviction.
     pub(super) keeps_only_pod: bool,
+    /// Whether a restart stops all its pods before a new one works.
+    pub(super) has_downtime: bool,
     /// Whether its controller reports that every pod has the present template.
     pub(super) is_updated: bool,
     pub(super) deadline: i64,
@@ -106,6 +108,8 @@ impl Controller {
             (Some(0) < strategy["rollingUpdate"]["partition"].as_i64(), Obstacle::Partitioned),
             (is_parallel && (1..wanted).contains(&available) && wanted <= updated, Obstacle::Degraded),
         ];
+        let surge = &spec["strategy"]["rollingUpdate"]["maxSurge"];
+        let surges = resource == kinds::DEPLOYMENTS && *surge != 0 && *surge != "0%";
         let labels =
             members(&spec["selector"]["matchLabels"]).map(|(key, value)| format!("{key}={}", string(value)));
         Self {
@@ -125,6 +129,7 @@ impl Controller {
             keeps_only_pod: (wanted, available) == (1, 1)
                 && resource != DAEMON_SETS
                 && metadata.annotations[EVICT_ONLY_POD] != "true",
+            has_downtime: spec["strategy"]["type"] == "Recreate" || (wanted == 1 && !surges),
             is_updated: is_observed && wanted.max(present) <= updated,
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])

@@ -26,7 +26,7 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
         }
         for pod in member.takers(input).filter(|pod| change.changed <= pod.created && pod.health.has_images())
         {
-            if let Some((verdict, symptom)) = pod.health.trouble(member.now, wait::PROBATION) {
+            if let Some((verdict, symptom)) = member.reservation(pod) {
                 inputs.insert(input.clone());
                 troubled.push((pod, verdict, symptom));
             }
@@ -40,6 +40,7 @@ pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Op
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
     // A pod that has worked for long gets the same time for a passing fault.
     let since = pod.readiness_changed.map_or(pod.created, |it| it.max(pod.created));
-    let stage = if since + limit <= member.now { Stage::Failed(state) } else { Stage::Rolling(state, None) };
+    let has_failed = since + limit <= member.now && pod.health.trouble(member.now, wait::PROBATION).is_some();
+    let stage = if has_failed { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
 }

@@ -44,6 +44,7 @@ pub(super) fn seats<'s>(
                 name: controller.name(rules.spans_namespaces),
                 stage: stage.clone(),
                 wave: controller.schedule.wave.unwrap_or_default(),
+                has_downtime: controller.has_downtime,
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),
                 oldest: member.live().map(|pod| pod.created).min(),

@@ -31,6 +31,8 @@ pub(super) struct Seat<'a> {
     pub(super) name: String,
     pub(super) stage: Stage<'a>,
     pub(super) wave: i32,
+    /// Whether a restart stops all its pods. If it can, another workload tries a change first.
+    pub(super) has_downtime: bool,
     /// When it was last restarted. The oldest goes first, so that frequent changes starve none.
     pub(super) restarted: Option<i64>,
     /// The creation of its oldest pod.
@@ -95,7 +97,11 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
         repairs.flat_map(|it| it.carries.keys().map(|lane| (*lane, &*it.name))).collect();
     first.extend(halts.iter().map(|(lane, halt)| (*lane, &*halt.by)));
     let mut queue = Vec::from_iter(seats.iter().enumerate());
-    queue.sort_by_key(|(_, seat)| (!is_repair(seat), seat.wave, seat.restarted));
+    let proven =
+        seats.iter().flat_map(|seat| seat.proven.iter().filter(|it| seat.changed.get(it.0) < Some(it.1)));
+    let proven = BTreeSet::from_iter(proven.map(|(lane, _)| lane));
+    let is_risky = |seat: &Seat<'_>| seat.has_downtime && seat.wants.iter().any(|it| !proven.contains(it));
+    queue.sort_by_key(|(_, seat)| (!is_repair(seat), seat.wave, is_risky(seat), seat.restarted));
     let mut orders = vec![Order::None; seats.len()];
     for (index, seat) in queue {
         let halt = seat.lanes().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);

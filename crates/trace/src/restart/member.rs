@@ -1,6 +1,7 @@
 //! A workload with its pods and the changes that concern it. Pure. Times are Unix seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coffer_model::ObjectRef;
 
@@ -10,7 +11,7 @@ use crate::cluster::Inventory;
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::{OtherKeys, Use};
-use crate::{Input, State, UseKind, wait};
+use crate::{Input, State, UseKind, Verdict, text, wait};
 
 pub(super) struct Member<'a> {
     pub(super) controller: &'a Controller,
@@ -18,6 +19,8 @@ pub(super) struct Member<'a> {
     pub(super) pods: Vec<&'a Pod>,
     /// The API server's time before the pods were listed.
     pub(super) now: i64,
+    /// How long a pod has to run before it shows that its values work.
+    probation: Duration,
     /// The last change of each input that it is restarted for.
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
@@ -48,10 +51,13 @@ pub(super) struct Member<'a> {
 
 impl<'a> Member<'a> {
     /// One member without changes for each of the inventory's workloads.
-    pub(super) fn all(inventory: &'a Inventory) -> BTreeMap<&'a ObjectRef, Self> {
+    pub(super) fn all(inventory: &'a Inventory, probation: Duration) -> BTreeMap<&'a ObjectRef, Self> {
         let now = inventory.now.as_second();
-        let mut members: BTreeMap<_, _> =
-            inventory.controllers.iter().map(|(object, it)| (object, Self::new(it, now))).collect();
+        let mut members: BTreeMap<_, _> = inventory
+            .controllers
+            .iter()
+            .map(|(object, it)| (object, Self { probation, ..Self::new(it, now) }))
+            .collect();
         for pod in inventory.pods.iter().filter(|pod| !pod.finished) {
             members.entry(&pod.workload).and_modify(|member| member.pods.push(pod));
         }
@@ -63,6 +69,7 @@ impl<'a> Member<'a> {
             controller,
             pods: Vec::new(),
             now,
+            probation: Duration::ZERO,
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
             suspect: None,
@@ -102,9 +109,15 @@ impl<'a> Member<'a> {
 
     /// The creation of its newest pod that works and has a changed key of `input`.
     pub(super) fn proven(&self, input: &Input) -> Option<i64> {
-        let working =
-            self.takers(input).filter(|pod| pod.health.trouble(self.now, wait::PROBATION).is_none());
-        working.map(|pod| pod.created).max()
+        self.takers(input).filter(|pod| self.reservation(pod).is_none()).map(|pod| pod.created).max()
+    }
+
+    /// Why `pod` does not show that its values work. Many programs are ready before they first use a credential.
+    pub(super) fn reservation(&self, pod: &Pod) -> Option<(Verdict, String)> {
+        let limit = i64::try_from(self.probation.as_secs()).unwrap_or(i64::MAX);
+        let is_young = pod.running_since().is_some_and(|since| (self.now - since).max(0) < limit);
+        let young = || (Verdict::Unknown, format!("it has run for less than {}", text::span(limit)));
+        pod.health.trouble(self.now, wait::PROBATION).or_else(|| is_young.then(young))
     }
 
     /// Whether its next pod would take this key.

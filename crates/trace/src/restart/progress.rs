@@ -3,10 +3,12 @@
 //! | Condition | Progress |
 //! |---|---|
 //! | a pod that was created for it fails, and is 30 s old | failed |
+//! | its pods are ready, but none has run for the probation | rolling |
 //! | the template is back as it was, its rollout is over, the new pods work, and stale ones remain | reverted |
 //! | no stale pod remains, and the wanted pods are available and past their probation | complete |
 //! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
 //! | evictions are allowed, and a StatefulSet's controller waits for an old pod that does not work | that pod can be evicted |
+//! | they are not, and that pod keeps running with an old value | failed |
 //! | no pod has been created within the workload's deadline | failed |
 //! | otherwise | rolling |
 
@@ -21,6 +23,8 @@ use crate::{Verdict, wait};
 
 /// Seconds for which a new pod may fail, as many do until a dependency or a sidecar is up.
 pub(super) const GRACE: i64 = 30;
+/// The default time for which the first new pod has to run.
+pub(super) const PROBATION: Duration = Duration::from_secs(30);
 /// Seconds after which a new pod that is not ready is in doubt.
 const SLOW: i64 = 10;
 
@@ -47,6 +51,13 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
     let symptom = worst.as_ref().map(|(pod, (_, symptom))| format!("pod {}: {symptom}", pod.name));
     if worst.is_some_and(|(pod, (verdict, _))| verdict == Verdict::Stale && pod.created + GRACE <= now) {
         return Progress::Failed(symptom.unwrap_or_default());
+    }
+    let new = || member.live().filter(|pod| started <= pod.created);
+    if symptom.is_none()
+        && !new().any(|pod| member.reservation(pod).is_none())
+        && let Some((pod, (_, why))) = new().find_map(|pod| Some((pod, member.reservation(pod)?)))
+    {
+        return Progress::Rolling(format!("pod {} is ready, but {why}", pod.name), None);
     }
     let is_undone = attempt.method == controller.method && controller.restarted_at < Some(started);
     if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
@@ -80,6 +91,13 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
             return Progress::Rolling(state, Some(pod));
         }
         state += &format!("; unless the old pod {} becomes ready, only an eviction replaces it", pod.name);
+        // A container that crashes gets the new value at its next start.
+        let is_stuck = member.stale_pods.contains_key(pod.name.as_str())
+            && trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Unknown)
+            && pod.running_since().max(pod.readiness_changed).is_some_and(|since| since + GRACE <= now);
+        if is_stuck && started + SLOW <= now {
+            return Progress::Failed(format!("{state}: use --evict"));
+        }
     }
     if Some(started) <= controller.stalled_at || controller.deadline < idle_time(member, attempt) {
         return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
@@ -98,9 +116,8 @@ pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
 
 /// Whether the attempt is under way, and none of its pods works yet.
 pub(super) fn is_untried(member: &Member<'_>, attempt: &Attempt) -> bool {
-    let works = |pod: &Pod| pod.health.trouble(member.now, wait::PROBATION).is_none();
     matches!(of(member, attempt, false), Progress::Rolling(..))
-        && !member.live().any(|pod| attempt.started <= pod.created && works(pod))
+        && !member.live().any(|pod| attempt.started <= pod.created && member.reservation(pod).is_none())
 }
 
 /// The seconds since the attempt has last moved.

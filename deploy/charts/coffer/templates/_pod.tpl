@@ -159,7 +159,7 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- define "coffer.addRestarts" -}}
 {{- $v := .root.Values.restarts -}}
 {{- range $name, $value := dict "unannotated" $v.unannotated "config-maps" $v.configMaps "csi" $v.csi "evict" $v.evict
-  "max-parallel" (int $v.maxParallel | toString) "delay" $v.delay "interval" $v.interval "cooldown" $v.cooldown
+  "max-parallel" (int $v.maxParallel | toString) "delay" $v.delay "interval" $v.interval "cooldown" $v.cooldown "probation" $v.probation
   "namespace-selector" $v.namespaceSelector "resource-selector" $v.resourceSelector "ignore-namespaces" (join "," $v.ignoreNamespaces)
   "alert-format" (and $v.alerts.urlSecretName $v.alerts.format) -}}
 {{- if $value }}{{ $_ := set $.flags (print "restart-" $name) $value }}{{ end -}}

@@ -91,6 +91,7 @@ impl Restarts {
         (controls.config_maps, controls.evict) = (flags.restart_config_maps, flags.restart_evict);
         controls.csi = flags.restart_csi;
         controls.max_parallel = flags.restart_max_parallel;
+        controls.probation = flags.restart_probation;
         controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
         controls.input_selector.clone_from(&flags.restart_resource_selector);
         controls.ignored_namespaces.extend(flags.restart_ignore_namespaces.iter().cloned());

@@ -21,6 +21,7 @@ restarts:
   maxParallel: 0
   interval: 1s
   cooldown: 5m
+  probation: 1m
   namespaceSelector: team in (shop, web)
   resourceSelector: "!frozen"
   ignoreNamespaces: [kube-system, default]

@@ -12,13 +12,17 @@ use super::programs::{Operator, auto};
 
 const DB: &[&str] = &["secrets/db/a"];
 
+fn recreated() -> Value {
+    let mut body = auto();
+    body["spec"]["strategy"]["type"] = "Recreate".into();
+    body
+}
+
 /// Creates the Secret `db`, annotated Deployments that use it, and the sentinel.
 fn deploy(ns: &Namespace<'_>, names: &[&str]) -> Moment {
     ns.input("secrets/db");
     for name in names {
-        let mut body = auto();
-        body["spec"]["strategy"]["type"] = "Recreate".into();
-        ns.workload(&format!("deployments/{name}"), DB, body);
+        ns.workload(&format!("deployments/{name}"), DB, recreated());
     }
     ns.sentinel();
     ns.settle()
@@ -88,7 +92,7 @@ pub(super) fn a_halt_outlasts_the_failed_workload_the_operator_and_the_history(n
 pub(super) fn the_command_resumes_a_halted_change(ns: &Namespace<'_>) {
     deploy(ns, &["a"]);
     for object in ["deployments/b", "deployments/c"] {
-        ns.workload(object, &["secrets/db/b"], auto());
+        ns.workload(object, &["secrets/db/b"], recreated());
     }
     let (start, _operator) = (ns.settle(), ns.operator(""));
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
@@ -459,7 +463,7 @@ pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Na
     let operator = ns.operator(FLAGS);
     next_second();
     [ns, &second].iter().for_each(|it| it.patch("secrets/db", &content("secrets/db", &BOTH)));
-    unrelated.rotate("unrelated");
+    unrelated.change("secrets/db", &[("a", "unrelated"), ("b", "unrelated")]);
     unrelated.wait_for(&["a"], "unrelated");
     wait_for_halts(&operator, 2);
     let (first, other) = if ns.restarted().is_empty() { (&second, ns) } else { (ns, &second) };
@@ -500,6 +504,6 @@ pub(super) fn a_failure_that_is_ended_early_halts_the_copies_too(ns: &Namespace<
     let message = until("the event", || late.event("a", "RestartHalted"));
     assert!(message.contains("because brief:Deployment/a failed"), "{message}");
     assert_eq!(late.restarted(), [""; 0]);
-    late.change("secrets/db", &[("a", NEW), ("b", "third")]);
-    late.wait_for(&["a"], NEW);
+    late.change("secrets/db", &[("a", "third"), ("b", "third")]);
+    late.wait_for(&["a"], "third");
 }

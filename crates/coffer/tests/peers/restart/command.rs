@@ -52,7 +52,7 @@ pub(super) fn pasted_advice_keeps_a_disruption_budget_and_lets_a_job_finish(ns: 
     ns.rotate(NEW);
     let report = ns.restart("secret/db", 1);
     for fix in items(&report["workloads"]).map(|it| text(&it["fix"])).filter(|it| !it.is_empty()) {
-        let output = ns.paste(fix);
+        let output = ns.paste(&format!("{fix} --probation=0s"));
         assert_eq!(output.code, 0, "{fix}: {output:?}");
     }
     ns.wait_for(&["quorum"], NEW);
@@ -182,7 +182,7 @@ pub(super) fn a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_not
     }
     let advice = ns.restart("-l tier=web --exclude=deployment/b --dry-run", 0);
     assert_eq!(actions(&advice), ["Deployment/c wouldRestart"]);
-    let output = ns.paste(text(&advice["workloads"][0]["fix"]));
+    let output = ns.paste(&format!("{} --probation=0s", text(&advice["workloads"][0]["fix"])));
     assert_eq!(output.code, 0, "{advice}: {output:?}");
     ns.wait_for(&["c"], NEW);
     assert_eq!(ns.restarted(), ["c"]);
@@ -357,4 +357,55 @@ pub(super) fn a_wait_lasts_until_the_old_pods_have_terminated(ns: &Namespace<'_>
     assert_eq!(actions(&report), ["Deployment/a unknown", "Deployment/b restarted"], "{report}");
     ns.patch(&old, &json!({"metadata": {"finalizers": null}}));
     ns.restart("secret/db --wait", 0);
+}
+
+pub(super) fn a_pod_that_is_ready_before_it_crashes_exposes_no_other_workload(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({}));
+    ns.rotate(NEW);
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| ns.actions("secret/db --wait --probation=10m", 1));
+        ns.wait_for(&["a"], NEW);
+        (0..3).for_each(|_| super::namespace::next_second());
+        for pod in items(&ns.get("pods?labelSelector=app=a")["items"]) {
+            let container =
+                json!({"name": "c", "ready": false, "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
+            let path =
+                format!("/api/v1/namespaces/{}/pods/{}/status", ns.name, text(&pod["metadata"]["name"]));
+            ns.cluster.send(
+                http::Method::PATCH,
+                &path,
+                &json!({"status": {"containerStatuses": [container]}}),
+            );
+        }
+        assert_eq!(command.join().expect("a report"), ["Deployment/a failed", "Deployment/b blocked"]);
+    });
+}
+
+pub(super) fn a_repair_that_needs_an_eviction_fails_instead_of_being_in_progress(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("statefulsets/a", DB, json!({}));
+    ns.settle();
+    ns.rotate(UNREADY);
+    ns.restart("secret/db", 0);
+    let hung = |pod: &super::kubelet::Sighting| pod.is_live && !pod.is_ready;
+    until("the new pod", || {
+        let is_running = ns.get("pods")["items"][0]["status"]["containerStatuses"][0]["ready"] == false;
+        (is_running && ns.pods("a").values().any(hung)).then_some(())
+    });
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db --wait", 1);
+    assert!(text(&report["workloads"][0]["message"]).ends_with("use --evict"), "{report}");
+    ns.restart("secret/db --wait --evict", 0);
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_workload_with_downtime_does_not_try_a_value_first(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", DB, json!({"spec": {"strategy": {"type": "Recreate"}}}));
+    ns.workload("deployments/b", DB, json!({}));
+    ns.workload("deployments/c", DB, json!({}));
+    let start = ns.settle();
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    assert_eq!(ns.turns(start), ["b", "a", "c"]);
 }

@@ -16,6 +16,7 @@ impl Namespace<'_> {
     pub(super) fn restart(&self, arguments: &str, code: i32) -> Value {
         let mut command = crate::quiet();
         command.args(["restart", "-o", "json", "-vvv"]).args(arguments.split(' '));
+        command.args((!arguments.contains("--probation")).then_some("--probation=0s"));
         command.args((!arguments.contains("-A")).then(|| format!("--namespace={}", self.name)));
         let output = self.run(&mut command);
         let talk = Vec::from_iter(output.stderr.lines().rev().take(5));
@@ -80,6 +81,7 @@ impl Namespace<'_> {
         let (mut command, port) = (crate::quiet(), free_port());
         command.args(["operator", "-v", "--live-addr=0", &format!("--metrics-addr=127.0.0.1:{port}")]);
         command.args(["--enable-restarts", "--restart-interval=0s", "--restart-cooldown=0s"]);
+        command.args((!flags.contains("--restart-probation")).then_some("--restart-probation=0s"));
         command.args((!flags.contains("--restart-delay")).then_some("--restart-delay=1s"));
         command.args(
             (!flags.contains("--restart-namespace-selector")).then(|| format!("--namespace={}", self.name)),

@@ -82,6 +82,8 @@ pub struct Controls {
     pub evict: bool,
     /// The workloads of one change that may roll at once, or 0 for all.
     pub max_parallel: usize,
+    /// How long the first new pod of each workload has to run.
+    pub probation: Duration,
     /// Selects namespaces by their labels.
     pub namespace_selector: Option<LabelSelector>,
     /// The namespaces in which nothing is restarted.
@@ -101,6 +103,7 @@ impl Default for Controls {
             csi: false,
             evict: false,
             max_parallel: 1,
+            probation: super::progress::PROBATION,
             namespace_selector: None,
             ignored_namespaces: BTreeSet::new(),
             input_selector: None,
@@ -268,8 +271,14 @@ impl Restarter {
         }
         let inventory = self.inventory(namespace, &workloads).await?;
         let record = |controller: &Controller| self.engine.record(controller);
-        let Survey { mut members, mut open } =
-            survey::of(&inventory, &changes, &self.options, self.settings.unannotated, record);
+        let Survey { mut members, mut open } = survey::of(
+            &inventory,
+            &changes,
+            &self.options,
+            self.settings.unannotated,
+            self.controls.probation,
+            record,
+        );
         open.append(&mut unread);
         let ordered = changes.iter().filter(|_| self.controls.max_parallel != 0);
         let contents: Contents =

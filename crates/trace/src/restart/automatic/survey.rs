@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
+use std::time::Duration;
 
 use super::ledger::Seen;
 use crate::cluster::Inventory;
@@ -108,9 +109,11 @@ pub(super) fn of<'a>(
     changes: &[Proven],
     options: &Options,
     unannotated: bool,
+    probation: Duration,
     record: impl Fn(&Controller) -> Record,
 ) -> Survey<'a> {
-    let (mut members, mut open) = (Vec::from_iter(Member::all(inventory).into_values()), BTreeSet::new());
+    let (mut members, mut open) =
+        (Vec::from_iter(Member::all(inventory, probation).into_values()), BTreeSet::new());
     let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
     // Workloads are annotated for Reloader because they do not read their files again.
     let read_once = Options { files_read_once: true, ..options.clone() };

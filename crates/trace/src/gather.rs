@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coffer_http::Proxies;
+use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
+use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, SECRETS, percent_encode};
 use coffer_runtime::clock::SystemClock;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
@@ -13,7 +14,9 @@ use kube::{Client, Error};
 use serde::Deserialize;
 
 use crate::cluster::{Inventory, kinds, list};
+use crate::consumers::verify::Container;
 use crate::consumers::{Evaluator, Holder};
+use crate::copies::drift::{Suspicion, Write};
 use crate::copies::follow::{self, Followed, Follower};
 use crate::copies::scan::Scan;
 use crate::copies::values::{self, Needles};
@@ -111,7 +114,7 @@ pub fn report<'a>(
                         successors.filter_map(|(it, needles)| Some((&it.secret.as_ref()?.data, needles)));
                     needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
                 }
-                let scan = Scan::read(client, namespace, table, &needles).await;
+                let scan = Scan::read(client, namespace, options, inventory.now.as_second(), &needles).await;
                 (needles, scan)
             }
             None => Default::default(),
@@ -329,14 +332,23 @@ impl Tracer<'_> {
                 .filter(|it| !facts.acknowledged.ignores(&it.copy.object))
                 .flat_map(|it| self.holders_of(it)),
         );
-        if options.follow_copies && needles.is_some() {
-            let followed = || copies.iter().filter_map(|it| it.subject.as_ref());
-            holders.extend(
-                scan.orphans(inventory, |other| other == key || followed().any(|it| it.key == *other)),
-            );
+        let mut in_containers = Vec::new();
+        if let Some(needles) = needles.filter(|_| options.follow_copies) {
+            let is_known = |object: &ObjectRef| {
+                *object == ObjectRef::new(SECRETS.kind, &key.namespace, &key.name)
+                    || facts.acknowledged.ignores(object)
+                    || copies.iter().any(|it| it.copy.object == *object)
+            };
+            let unverified;
+            (in_containers, unverified) = self.drifted(subject, needles, is_known).boxed().await;
+            holders.extend(unverified);
             let gaps = [
                 "copies in other built-in kinds",
-                "the pods and sources of copies that were changed or deleted before the wait",
+                if needles.has_given_value() {
+                    "the sources of copies that were corrected before the wait"
+                } else {
+                    "the pods and sources of copies that were changed or deleted before the wait"
+                },
             ];
             facts.not_checked.extend(gaps.map(str::to_owned));
         }
@@ -347,6 +359,7 @@ impl Tracer<'_> {
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
+        facts.copies.extend(in_containers);
         facts.has_unfound_value = needles.is_some_and(Needles::has_unfound_value);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
@@ -356,6 +369,43 @@ impl Tracer<'_> {
         facts.searched.push(search);
         let conclusion = Judge { subject, inventory, options }.conclude(&facts);
         Trace::new(subject, facts, conclusion)
+    }
+
+    /// The workloads with an old value from an object that is no copy any more, and those that may have one.
+    async fn drifted(
+        &self,
+        subject: &Subject,
+        needles: &Needles,
+        is_known: impl Fn(&ObjectRef) -> bool,
+    ) -> (Vec<OtherCopy>, Vec<Match>) {
+        let Self { client, options, scan, .. } = *self;
+        let suspicion = Suspicion {
+            namespace: &subject.key.namespace,
+            rotation: subject.secret.as_ref().map(Write::of),
+            knows_old_value: needles.knows_old_value(),
+            spans_namespaces: needles.has_given_value(),
+        };
+        let suspects = scan.drift.suspects(&suspicion, &scan.searched).filter(|it| !is_known(&it.object()));
+        let checks = Vec::from_iter(suspects.map(|it| {
+            let container = Container { client, clock: &*options.clock, pod: &it.pod, usage: &it.usage };
+            let verifies = options.verify && needles.knows_old_value();
+            async move { (it, if verifies { container.has_old_value(needles).await } else { None }) }.boxed()
+        }));
+        let (mut stale, mut unverified) = (BTreeMap::new(), Vec::new());
+        for (it, has_old_value) in
+            futures::stream::iter(checks).buffered(CONCURRENT).collect::<Vec<_>>().await
+        {
+            match has_old_value {
+                Some(true) => {
+                    let message =
+                        format!("pod {} has an old value, and runs with {}", it.pod.name, it.source());
+                    stale.insert(&it.pod.workload, OtherCopy::in_container(it.pod.workload.clone(), message));
+                }
+                Some(false) => {}
+                None => unverified.push(it.holder()),
+            }
+        }
+        (stale.into_values().collect(), unverified)
     }
 
     /// The source, and the consumers and references that `local` has.

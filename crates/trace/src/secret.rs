@@ -264,7 +264,7 @@ impl Secret {
     }
 
     /// The latest time in `managedFields`. A write that only removes fields does not move it.
-    fn written(&self) -> Option<i64> {
+    pub(crate) fn written(&self) -> Option<i64> {
         self.metadata
             .managed_fields
             .iter()

@@ -18,6 +18,8 @@ pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cron
 pub(crate) const EXTERNAL_SECRETS: Resource =
     Resource::namespaced(ESO, "v1", "externalsecrets", "ExternalSecret");
 pub(crate) const PUSH_SECRETS: Resource = Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret");
+pub(crate) const INGRESSES: Resource =
+    Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
 pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
@@ -42,7 +44,7 @@ const REFERRERS: &[Resource] = &[
     CRON_JOBS,
     REPLICATION_CONTROLLERS,
     SERVICE_ACCOUNTS,
-    Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress"),
+    INGRESSES,
     Resource::namespaced("gateway.networking.k8s.io", "v1", "gateways", "Gateway"),
     Resource::cluster("", "v1", "persistentvolumes", "PersistentVolume"),
     Resource::cluster("storage.k8s.io", "v1", "storageclasses", "StorageClass"),

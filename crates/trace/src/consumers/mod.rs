@@ -6,7 +6,7 @@ pub(crate) mod starts;
 mod tests;
 mod timing;
 pub(crate) mod uses;
-mod verify;
+pub(crate) mod verify;
 
 use std::collections::BTreeSet;
 

@@ -15,9 +15,10 @@ use serde::de::IgnoredAny;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::Finding;
-use super::pod::Pod;
+use super::pod::{Pod, Run};
 use super::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::list;
+use crate::copies::values::Needles;
 use crate::secret::Secret;
 use crate::{Evidence, State, text};
 
@@ -29,11 +30,11 @@ const MAX_OUTPUT: usize = 4 << 20;
 /// reliable: programs overwrite them, and with a shared PID namespace they are another container's.
 const ENVIRONMENT: &str = "/proc/self/environ";
 
-pub(super) struct Container<'a> {
-    pub(super) client: &'a Client,
-    pub(super) clock: &'a dyn Clock,
-    pub(super) pod: &'a Pod,
-    pub(super) usage: &'a Use,
+pub(crate) struct Container<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) clock: &'a dyn Clock,
+    pub(crate) pod: &'a Pod,
+    pub(crate) usage: &'a Use,
 }
 
 impl Container<'_> {
@@ -70,6 +71,20 @@ impl Container<'_> {
         }
         let message = format!("the container differs in {}", text::keys(&Vec::from_iter(differing)));
         Ok(Finding::certain(State::Stale, Evidence::Exec, message))
+    }
+
+    /// Searches all variables, or the file of a subPath. `None` if the use is of another kind or cannot be read.
+    pub(crate) async fn has_old_value(&self, needles: &Needles) -> Option<bool> {
+        let path = match (self.usage.kind, self.pod.run(&self.usage.container)?) {
+            (UseKind::Environment, Run::Running(_)) => ENVIRONMENT.to_owned(),
+            (UseKind::SubPath, Run::Running(_)) => {
+                format!("/{}", self.usage.mount_path.trim_start_matches('/'))
+            }
+            _ => return None,
+        };
+        let content = self.read(&path).await.ok()??;
+        let values = variables(content.expose()).into_values().filter(|_| path == ENVIRONMENT);
+        Some(values.chain([content.expose()]).any(|it| needles.finds_old(it)))
     }
 
     async fn other_keys(&self) -> Result<OtherKeys, String> {

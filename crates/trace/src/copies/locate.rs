@@ -73,7 +73,7 @@ pub fn locate<'a>(
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
-        let mut searched = scan::each(client, namespace, Revisions::All, &mut visit).await;
+        let mut searched = scan::each(client, namespace, Revisions::All, &mut visit, &mut |_, _| ()).await;
         let mut custom =
             |reference: ObjectRef, object: &Json| visit(&reference.kind, &as_secret(&reference, object));
         let custom = holders::each_custom(client, namespace, &options.reference_table, &mut custom).await;

@@ -2,9 +2,11 @@
 //!
 //! `scan` compares the `values` with the decoded `views` of all Secrets and ConfigMaps. `remote` finds the Secrets
 //! that stores connect with this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
-//! `memory` carries the copies from one attempt of a wait to the next.
+//! `memory` carries the copies from one attempt of a wait to the next, and `drift` finds the pods of those that were
+//! corrected before it.
 
 mod credentials;
+pub(crate) mod drift;
 pub(crate) mod follow;
 pub(crate) mod locate;
 pub(crate) mod manifests;
@@ -60,6 +62,11 @@ impl OtherCopy {
     /// A copy with an unknown verdict.
     fn new(kind: CopyKind, object: ObjectRef) -> Self {
         Self { kind, object, keys: Vec::new(), verdict: Verdict::Unknown, message: String::new(), fix: None }
+    }
+
+    /// A workload in one of whose containers an old value was read.
+    pub(crate) fn in_container(workload: ObjectRef, message: String) -> Self {
+        Self { verdict: Verdict::Stale, message, ..Self::new(CopyKind::OldValue, workload) }
     }
 
     fn secret(kind: CopyKind, key: &ObjectKey) -> Self {

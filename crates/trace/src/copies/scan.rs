@@ -1,4 +1,4 @@
-//! Reads every Secret, ConfigMap and pod spec, one page at a time, and keeps the names of those that contain a value.
+//! Reads every Secret, ConfigMap, pod spec and Ingress, one page at a time, and keeps the names of those that contain a value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -9,17 +9,18 @@ use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 
+use super::drift::Drift;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
 use crate::cluster::object::{Object, items, members, string};
-use crate::cluster::{Inventory, kinds, list};
-use crate::consumers::pod::{Pod, Run};
-use crate::consumers::uses::Use;
+use crate::cluster::{kinds, list};
+use crate::consumers::pod::Pod;
 use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
-use crate::{ReferenceTable, Search, SearchResult, UseKind};
+use crate::{InputKind, Options, Search, SearchResult};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
@@ -32,12 +33,13 @@ pub(super) enum Revisions {
 }
 
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
-/// under the name of its workload, which can therefore occur more than once.
+/// under the name of its workload, which can therefore occur more than once. `visit_pod` then gets the pod itself.
 pub(super) async fn each(
     client: &Client,
     namespace: &str,
     revisions: Revisions,
     visit: &mut (dyn FnMut(&str, &Secret) + Send),
+    visit_pod: &mut (dyn FnMut(&Object, &ObjectRef) + Send),
 ) -> Vec<Search> {
     let mut secret = |secret: Secret| visit(SECRETS.kind, &secret);
     let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, namespace, "", &mut secret).await;
@@ -83,17 +85,31 @@ pub(super) async fn each(
                     own
                 }
             };
-            let ObjectRef { kind, namespace, name, .. } = workload;
-            let data = literals(spec, annotations);
-            visit(
-                &kind,
-                &Secret::of(ObjectMeta { namespace, name: Some(name), ..ObjectMeta::default() }, data),
-            );
+            visit(&workload.kind, &named(&workload, literals(spec, annotations)));
+            if resource == kinds::PODS {
+                visit_pod(&object, &workload);
+            }
         };
         searched
             .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
     }
+    // A snippet of the proxy's configuration can have a token.
+    let mut ingress = |object: Object| {
+        let data = literals(&Json::Null, &object.metadata.annotations);
+        visit(kinds::INGRESSES.kind, &named(&object.reference(kinds::INGRESSES.kind), data));
+    };
+    searched.extend(
+        list::everywhere(client, kinds::INGRESSES.plural, &kinds::INGRESSES, namespace, "", &mut ingress)
+            .await,
+    );
     searched
+}
+
+fn named(ObjectRef { namespace, name, .. }: &ObjectRef, data: SecretMap) -> Secret {
+    Secret::of(
+        ObjectMeta { namespace: namespace.clone(), name: Some(name.clone()), ..ObjectMeta::default() },
+        data,
+    )
 }
 
 /// The text that a pod states literally, under `CONTAINER/VARIABLE`, `CONTAINER/FIELD` and `annotations`.
@@ -129,8 +145,8 @@ pub(crate) struct Scan {
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     /// The objects whose gzipped values are too large to search in full.
     cut: BTreeSet<ObjectRef>,
-    /// The names of the Secrets in the traced namespace.
-    secrets: BTreeSet<String>,
+    /// Only for a wait.
+    pub(crate) drift: Drift,
     pub(crate) searched: Vec<Search>,
 }
 
@@ -138,14 +154,18 @@ impl Scan {
     pub(crate) async fn read(
         client: &Client,
         namespace: &str,
-        table: &ReferenceTable,
+        options: &Options,
+        now: i64,
         needles: &[Needles],
     ) -> Self {
+        let (table, drift) = (&*options.reference_table, Mutex::new(Drift::default()));
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let mut visit = |kind: &str, object: &Secret| {
-            if kind == SECRETS.kind && object.metadata.namespace.as_deref() == Some(namespace) {
-                scan.secrets.extend(object.metadata.name.clone());
+            if let Some(kind) = InputKind::ALL.into_iter().find(|it| it.resource().kind == kind)
+                && options.follow_copies
+            {
+                drift.lock().add_object(kind, object);
             }
             if object.secret_type == HELM_RELEASE {
                 return;
@@ -167,8 +187,15 @@ impl Scan {
                 scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
             }
         };
-        let searched = each(client, namespace, Revisions::Active, &mut visit).await;
-        Self { searched, ..scan }
+        let mut visit_pod = |object: &Object, workload: &ObjectRef| {
+            if options.follow_copies {
+                let mut pod = Pod::new(object, &InputKind::ALL);
+                pod.workload = workload.clone();
+                drift.lock().add_pod(&pod, options, now);
+            }
+        };
+        let searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;
+        Self { searched, drift: drift.into_inner(), ..scan }
     }
 
     /// The objects that may hold any value, because a part of them was not searched.
@@ -179,37 +206,6 @@ impl Scan {
             confidence: Confidence::Possible,
             holds: true,
         })
-    }
-
-    /// The workloads of the traced namespace that still run with the values of a Secret that has been deleted, unless
-    /// that one `is_known`. It may have been a copy, as after a rotation to a new name.
-    pub(crate) fn orphans(
-        &self,
-        inventory: &Inventory,
-        is_known: impl Fn(&ObjectKey) -> bool,
-    ) -> BTreeSet<Match> {
-        let mut lists = self.searched.iter().filter(|it| it.resource == SECRETS.plural);
-        let is_complete = lists.any(|it| it.result == SearchResult::Searched);
-        let runs =
-            |pod: &&Pod| is_complete && pod.containers.iter().any(|(_, run)| matches!(run, Run::Running(_)));
-        let uses =
-            inventory.pods.iter().filter(runs).flat_map(|pod| pod.uses.iter().map(move |it| (pod, it)));
-        let lost = uses.filter(|(pod, it)| {
-            it.kind != UseKind::PullCredential
-                && it.required().is_some()
-                && !self.secrets.contains(&it.secret)
-                && !is_known(&ObjectKey::new(&pod.namespace, &it.secret))
-        });
-        let holder = |(pod, usage): (&Pod, &Use)| Match {
-            object: pod.workload.clone(),
-            usage: format!(
-                "it has the values of the deleted Secret {}, which may have been a copy",
-                usage.secret
-            ),
-            confidence: Confidence::Possible,
-            holds: true,
-        };
-        lost.map(holder).collect()
     }
 
     /// Whether the Secrets of all namespaces were read.

@@ -30,6 +30,9 @@ fn copies_are_found_and_followed_to_their_consumers() {
         "hub",
         json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
     );
+    // First, because the pods of other scenarios block a wait that is given an old value.
+    with_a_file_that_hides_the_value(&hub);
+    unless_the_old_value_is_given(&hub);
     let scenarios = [
         by_value,
         mirrors,
@@ -57,12 +60,10 @@ fn copies_are_found_and_followed_to_their_consumers() {
         inside_the_resources_of_eso,
         in_the_history_of_a_fake_source,
         deleted_while_it_is_required_or_written,
-        with_a_file_that_hides_the_value,
         in_an_old_replica_set,
         in_pods_of_an_earlier_template,
         while_a_workload_moves_to_another_secret,
         while_a_secret_is_rotated_by_renaming,
-        unless_the_old_value_is_given,
         with_an_old_value_and_no_secret,
         under_nested_encodings,
         in_a_deleted_config_map_that_is_written,
@@ -636,7 +637,7 @@ fn deleted_while_it_is_required_or_written(hub: &Namespace<'_>, spoke: &Namespac
     }
 }
 
-fn with_a_file_that_hides_the_value(hub: &Namespace<'_>, _: &Namespace<'_>) {
+fn with_a_file_that_hides_the_value(hub: &Namespace<'_>) {
     write(hub, "hidden", "hidden-001", json!({}));
     write(hub, "hidden", "hidden-002", json!({}));
     write(hub, "beside", "1", json!({}));
@@ -783,7 +784,7 @@ fn while_a_workload_moves_to_another_secret(hub: &Namespace<'_>, _: &Namespace<'
     of_pod.passes();
 }
 
-fn unless_the_old_value_is_given(hub: &Namespace<'_>, _: &Namespace<'_>) {
+fn unless_the_old_value_is_given(hub: &Namespace<'_>) {
     write(hub, "partly", "partly-001", json!({}));
     write(hub, "partly", "partly-002", json!({}));
     hub.expect("trace partly --wait", 0, &["copies of earlier values that trace has not seen"]);

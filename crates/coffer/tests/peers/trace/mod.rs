@@ -3,6 +3,7 @@
 
 mod consumers;
 mod copies;
+mod drift;
 mod health;
 mod holders;
 mod monitor;

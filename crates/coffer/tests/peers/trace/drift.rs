@@ -1,0 +1,63 @@
+//! Copies that were corrected before a wait began.
+
+use super::*;
+
+/// It has a server of its own, because these pods block the waits of other namespaces.
+#[test]
+fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
+    let etcd = Etcd::start();
+    let more = ["--etcd-compaction-interval=0".to_owned()];
+    let server =
+        KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
+    let kubeconfig = server.kubeconfig().into();
+    let home = Namespace { server: &server, etcd: &etcd, name: "home", shares_values: false, kubeconfig };
+    let far = Namespace { name: "far", ..home.clone() };
+    home.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    for ns in [&home, &far] {
+        ns.kubectl(&format!("create namespace {}", ns.name));
+        for name in ["edited", "emptied", "deleted", "untouched"] {
+            let value = if name == "untouched" { "other" } else { OLD };
+            ns.kubectl(&format!(
+                "create configmap {name} --from-literal=url=db://app:{value}@db --from-literal=b=1"
+            ));
+            let container =
+                json!({"name": "c", "image": "app", "envFrom": [{"configMapRef": {"name": name}}]});
+            ns.pod(json!({"name": name}), &json!({"nodeName": "n", "containers": [container]}));
+        }
+    }
+    home.kubectl(&format!("create secret generic db --from-literal=a={OLD}"));
+    next_second();
+    home.rotate("db");
+    for ns in [&home, &far] {
+        ns.kubectl(r#"patch configmap edited -p {"data":{"url":"db://app@db"}}"#);
+        ns.kubectl(r#"patch configmap emptied -p {"data":{"url":null}}"#);
+        ns.kubectl("delete configmap deleted");
+    }
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, OLD).expect("written");
+    let given = format!("--old-value-file {}", file.path().display());
+    let holders = |flags: &str| {
+        let report = home.json(&format!("trace db --wait --acknowledge *:Pod/* {flags}"), 0);
+        rows(&report["uncheckedHolders"], &["namespace", "object"])
+    };
+    let expected = |namespaces: &[&str]| {
+        let pods = ["deleted", "edited", "emptied"].iter();
+        Vec::from_iter(pods.flat_map(|pod| namespaces.iter().map(move |ns| format!("{ns} Pod/{pod}"))))
+    };
+    assert_eq!(holders("--skip-source"), expected(&["home"]));
+    assert_eq!(holders(&given), expected(&["far", "home"]));
+    assert_eq!(holders(&format!("{given} --ignore-copy far:ConfigMap/*")), expected(&["home"]));
+
+    let waiting = home.wait(&format!("db {given}"), "Pod/deleted");
+    for ns in [&home, &far] {
+        ns.kubectl("delete pod edited emptied deleted --force");
+    }
+    waiting.passes();
+
+    let annotations =
+        json!({"nginx.ingress.kubernetes.io/configuration-snippet": format!("set $token {OLD};")});
+    far.apply(&json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+        "metadata": {"name": "proxy", "annotations": annotations},
+        "spec": {"defaultBackend": {"service": {"name": "app", "port": {"number": 80}}}}}));
+    home.expect("trace db", 1, &["Ingress/proxy in far: an old value is in key annotations"]);
+}

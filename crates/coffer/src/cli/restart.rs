@@ -39,7 +39,7 @@ pub(crate) struct Restart {
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub(crate) max_parallel: usize,
 
-    /// Time for which the first new pod of each workload has to run
+    /// Time for which the first new pod of each workload has to stay ready
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration)]
     pub(crate) probation: Duration,
 
@@ -113,7 +113,7 @@ pub(crate) struct RestartFlags {
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     pub(crate) restart_max_parallel: usize,
 
-    /// Time for which the first new pod of each workload has to run
+    /// Time for which the first new pod of each workload has to stay ready
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration)]
     pub(crate) restart_probation: Duration,
 

@@ -112,12 +112,13 @@ impl Pod {
         self.containers.iter().find(|(name, _)| name == container).map(|(_, run)| *run)
     }
 
-    /// The latest start among its running containers.
-    pub(crate) fn running_since(&self) -> Option<i64> {
-        self.containers
+    /// When a running container last started, or the pod's readiness last changed.
+    pub(crate) fn steady_since(&self) -> Option<i64> {
+        let starts = self
+            .containers
             .iter()
-            .filter_map(|(_, run)| if let Run::Running(at) = run { Some(*at) } else { None })
-            .max()
+            .filter_map(|(_, run)| if let Run::Running(at) = run { Some(*at) } else { None });
+        starts.chain(self.readiness_changed).max()
     }
 
     /// Its uses of one input. A volume that is mounted only through subPaths is represented by those.

@@ -211,3 +211,12 @@ fn keys_are_bound_to_the_variables_and_paths_that_receive_them() {
         uses::of(&spec).iter().map(|usage| usage.bindings(&["a", "b", "c"], &others)).collect();
     assert_eq!(json!(bound), json!([{"P_c": "c"}, {"/d/x": "a"}, {"/v/dir/x": "a", "/v/dirty": "b"}]));
 }
+
+#[test]
+fn a_pod_is_steady_only_since_it_became_ready() {
+    let mut pod = pod("file", 100, 101);
+    pod["status"]["conditions"] =
+        json!([{"type": "Ready", "status": "True", "lastTransitionTime": time(140)}]);
+    let pod = Pod::new(&serde_json::from_value(pod).unwrap(), &[InputKind::Secret]);
+    assert_eq!(pod.steady_since(), pod.created.checked_add(40));
+}

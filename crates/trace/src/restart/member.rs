@@ -19,7 +19,7 @@ pub(super) struct Member<'a> {
     pub(super) pods: Vec<&'a Pod>,
     /// The API server's time before the pods were listed.
     pub(super) now: i64,
-    /// How long a pod has to run before it shows that its values work.
+    /// How long a pod has to be ready before it shows that its values work.
     probation: Duration,
     /// The last change of each input that it is restarted for.
     pub(super) changes: BTreeMap<Input, KeyChange>,
@@ -115,8 +115,8 @@ impl<'a> Member<'a> {
     /// Why `pod` does not show that its values work. Many programs are ready before they first use a credential.
     pub(super) fn reservation(&self, pod: &Pod) -> Option<(Verdict, String)> {
         let limit = i64::try_from(self.probation.as_secs()).unwrap_or(i64::MAX);
-        let is_young = pod.running_since().is_some_and(|since| (self.now - since).max(0) < limit);
-        let young = || (Verdict::Unknown, format!("it has run for less than {}", text::span(limit)));
+        let is_young = pod.steady_since().is_some_and(|since| (self.now - since).max(0) < limit);
+        let young = || (Verdict::Unknown, format!("it has been ready for less than {}", text::span(limit)));
         pod.health.trouble(self.now, wait::PROBATION).or_else(|| is_young.then(young))
     }
 

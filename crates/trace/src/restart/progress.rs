@@ -3,7 +3,7 @@
 //! | Condition | Progress |
 //! |---|---|
 //! | a pod that was created for it fails, and is 30 s old | failed |
-//! | its pods are ready, but none has run for the probation | rolling |
+//! | its pods are ready, but none has been so for the probation | rolling |
 //! | the template is back as it was, its rollout is over, the new pods work, and stale ones remain | reverted |
 //! | no stale pod remains, and the wanted pods are available and past their probation | complete |
 //! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
@@ -23,7 +23,7 @@ use crate::{Verdict, wait};
 
 /// Seconds for which a new pod may fail, as many do until a dependency or a sidecar is up.
 pub(super) const GRACE: i64 = 30;
-/// The default time for which the first new pod has to run.
+/// The default time for which the first new pod has to stay ready.
 pub(super) const PROBATION: Duration = Duration::from_secs(30);
 /// Seconds after which a new pod that is not ready is in doubt.
 const SLOW: i64 = 10;
@@ -57,7 +57,7 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         && !new().any(|pod| member.reservation(pod).is_none())
         && let Some((pod, (_, why))) = new().find_map(|pod| Some((pod, member.reservation(pod)?)))
     {
-        return Progress::Rolling(format!("pod {} is ready, but {why}", pod.name), None);
+        return Progress::Rolling(format!("pod {}: {why}", pod.name), None);
     }
     let is_undone = attempt.method == controller.method && controller.restarted_at < Some(started);
     if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
@@ -94,9 +94,9 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         // A container that crashes gets the new value at its next start.
         let is_stuck = member.stale_pods.contains_key(pod.name.as_str())
             && trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Unknown)
-            && pod.running_since().max(pod.readiness_changed).is_some_and(|since| since + GRACE <= now);
+            && pod.steady_since().is_some_and(|since| since + GRACE <= now);
         if is_stuck && started + SLOW <= now {
-            return Progress::Failed(format!("{state}: use --evict"));
+            return Progress::Failed(format!("{state}: run coffer restart with --evict"));
         }
     }
     if Some(started) <= controller.stalled_at || controller.deadline < idle_time(member, attempt) {

@@ -162,8 +162,15 @@ impl Run {
         for controller in inventory.controllers.values() {
             changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));
         }
-        let members =
-            survey::of(&inventory, &changes, &self.options, false, |it| self.engine.record(it)).members;
+        let members = survey::of(
+            &inventory,
+            &changes,
+            &self.options,
+            false,
+            crate::restart::progress::PROBATION,
+            |it| self.engine.record(it),
+        )
+        .members;
         let needs = self.needs();
         let round = self.engine.advance(&members).await;
         let line = format!(

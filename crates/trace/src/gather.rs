@@ -14,9 +14,8 @@ use kube::{Client, Error};
 use serde::Deserialize;
 
 use crate::cluster::{Inventory, kinds, list};
-use crate::consumers::verify::Container;
 use crate::consumers::{Evaluator, Holder};
-use crate::copies::drift::{Suspicion, Write};
+use crate::copies::containers::ContainerSearch;
 use crate::copies::follow::{self, Followed, Follower};
 use crate::copies::scan::Scan;
 use crate::copies::values::{self, Needles};
@@ -339,18 +338,15 @@ impl Tracer<'_> {
                     || facts.acknowledged.ignores(object)
                     || copies.iter().any(|it| it.copy.object == *object)
             };
-            let unverified;
-            (in_containers, unverified) = self.drifted(subject, needles, is_known).boxed().await;
-            holders.extend(unverified);
-            let gaps = [
-                "copies in other built-in kinds",
-                if needles.has_given_value() {
-                    "the sources of copies that were corrected before the wait"
-                } else {
-                    "the pods and sources of copies that were changed or deleted before the wait"
-                },
-            ];
-            facts.not_checked.extend(gaps.map(str::to_owned));
+            // A stale consumer blocks the wait already.
+            let is_delivered = facts.holders.iter().all(|it| it.consumer.state != crate::State::Stale);
+            let search = ContainerSearch { client, options, scan, subject, needles };
+            let consumers = inventory.pods.iter().filter(|it| is_delivered && it.namespace == key.namespace);
+            let found = search.run(consumers.collect(), &is_known).boxed().await;
+            in_containers = found.stale;
+            holders.extend(found.unverified);
+            facts.not_checked.push("copies in other built-in kinds".to_owned());
+            facts.not_checked.extend(found.gaps.into_iter().map(str::to_owned));
         }
         facts
             .not_checked
@@ -359,8 +355,8 @@ impl Tracer<'_> {
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
+        facts.has_unfound_value = in_containers.is_empty() && needles.is_some_and(Needles::has_unfound_value);
         facts.copies.extend(in_containers);
-        facts.has_unfound_value = needles.is_some_and(Needles::has_unfound_value);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
         facts.copies.extend(secret.and_then(|secret| manifests::last_applied(secret, options)));
@@ -369,43 +365,6 @@ impl Tracer<'_> {
         facts.searched.push(search);
         let conclusion = Judge { subject, inventory, options }.conclude(&facts);
         Trace::new(subject, facts, conclusion)
-    }
-
-    /// The workloads with an old value from an object that is no copy any more, and those that may have one.
-    async fn drifted(
-        &self,
-        subject: &Subject,
-        needles: &Needles,
-        is_known: impl Fn(&ObjectRef) -> bool,
-    ) -> (Vec<OtherCopy>, Vec<Match>) {
-        let Self { client, options, scan, .. } = *self;
-        let suspicion = Suspicion {
-            namespace: &subject.key.namespace,
-            rotation: subject.secret.as_ref().map(Write::of),
-            knows_old_value: needles.knows_old_value(),
-            spans_namespaces: needles.has_given_value(),
-        };
-        let suspects = scan.drift.suspects(&suspicion, &scan.searched).filter(|it| !is_known(&it.object()));
-        let checks = Vec::from_iter(suspects.map(|it| {
-            let container = Container { client, clock: &*options.clock, pod: &it.pod, usage: &it.usage };
-            let verifies = options.verify && needles.knows_old_value();
-            async move { (it, if verifies { container.has_old_value(needles).await } else { None }) }.boxed()
-        }));
-        let (mut stale, mut unverified) = (BTreeMap::new(), Vec::new());
-        for (it, has_old_value) in
-            futures::stream::iter(checks).buffered(CONCURRENT).collect::<Vec<_>>().await
-        {
-            match has_old_value {
-                Some(true) => {
-                    let message =
-                        format!("pod {} has an old value, and runs with {}", it.pod.name, it.source());
-                    stale.insert(&it.pod.workload, OtherCopy::in_container(it.pod.workload.clone(), message));
-                }
-                Some(false) => {}
-                None => unverified.push(it.holder()),
-            }
-        }
-        (stale.into_values().collect(), unverified)
     }
 
     /// The source, and the consumers and references that `local` has.

@@ -29,6 +29,8 @@ const MAX_OUTPUT: usize = 4 << 20;
 /// The runtime gives an exec the variables that the container was created with. Those of process 1 are less
 /// reliable: programs overwrite them, and with a shared PID namespace they are another container's.
 const ENVIRONMENT: &str = "/proc/self/environ";
+/// An entrypoint often reads a file, and passes its value to the program in these.
+const ENTRYPOINT: [&str; 2] = ["/proc/1/environ", "/proc/1/cmdline"];
 
 pub(crate) struct Container<'a> {
     pub(crate) client: &'a Client,
@@ -73,18 +75,25 @@ impl Container<'_> {
         Ok(Finding::certain(State::Stale, Evidence::Exec, message))
     }
 
-    /// Searches all variables, or the file of a subPath. `None` if the use is of another kind or cannot be read.
+    /// Searches the variables, the arguments of process 1 and the file of a subPath. `None` if they cannot be read,
+    /// or if they lack the value and the use is of another kind.
     pub(crate) async fn has_old_value(&self, needles: &Needles) -> Option<bool> {
-        let path = match (self.usage.kind, self.pod.run(&self.usage.container)?) {
-            (UseKind::Environment, Run::Running(_)) => ENVIRONMENT.to_owned(),
-            (UseKind::SubPath, Run::Running(_)) => {
-                format!("/{}", self.usage.mount_path.trim_start_matches('/'))
-            }
-            _ => return None,
+        let Run::Running(_) = self.pod.run(&self.usage.container)? else { return None };
+        let has = async |path: &str| {
+            let content = self.read(path).await.ok()??;
+            let values = variables(content.expose()).into_values().filter(|_| path.starts_with("/proc/"));
+            Some(values.chain([content.expose()]).any(|it| needles.finds_old(it)))
         };
-        let content = self.read(&path).await.ok()??;
-        let values = variables(content.expose()).into_values().filter(|_| path == ENVIRONMENT);
-        Some(values.chain([content.expose()]).any(|it| needles.finds_old(it)))
+        for path in ENTRYPOINT {
+            if has(path).await == Some(true) {
+                return Some(true);
+            }
+        }
+        match self.usage.kind {
+            UseKind::Environment => has(ENVIRONMENT).await,
+            UseKind::SubPath => has(&format!("/{}", self.usage.mount_path.trim_start_matches('/'))).await,
+            _ => None,
+        }
     }
 
     async fn other_keys(&self) -> Result<OtherKeys, String> {

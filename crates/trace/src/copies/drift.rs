@@ -14,7 +14,7 @@ use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
 use crate::{InputKind, Options, Search, SearchResult, UseKind};
 
-/// How long before a rotation its copies may have been corrected.
+/// How long before a rotation its copies are likely to have been corrected.
 const LEAD: i64 = 3600;
 /// Every pod mounts this ConfigMap, which has only the cluster's certificate.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -49,8 +49,17 @@ pub(crate) struct Drifted {
     /// With the name under which it is reported.
     pub(crate) pod: Pod,
     pub(crate) usage: Use,
-    /// `None` if the object has been deleted.
+    /// `None` if the object does not exist.
     write: Option<Write>,
+}
+
+/// What follows if the container cannot be searched for the old value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// It blocks a wait.
+    Strong,
+    /// The report names the gap. Most optional objects have never existed, and most old changes are unrelated.
+    Weak,
 }
 
 /// The objects that count as possible copies of one Secret.
@@ -77,7 +86,7 @@ impl Drift {
             let write =
                 self.writes.get(&(usage.from, ObjectKey::new(&pod.namespace, &usage.secret))).copied();
             let has_drifted = match (write, pod.run(&usage.container)) {
-                (None, _) => usage.required().is_some(),
+                (None, _) => true,
                 (Some(write), Some(Run::Running(_)))
                     if usage.kind == UseKind::File && !options.files_read_once =>
                 {
@@ -103,20 +112,24 @@ impl Drift {
         &'a self,
         suspicion: &'a Suspicion<'_>,
         searched: &'a [Search],
-    ) -> impl Iterator<Item = &'a Drifted> {
-        self.found.iter().filter(move |Drifted { pod, usage, write }| {
-            let is_suspect = match (write, suspicion.rotation) {
-                (None, _) => searched.iter().any(|it| {
-                    it.resource == usage.from.resource().plural
-                        && it.result == SearchResult::Searched
-                        && ["", &pod.namespace].contains(&it.namespace.as_str())
-                }),
-                (Some(write), Some(Write { time, revision })) => {
-                    suspicion.knows_old_value && write.follows(time.map(|it| it - LEAD), revision)
+    ) -> impl Iterator<Item = (&'a Drifted, Doubt)> {
+        self.found.iter().filter_map(move |it @ Drifted { pod, usage, write }| {
+            let (is_suspect, is_strong) = match (write, suspicion.rotation) {
+                (None, _) => {
+                    let is_absent = searched.iter().any(|it| {
+                        it.resource == usage.from.resource().plural
+                            && it.result == SearchResult::Searched
+                            && ["", &pod.namespace].contains(&it.namespace.as_str())
+                    });
+                    (is_absent, usage.required().is_some())
                 }
-                (Some(_), None) => suspicion.knows_old_value,
+                (Some(write), Some(Write { time, revision })) => {
+                    (suspicion.knows_old_value, write.follows(time.map(|it| it - LEAD), revision))
+                }
+                (Some(_), None) => (suspicion.knows_old_value, true),
             };
-            is_suspect && (suspicion.spans_namespaces || pod.namespace == suspicion.namespace)
+            (is_suspect && (suspicion.spans_namespaces || pod.namespace == suspicion.namespace))
+                .then_some((it, if is_strong { Doubt::Strong } else { Doubt::Weak }))
         })
     }
 }

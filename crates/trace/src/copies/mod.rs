@@ -3,8 +3,9 @@
 //! `scan` compares the `values` with the decoded `views` of all Secrets and ConfigMaps. `remote` finds the Secrets
 //! that stores connect with this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
 //! `memory` carries the copies from one attempt of a wait to the next, and `drift` finds the pods of those that were
-//! corrected before it.
+//! corrected before it. `containers` searches those pods and the Secret's own.
 
+pub(crate) mod containers;
 mod credentials;
 pub(crate) mod drift;
 pub(crate) mod follow;

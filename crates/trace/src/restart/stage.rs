@@ -120,6 +120,8 @@ pub(super) fn of<'a>(
     }
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
     let is_healthy = || member.live().all(|pod| pod.health.trouble(member.now, Duration::ZERO).is_none());
+    let is_at_rest = member.controller.wanted <= member.live().count()
+        && (member.controller.is_updated || attempt.method != Method::Template);
     let stage = match progress {
         // Somebody may have reverted it because of the value, so it is the first to try again.
         Progress::Reverted if has_new_cause && rules.asked_at.is_some() => {
@@ -146,6 +148,8 @@ pub(super) fn of<'a>(
         {
             return fresh();
         }
+        // Nor is one during the probation, which has to show whether the earlier value works.
+        Progress::Rolling(state, None) if is_at_rest && is_healthy() => Stage::Rolling(state, None),
         Progress::Rolling(..) | Progress::Failed(_) if is_superseded => {
             due(member, rules, Some(attempt.method).filter(|it| *it == Method::Eviction && rules.evict), true)
         }

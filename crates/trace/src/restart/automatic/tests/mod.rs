@@ -394,12 +394,22 @@ async fn replacing_all_manifests_does_not_end_a_halt() {
 
 #[tokio::test]
 async fn a_newer_value_between_two_evictions_starts_at_the_lowest_wave() {
+    assert_newer_value_starts_at_the_lowest_wave(Strategy::OnDelete, 1).await;
+}
+
+#[tokio::test]
+async fn a_newer_value_during_a_probation_starts_at_the_lowest_wave() {
+    assert_newer_value_starts_at_the_lowest_wave(Strategy::Recreate, REPLICAS).await;
+}
+
+/// It comes when the last wave has so many new pods.
+async fn assert_newer_value_starts_at_the_lowest_wave(strategy: Strategy, replaced: usize) {
     let mut run = sharing(&["e"], &[]);
-    let last = |it: &mut Workload| (it.strategy, it.wave) = (Strategy::OnDelete, 1);
+    let last = |it: &mut Workload| (it.strategy, it.wave) = (strategy, 1);
     last(run.cluster.lock().workloads.get_mut("e").unwrap());
     run.write("db", false);
     let written = run.seen["db"];
-    while !run.cluster.lock().workloads["e"].pods.iter().any(|it| written < it.created) {
+    while run.cluster.lock().workloads["e"].pods.iter().filter(|it| written < it.created).count() < replaced {
         run.round().await;
     }
     run.cluster.lock().tick(TICK);

@@ -333,16 +333,14 @@ impl Tracer<'_> {
         );
         let mut in_containers = Vec::new();
         if let Some(needles) = needles.filter(|_| options.follow_copies) {
-            let is_known = |object: &ObjectRef| {
-                *object == ObjectRef::new(SECRETS.kind, &key.namespace, &key.name)
-                    || facts.acknowledged.ignores(object)
-                    || copies.iter().any(|it| it.copy.object == *object)
-            };
+            let own = ObjectRef::new(SECRETS.kind, &key.namespace, &key.name);
+            let is_ignored = |object: &ObjectRef| *object == own || facts.acknowledged.ignores(object);
+            let followed = Vec::from_iter(copies.iter().map(|it| &it.copy.object));
             // A stale consumer blocks the wait already.
             let is_delivered = facts.holders.iter().all(|it| it.consumer.state != crate::State::Stale);
             let search = ContainerSearch { client, options, scan, subject, needles };
             let consumers = inventory.pods.iter().filter(|it| is_delivered && it.namespace == key.namespace);
-            let found = search.run(consumers.collect(), &is_known).boxed().await;
+            let found = search.run(consumers.collect(), &followed, &is_ignored).boxed().await;
             in_containers = found.stale;
             holders.extend(found.unverified);
             facts.not_checked.push("copies in other built-in kinds".to_owned());
@@ -355,7 +353,7 @@ impl Tracer<'_> {
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
-        facts.has_unfound_value = in_containers.is_empty() && needles.is_some_and(Needles::has_unfound_value);
+        facts.has_unfound_value = needles.is_some_and(Needles::has_unfound_value);
         facts.copies.extend(in_containers);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));

@@ -169,7 +169,12 @@ impl<'a, 's> Evaluator<'a, 's> {
         let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
         let read = match (secret.filter(|_| applies), pod.run(&usage.container)) {
             // A file does not show what a process read from it earlier.
-            _ if usage.kind == UseKind::File && self.options.files_read_once => None,
+            _ if usage.kind == UseKind::File
+                && self.options.files_read_once
+                && inferred.verdict() != Verdict::Current =>
+            {
+                None
+            }
             (Some(secret), Some(Run::Running(_))) => {
                 let container = verify::Container { client, clock: &*self.options.clock, pod, usage };
                 Some(container.compare(secret, &self.keys).await)

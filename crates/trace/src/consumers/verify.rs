@@ -32,6 +32,17 @@ const ENVIRONMENT: &str = "/proc/self/environ";
 /// An entrypoint often reads a file, and passes its value to the program in these.
 const ENTRYPOINT: [&str; 2] = ["/proc/1/environ", "/proc/1/cmdline"];
 
+/// The result of a search for an old value. Of two results, the later one counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Sighting {
+    Absent,
+    /// The container has no `cat`, or the use leaves nothing to read.
+    Unreadable,
+    /// An exec failed, and the next one may find the value.
+    Failed,
+    Found,
+}
+
 pub(crate) struct Container<'a> {
     pub(crate) client: &'a Client,
     pub(crate) clock: &'a dyn Clock,
@@ -75,25 +86,31 @@ impl Container<'_> {
         Ok(Finding::certain(State::Stale, Evidence::Exec, message))
     }
 
-    /// Searches the variables, the arguments of process 1 and the file of a subPath. `None` if they cannot be read,
-    /// or if they lack the value and the use is of another kind.
-    pub(crate) async fn has_old_value(&self, needles: &Needles) -> Option<bool> {
-        let Run::Running(_) = self.pod.run(&self.usage.container)? else { return None };
-        let has = async |path: &str| {
-            let content = self.read(path).await.ok()??;
-            let values = variables(content.expose()).into_values().filter(|_| path.starts_with("/proc/"));
-            Some(values.chain([content.expose()]).any(|it| needles.finds_old(it)))
+    /// Searches the variables, the arguments of process 1 and the file of a subPath.
+    pub(crate) async fn search(&self, needles: &Needles) -> Sighting {
+        let Some(Run::Running(_)) = self.pod.run(&self.usage.container) else { return Sighting::Unreadable };
+        let search = async |path: &str| match self.read(path).await {
+            Ok(Some(content)) => {
+                let values = variables(content.expose()).into_values().filter(|_| path.starts_with("/proc/"));
+                let is_found = values.chain([content.expose()]).any(|it| needles.finds_old(it));
+                if is_found { Sighting::Found } else { Sighting::Absent }
+            }
+            Err(why) if why != NO_CAT => Sighting::Failed,
+            Ok(None) | Err(_) => Sighting::Unreadable,
+        };
+        let mut sighting = match self.usage.kind {
+            UseKind::Environment => search(ENVIRONMENT).await,
+            UseKind::SubPath => search(&format!("/{}", self.usage.mount_path.trim_start_matches('/'))).await,
+            _ => Sighting::Unreadable,
         };
         for path in ENTRYPOINT {
-            if has(path).await == Some(true) {
-                return Some(true);
-            }
+            // Process 1 can belong to another user.
+            sighting = match search(path).await {
+                Sighting::Unreadable => sighting,
+                other => sighting.max(other),
+            };
         }
-        match self.usage.kind {
-            UseKind::Environment => has(ENVIRONMENT).await,
-            UseKind::SubPath => has(&format!("/{}", self.usage.mount_path.trim_start_matches('/'))).await,
-            _ => None,
-        }
+        sighting
     }
 
     async fn other_keys(&self) -> Result<OtherKeys, String> {
@@ -140,11 +157,12 @@ impl Container<'_> {
         match status.await.ok_or(INTERRUPTED)?.status.as_deref() {
             Some("Success") => Ok(Some(output)),
             _ if errors.starts_with(b"cat: ") && absent => Ok(None),
-            _ => Err("the image has no cat, or cat failed".to_owned()),
+            _ => Err(NO_CAT.to_owned()),
         }
     }
 }
 
+const NO_CAT: &str = "the image has no cat, or cat failed";
 const INTERRUPTED: &str = "exec was interrupted";
 
 async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, String> {

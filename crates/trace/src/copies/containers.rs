@@ -12,9 +12,9 @@ use super::scan::Scan;
 use super::values::Needles;
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::Use;
-use crate::consumers::verify::Container;
+use crate::consumers::verify::{Container, Sighting};
 use crate::gather::Subject;
-use crate::holders::Match;
+use crate::holders::{Confidence, Match};
 use crate::{Options, UseKind};
 
 /// The containers that are read at once.
@@ -42,13 +42,19 @@ struct Candidate<'a> {
     pod: &'a Pod,
     usage: &'a Use,
     source: String,
-    /// What it counts as if it cannot be searched.
+    /// What it counts as whenever nothing shows that it lacks the value.
     holder: Option<Match>,
 }
 
 impl ContainerSearch<'_> {
-    /// Covers the subject's consumers among `pods`, and the drifted pods of the objects that are not known otherwise.
-    pub(crate) async fn run(&self, pods: Vec<&Pod>, is_known: &(dyn Fn(&ObjectRef) -> bool + Sync)) -> Found {
+    /// Covers the subject's consumers among `pods`, and drifted pods. The consumers of the objects that are
+    /// `followed` have verdicts of their own, so they count here only if the value is found.
+    pub(crate) async fn run(
+        &self,
+        pods: Vec<&Pod>,
+        followed: &[&ObjectRef],
+        is_ignored: &(dyn Fn(&ObjectRef) -> bool + Sync),
+    ) -> Found {
         let Self { client, options, scan, subject, needles } = *self;
         let suspicion = Suspicion {
             namespace: &subject.key.namespace,
@@ -70,28 +76,45 @@ impl ContainerSearch<'_> {
         }
         let has_files = candidates.iter().any(|it| it.usage.kind == UseKind::File);
         for (it, doubt) in
-            scan.drift.suspects(&suspicion, &scan.searched).filter(|it| !is_known(&it.0.object()))
+            scan.drift.suspects(&suspicion, &scan.searched).filter(|it| !is_ignored(&it.0.object()))
         {
-            let holder = (doubt == Doubt::Strong).then(|| it.holder());
+            let holder = (doubt == Doubt::Strong && !followed.contains(&&it.object())).then(|| it.holder());
             candidates.push(Candidate { pod: &it.pod, usage: &it.usage, source: it.source(), holder });
         }
-        let verifies = options.verify && needles.knows_old_value();
-        let checks = Vec::from_iter(candidates.into_iter().map(|it| {
-            let container = Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
-            async move { (it, if verifies { container.has_old_value(needles).await } else { None }) }.boxed()
-        }));
+        let (verifies, retired) = (options.verify && needles.knows_old_value(), needles.retired());
+        let checks =
+            Vec::from_iter(
+                candidates.into_iter().map(|it| {
+                    let container =
+                        Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
+                    let needles = if it.holder.is_some() { needles } else { &retired };
+                    async move {
+                        (it, if verifies { container.search(needles).await } else { Sighting::Unreadable })
+                    }
+                    .boxed()
+                }),
+            );
         let (mut stale, mut found) = (BTreeMap::new(), Found::default());
-        for (it, has_old_value) in
-            futures::stream::iter(checks).buffered(CONCURRENT).collect::<Vec<_>>().await
-        {
-            match has_old_value {
-                Some(true) => {
+        for (it, sighting) in futures::stream::iter(checks).buffered(CONCURRENT).collect::<Vec<_>>().await {
+            let workload = &it.pod.workload;
+            match sighting {
+                Sighting::Found => {
                     let message =
                         format!("pod {} has an old value, and runs with {}", it.pod.name, it.source);
-                    stale.insert(&it.pod.workload, OtherCopy::in_container(it.pod.workload.clone(), message));
+                    stale
+                        .entry(workload)
+                        .or_insert_with(|| OtherCopy::in_container(workload.clone(), message));
                 }
-                Some(false) => {}
-                None => found.unverified.extend(it.holder),
+                Sighting::Absent => {}
+                Sighting::Failed if suspicion.rotation.is_none_or(|write| write.follows_start(it.pod)) => {
+                    found.unverified.push(it.holder.unwrap_or_else(|| Match {
+                        object: workload.clone(),
+                        usage: format!("it runs with {}, and exec failed", it.source),
+                        confidence: Confidence::Possible,
+                        holds: true,
+                    }));
+                }
+                Sighting::Failed | Sighting::Unreadable => found.unverified.extend(it.holder),
             }
         }
         found.gaps.push(match (needles.has_given_value(), verifies) {
@@ -99,7 +122,7 @@ impl ContainerSearch<'_> {
             _ => "the pods and sources of copies that were changed or deleted before the wait",
         });
         found.gaps.extend(
-            (has_files && !options.files_read_once)
+            ((has_files || needles.has_given_value()) && !options.files_read_once)
                 .then_some("what programs have kept from their files (--files-read-once)"),
         );
         Found { stale: stale.into_values().collect(), ..found }

@@ -32,6 +32,10 @@ impl Write {
         Self { time: object.written().max(created), revision: object.version().parse().ok() }
     }
 
+    pub(super) fn follows_start(self, pod: &Pod) -> bool {
+        self.follows(Some(pod.created), pod.revision)
+    }
+
     fn follows(self, time: Option<i64>, revision: Option<u64>) -> bool {
         time < self.time || revision.is_some_and(|it| Some(it) < self.revision)
     }
@@ -141,7 +145,11 @@ impl Drifted {
 
     /// Names the object, with what has happened to it.
     pub(crate) fn source(&self) -> String {
-        let event = if self.write.is_some() { "changed" } else { "deleted" };
+        let event = match (self.write, self.usage.required()) {
+            (Some(_), _) => "changed",
+            (None, Some(_)) => "deleted",
+            (None, None) => "absent",
+        };
         format!("the {event} {} {}", self.usage.from, self.usage.secret)
     }
 

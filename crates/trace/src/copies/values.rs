@@ -404,6 +404,13 @@ impl Needles {
         self.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(name))
     }
 
+    /// Without the old values that a key still has, and that an up-to-date consumer therefore has too.
+    pub(crate) fn retired(&self) -> Self {
+        let mut retired = self.clone();
+        retired.old.retain(|(key, value)| key.is_none() || !self.current.values().any(|it| it == value));
+        retired
+    }
+
     pub(crate) fn knows_old_value(&self) -> bool {
         !self.old.is_empty()
     }

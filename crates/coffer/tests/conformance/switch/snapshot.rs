@@ -97,6 +97,7 @@ impl Snapshot {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
             // The same holds for the texts of a template, and for a takeover.
             annotations.retain(|key, _| !key.starts_with("coffer.dev/templates-"));
+            annotations.retain(|key, _| !key.starts_with("coffer.dev/stores-"));
             annotations.remove("coffer.dev/taken-over");
         }
         // Only ESO copies the source's manifest, and it does so at its next push.

@@ -48,6 +48,9 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
     assert_eq!(holders(&given), expected(&["far", "home"]));
     assert_eq!(holders(&format!("{given} --ignore-copy far:ConfigMap/*")), expected(&["home"]));
 
+    // This node has no kubelet, so every exec fails.
+    assert_eq!(holders(&format!("{given} --verify")), expected(&["far", "home"]));
+
     let waiting = home.wait(&format!("db {given}"), "Pod/deleted");
     for ns in [&home, &far] {
         ns.kubectl("delete pod edited emptied deleted --force");

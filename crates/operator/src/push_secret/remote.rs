@@ -156,9 +156,9 @@ impl Remote {
     }
 
     /// The keys that the store keeps of the Secret that `entry` has pushed whole. The value exists, so even "not
-    /// found" leaves them unknown.
+    /// found" leaves them unknown. A store that never returns values shows none.
     pub(super) async fn members(&self, entry: &Entry) -> Result<SecretMap, RemoteError> {
-        if !self.writer.stores_keys() {
+        if !self.compares() || !self.writer.stores_keys() {
             return Ok(SecretMap::new());
         }
         let reader = self.reader(entry).await?.ok_or(RemoteError::NoReader)?;

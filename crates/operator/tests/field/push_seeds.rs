@@ -586,3 +586,16 @@ async fn an_empty_key_holds_up_a_whole_push_only_if_the_store_shows_a_value_for_
         assert_eq!(test.backends.shown().contains("filled"), is_protected, "{keys}");
     }
 }
+
+#[tokio::test]
+async fn an_empty_key_holds_up_no_whole_push_to_a_write_only_store() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true}));
+    test.source("");
+    test.start().await;
+    test.apply("p", push_secret(&[">k"])).await;
+    let renew = |secret: &mut Json| secret["data"]["b"] = crate::world::encode("renewed").into();
+    test.world.api.edit(SECRETS, "ns", "source", renew);
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k#a= main/k#b=renewed");
+}

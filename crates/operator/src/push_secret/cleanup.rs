@@ -7,7 +7,7 @@ use coffer_providers::contract::{Leftover, SourceSecret};
 use coffer_runtime::events::Severity;
 use serde_json::json;
 
-use super::ledger::Record;
+use super::ledger::{Location, Record};
 use super::ownership::Reason;
 use super::review::{self, Review, Verdict};
 use super::sync::{Attempt, summary};
@@ -111,11 +111,21 @@ impl Attempt<'_> {
         let review = Review::new(&mut self.survey, &controller.cache, sources, stale).await;
         let review = review.map_err(|error| with_override(&error))?;
         let (mut errors, mut left) = (Vec::new(), Vec::new());
-        for record in stale {
+        // A record that needs the history of its secret must outlast the others there, or a retry would destroy that.
+        let (last, first): (Vec<_>, Vec<_>) = stale.iter().partition(|record| review.needs_history(record));
+        let mut failed: Vec<&Location> = Vec::new();
+        for record in first.into_iter().chain(last) {
+            let (location, needs_history) = (record.location.as_ref(), review.needs_history(record));
+            if needs_history && location.is_some_and(|at| failed.iter().any(|it| it.shares_history(at))) {
+                continue;
+            }
             match self.retract_one(&review, record).await {
                 Ok(None) => {}
                 Ok(Some(event)) => left.push((record, event)),
-                Err(error) => errors.push(format!("{}: {error}", record.describe())),
+                Err(error) => {
+                    failed.extend(location.filter(|_| !needs_history));
+                    errors.push(format!("{}: {error}", record.describe()));
+                }
             }
         }
         // Records of values that stay are dropped last, so that a retry still knows about them.

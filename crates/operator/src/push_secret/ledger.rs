@@ -39,6 +39,13 @@ impl Location {
         self == other || *self == whole
     }
 
+    /// Whether both may be in one remote secret, and so share its earlier versions.
+    pub(super) fn shares_history(&self, other: &Self) -> bool {
+        let mut whole = other.clone();
+        whole.address.part.clear();
+        self.overlaps(&whole)
+    }
+
     /// Whether the two would overlap if their backends were two names of one server.
     pub(super) fn may_alias(&self, other: &Self) -> bool {
         let mut moved = other.clone();

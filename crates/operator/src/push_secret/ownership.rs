@@ -306,7 +306,7 @@ impl Unwanted<'_> {
     pub(super) fn prove(
         self,
         named_as_source: bool,
-        moved: bool,
+        keeps_history: bool,
         found: Option<Found>,
         seed: Seed,
     ) -> Result<Option<Proof>, Reason> {
@@ -318,7 +318,11 @@ impl Unwanted<'_> {
             Some(Found::Absent) if !is_receipt => Ok(None),
             _ if named_as_source && !self.record.replica => Err(Reason::Source),
             _ if is_receipt || matches!(found, Some(Found::Marked { .. } | Found::Equal)) => {
-                Ok(Some(Proof { entry: self.record.entry.clone(), location: self.location.clone(), moved }))
+                Ok(Some(Proof {
+                    entry: self.record.entry.clone(),
+                    location: self.location.clone(),
+                    keeps_history,
+                }))
             }
             _ => Err(Reason::Unproven),
         }
@@ -329,13 +333,13 @@ impl Unwanted<'_> {
 pub(super) struct Proof {
     entry: Entry,
     location: Location,
-    moved: bool,
+    keeps_history: bool,
 }
 
 impl Proof {
-    /// Whether the value goes to another address now. The proof then does not cover its earlier versions.
-    pub(super) fn is_moved(&self) -> bool {
-        self.moved
+    /// Whether the proof leaves out the earlier versions, because a value of the remote secret has moved or may return.
+    pub(super) fn keeps_history(&self) -> bool {
+        self.keeps_history
     }
 
     pub(super) fn entry(&self) -> &Entry {

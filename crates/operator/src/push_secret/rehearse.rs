@@ -312,7 +312,7 @@ impl Rehearsal<'_> {
                 Ok(Verdict::Forget) => continue,
                 // A receipt needs no read, but only one shows that the store responds.
                 Ok(Verdict::Delete(proof)) => match review.find(record, &routes).await {
-                    Ok(_) if proof.is_moved() => {
+                    Ok(_) if proof.keeps_history() => {
                         (Action::Delete, "unless that would destroy earlier versions".to_owned())
                     }
                     Ok(_) => (Action::Delete, String::new()),

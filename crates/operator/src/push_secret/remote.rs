@@ -226,7 +226,7 @@ impl Remote {
             address.backend.clear();
         }
         let mut receipt = Receipt::new(address, destination(proof.entry()));
-        receipt.moved = proof.is_moved();
+        receipt.moved = proof.keeps_history();
         Ok(self.count(self.writer.retract(&receipt).await)?)
     }
 

@@ -59,6 +59,8 @@ pub(super) struct Review<'a> {
     /// Computed in advance, because a verdict is reached under a lock.
     bundles: Bundles<'a>,
     seeds: Seeds,
+    /// The addresses whose earlier versions are still needed. Computed in advance, because deletions drop records.
+    with_history: BTreeSet<Location>,
     /// Accounts for the memory of `bundles`.
     _budget: Budget,
 }
@@ -106,7 +108,15 @@ impl<'a> Review<'a> {
         let budget = Budget::current().for_rehearsal();
         let bundles = predict(&budget, Box::pin(bundles(survey, stale, sources).map(Ok))).await?;
         let seeds = Box::pin(seed::compare(survey, stale)).await;
-        Ok(Self { cache, sources, unrecorded, bundles, seeds, _budget: budget })
+        let needed =
+            stale.iter().filter(|record| survey.is_moved(record) || lacks_source(survey, sources, record));
+        let with_history = needed.filter_map(|record| record.location.clone()).collect();
+        Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, _budget: budget })
+    }
+
+    /// Whether `record` is the reason why its remote secret has to keep its earlier versions.
+    pub(super) fn needs_history(&self, record: &Record) -> bool {
+        record.location.as_ref().is_some_and(|at| self.with_history.contains(at))
     }
 
     /// `routes` is the result of [`Survey::routes`]. Its error matters only if the value could be deleted.
@@ -165,7 +175,7 @@ impl<'a> Review<'a> {
             Fate::Forget => return Ok(Verdict::Forget),
             Fate::Leave(reason) => return Ok(Verdict::Leave(reason)),
             Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
-            Fate::Wanted(_) if self.source_may_return(survey, record, routes) => {
+            Fate::Wanted(_) if lacks_source(survey, self.sources, record) && is_routed(survey, routes) => {
                 return Ok(hold(survey, record, Reason::SourceMayReturn));
             }
             Fate::Wanted(index) if is_refused(&others[index - own]) => {
@@ -202,7 +212,8 @@ impl<'a> Review<'a> {
             found = Ok(None);
         }
         let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
-        Ok(match unwanted.prove(named_as_source, survey.is_moved(record), found?, seed) {
+        let keeps_history = self.with_history.iter().any(|at| at.shares_history(location));
+        Ok(match unwanted.prove(named_as_source, keeps_history, found?, seed) {
             Ok(Some(_)) if self.is_irreplaceable(survey, remote, record).await => {
                 hold(survey, record, Reason::OnlyCopy)
             }
@@ -219,22 +230,8 @@ impl<'a> Review<'a> {
             return false;
         }
         survey.object.origin.is_some()
-            || self.has_key(record) && self.inspect(remote, record).await.map_or(true, ownership::differs)
-    }
-
-    /// Whether `record` is stale only because its source or a key of that is missing, as while it is created again.
-    fn source_may_return(&self, survey: &Survey<'_>, record: &Record, routes: &Routes) -> bool {
-        let (object, input) = (survey.object, record.input.as_ref());
-        let is_missing = !survey.is_pushing
-            || object.selects_by_label() && input.is_none_or(|it| !survey.versions.contains_key(&it.secret));
-        let is_unedited = input.is_some_and(|it| it.generation == object.meta.generation);
-        !survey.is_ending && (is_missing || is_unedited && !self.has_key(record)) && is_routed(survey, routes)
-    }
-
-    /// Whether a source has a value for the entry of `record`.
-    fn has_key(&self, record: &Record) -> bool {
-        let mut writes = self.sources.iter().flat_map(|source| Write::new(&record.entry, &source.data));
-        writes.any(|write| write.check_key().is_ok())
+            || has_key(self.sources, record)
+                && self.inspect(remote, record).await.map_or(true, ownership::differs)
     }
 
     /// What other PushSecrets want of remote objects with the name of that at `location`.
@@ -282,6 +279,21 @@ async fn predict<T>(
 ) -> Result<T, String> {
     let result = budget.clone().scope(prediction).await;
     if budget.exceeded() == Some(Limit::Wait) { Err(Limit::Wait.into()) } else { result }
+}
+
+/// Whether `record` may be stale only because its source or a key of that is missing, as while it is created again.
+fn lacks_source(survey: &Survey<'_>, sources: &[SourceSecret], record: &Record) -> bool {
+    let (object, input) = (survey.object, record.input.as_ref());
+    let is_missing = !survey.is_pushing
+        || object.selects_by_label() && input.is_none_or(|it| !survey.versions.contains_key(&it.secret));
+    let is_unedited = input.is_some_and(|it| it.generation == object.meta.generation);
+    !survey.is_ending && (is_missing || is_unedited && !has_key(sources, record))
+}
+
+/// Whether a source has a value for the entry of `record`.
+fn has_key(sources: &[SourceSecret], record: &Record) -> bool {
+    let mut writes = sources.iter().flat_map(|source| Write::new(&record.entry, &source.data));
+    writes.any(|write| write.check_key().is_ok())
 }
 
 /// Whether a store that the spec selects may still be among `routes`.

@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use crate::push_world::{Pushing, entries, push_secret};
-use crate::world::{STORES, seconds, with};
+use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::writable::{Fault, Verb};
 
 #[tokio::test]
 async fn a_mistyped_remote_key_destroys_no_history() {
@@ -34,4 +35,62 @@ async fn the_history_of_a_moved_value_does_not_keep_its_store() {
     test.world.pass(seconds(60)).await;
     assert!(test.world.api.get(STORES, "ns", "s").is_none());
     assert_eq!(test.finalize("p").await, "main/k=1");
+}
+
+#[tokio::test]
+async fn a_removed_property_does_not_destroy_the_history_of_a_moved_one() {
+    for (mistyped, left) in
+        [("a>typo#a", "main/k#a=1 main/typo#a=1"), ("b>typo#b", "main/k#b=2 main/typo#b=2")]
+    {
+        for mut failures in [0, 1] {
+            let test = Pushing::new();
+            test.store("s", json!({"history": true}));
+            test.start().await;
+            test.apply("p", push_secret(&["a>k#a", "b>k#b"])).await;
+            test.backends.fail(move |call| match call.verb == Verb::Delete && 0 < failures {
+                true => {
+                    failures -= 1;
+                    Fault::Rejected
+                }
+                false => Fault::None,
+            });
+            test.edit("p", "data", entries(&[mistyped])).await;
+            test.world.pass(seconds(8000)).await;
+            assert_eq!(test.backends.shown(), left);
+            assert_eq!(test.finalize("p").await, "");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_source_that_is_created_again_keeps_its_history() {
+    let by_label = json!({"secret": {"selector": {"matchLabels": {"push": "yes"}}}});
+    let labelled = |key: &str, value: &str| json!({"metadata": {"labels": {"push": "yes"}}, "data": {key: encode(value)}});
+    let each_key = with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]));
+    for (object, interim) in [
+        (push_secret(&["a>a"]), None),
+        (with(each_key.clone(), "selector", by_label), None),
+        (each_key, Some(labelled("z", "0"))),
+    ] {
+        let test = Pushing::new();
+        let api = &test.world.api;
+        test.store("s", json!({"history": true}));
+        api.put(SECRETS, "ns", "source", labelled("a", "1"));
+        api.put(SECRETS, "ns", "other", labelled("o", "2"));
+        test.start().await;
+        test.apply("p", object.clone()).await;
+        api.delete_object(SECRETS, "ns", "source");
+        if let Some(secret) = interim {
+            api.put(SECRETS, "ns", "source", secret);
+        }
+        test.world.pass(seconds(8000)).await;
+        assert!(test.backends.shown().contains("main/a=1"), "{object}");
+        test.expect_event("p", "did not delete a at main for now: its earlier versions");
+        api.put(SECRETS, "ns", "source", labelled("a", "3"));
+        test.world.pass(seconds(4000)).await;
+        assert!(test.backends.shown().contains("main/a=3"), "{object}");
+        api.delete_object(SECRETS, "ns", "source");
+        test.world.pass(seconds(4000)).await;
+        assert_eq!(test.finalize("p").await, "", "{object}");
+    }
 }

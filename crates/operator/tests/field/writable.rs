@@ -313,6 +313,9 @@ impl SecretWriter for Writer {
     }
 
     async fn identity(&self, to: &Destination) -> Result<Option<String>, ProviderError> {
+        if let Some(uid) = self.spec["uid"].as_str() {
+            return Ok(Some(uid.to_owned()));
+        }
         if self.spec["identities"] != true {
             return Ok(None);
         }
@@ -375,7 +378,10 @@ impl SecretWriter for Writer {
         let to = &receipt.destination;
         assert_eq!(self.address_of(to).await?, receipt.address);
         let path = format!("{}/{}", self.backend(to), to.remote.key);
-        if receipt.moved && self.spec["history"] == true {
+        let property = &to.remote.property;
+        let has_others = |object: &Object| object.fields.keys().any(|key| key != property);
+        let is_last = property.is_empty() || !self.backends.objects.lock().get(&path).is_some_and(has_others);
+        if receipt.moved && is_last && self.spec["history"] == true {
             return Ok(Some(Leftover::Irrecoverable));
         }
         let is_controlled = self.backends.objects.lock().get(&path).is_some_and(|object| object.controlled);

@@ -150,10 +150,10 @@ pub enum Leftover {
          delete the secret's metadata by hand to destroy them all"
     )]
     History,
-    /// The value has moved, and a deletion would destroy its earlier versions. Nothing was changed.
+    /// The value has moved or may return, and a deletion would destroy its earlier versions. Nothing was changed.
     #[error(
-        "its earlier versions do not move with its entry, and the store could not restore them; if the new \
-         address is right and nothing needs them, delete the secret by hand"
+        "its earlier versions could not be restored, and its entry has moved or its source may return; if \
+         nothing needs them, delete the secret by hand"
     )]
     Irrecoverable,
 }
@@ -166,8 +166,8 @@ pub struct Receipt {
     pub address: Address,
     /// The entry that resolved to it.
     pub destination: Destination,
-    /// Whether the value is deleted because it now goes to another address, which may be mistyped. Its earlier
-    /// versions have no successor there, so the deletion must not destroy them.
+    /// Whether a value of the secret now goes to another address, which may be mistyped, or has a source that may
+    /// return. The earlier versions have no successor, so the deletion must not destroy them.
     pub moved: bool,
 }
 

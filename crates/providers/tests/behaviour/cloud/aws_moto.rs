@@ -1,7 +1,7 @@
 //! The `aws` provider and generators against moto, which checks signatures and IAM policies.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Found, SourceSecret};
+use coffer_providers::contract::{Found, Leftover, SourceSecret};
 use coffer_sim::peers::Moto;
 
 use super::*;
@@ -25,6 +25,7 @@ async fn aws_works_against_moto() {
     suite::run(&aws.world, &Parameters(&aws)).await;
     aws.secrets_are_read_by_version_and_property().await;
     aws.pushed_properties_are_merged().await;
+    aws.a_forced_deletion_spares_the_versions_of_a_moved_secret().await;
     aws.pushed_secrets_follow_their_metadata().await;
     aws.pushed_parameters_follow_their_metadata().await;
     aws.a_role_limits_access().await;
@@ -98,6 +99,25 @@ impl Aws {
             clients.writer.as_ref().unwrap().delete(&password).await.unwrap();
         }
         assert_fails(read(&clients, "merged", "").await, "InvalidRequestException");
+    }
+
+    async fn a_forced_deletion_spares_the_versions_of_a_moved_secret(&self) {
+        let forced = json!({"secretsManager": {"forceDeleteWithoutRecovery": true}});
+        let clients = self.open("SecretsManager", forced).await;
+        for (name, is_rotated, moved, expected) in [
+            ("forced/new", false, true, None),
+            ("forced/moved", true, true, Some(Leftover::Irrecoverable)),
+            ("forced/removed", true, false, None),
+        ] {
+            let entry = Entry::new(&clients, name, "");
+            let mut receipt = entry.deliver(b"first").await.unwrap();
+            if is_rotated {
+                entry.deliver(b"second").await.unwrap();
+            }
+            receipt.moved = moved;
+            assert_eq!(entry.writer.retract(&receipt).await, Ok(expected), "{name}");
+            assert_eq!(read(&clients, name, "").await.is_ok(), expected.is_some(), "{name}");
+        }
     }
 
     async fn pushed_secrets_follow_their_metadata(&self) {

@@ -10,7 +10,8 @@ use serde_json::{Value as Json, json};
 
 use super::{SecretsManager, payload, secret_name};
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Result, SecretWriter, config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
+    config,
 };
 use crate::sjson::Rest;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names, tags};
@@ -93,29 +94,13 @@ impl SecretWriter for SecretsManager {
         self.delete_at(&remote.destination()).await.map(drop)
     }
 
-    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
-        check_deletion(self.deletion)?;
-        let _writing = self.writing.lock().await;
-        let name = self.names.of(&remote.key);
-        let Some(secret) = self.describe(&name).await? else { return Ok(None) };
-        if !secret["DeletedDate"].is_null() {
-            return Ok(None);
-        }
-        if !cloud::is_managed(&tags::decode(&secret["Tags"])) {
-            return Ok(Some(Leftover::Unmarked));
-        }
-        if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
-            return Ok(None);
-        }
-        self.replicate(&name, &secret, &[]).await?;
-        let mut input = json!({"SecretId": secret["ARN"]});
-        if self.deletion.force_delete_without_recovery {
-            input["ForceDeleteWithoutRecovery"] = json!(true);
-        } else if self.deletion.recovery_window_in_days > 0 {
-            input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
-        }
-        self.api.look_up("DeleteSecret", &input).await?;
-        Ok(None)
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        self.delete_value(&destination.remote, false).await
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
+        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
+        self.delete_value(&receipt.destination.remote, receipt.moved).await
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -145,6 +130,34 @@ impl SecretWriter for SecretsManager {
 }
 
 impl SecretsManager {
+    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
+        check_deletion(self.deletion)?;
+        let _writing = self.writing.lock().await;
+        let name = self.names.of(&remote.key);
+        let Some(secret) = self.describe(&name).await? else { return Ok(None) };
+        if !secret["DeletedDate"].is_null() {
+            return Ok(None);
+        }
+        if !cloud::is_managed(&tags::decode(&secret["Tags"])) {
+            return Ok(Some(Leftover::Unmarked));
+        }
+        if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
+            return Ok(None);
+        }
+        if moved && self.deletion.force_delete_without_recovery && !has_only_first_version(&secret) {
+            return Ok(Some(Leftover::Irrecoverable));
+        }
+        self.replicate(&name, &secret, &[]).await?;
+        let mut input = json!({"SecretId": secret["ARN"]});
+        if self.deletion.force_delete_without_recovery {
+            input["ForceDeleteWithoutRecovery"] = json!(true);
+        } else if self.deletion.recovery_window_in_days > 0 {
+            input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
+        }
+        self.api.look_up("DeleteSecret", &input).await?;
+        Ok(None)
+    }
+
     fn request_token(&self) -> Result<String> {
         uuid(&**self.context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))
     }
@@ -257,6 +270,11 @@ impl SecretsManager {
         }
         Ok(())
     }
+}
+
+/// A description omits the versions without a stage, so only the ID of a push's first version shows that there are none.
+fn has_only_first_version(secret: &Json) -> bool {
+    secret["VersionIdsToStages"].as_object().is_some_and(|versions| versions.keys().eq([FIRST_VERSION]))
 }
 
 fn value_input(metadata: &Metadata, value: &SecretBytes) -> Result<Json> {

@@ -3,6 +3,7 @@
 use coffer_model::annotations::TAKEN_OVER;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_resolver::fetch::ReadStores;
 use coffer_resolver::managed;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
@@ -15,7 +16,7 @@ use super::triggers::Link;
 use super::{origin, takeover, target};
 
 /// Why a store without values deletes no target after [`takeover::has_untried_edit`].
-pub(crate) const UNTRIED: &str = "the spec has not synced since it was edited";
+pub(crate) const UNTRIED: &str = "it has not synced since the ExternalSecret or its store was edited";
 
 /// One version of a Secret that an ExternalSecret wrote and controls.
 struct Controlled {
@@ -52,16 +53,22 @@ pub(super) enum Deletion {
 
 impl Controller {
     /// Applies `deletionPolicy: Delete` after the store returned no values.
-    pub(super) async fn delete_target(&self, object: &ExternalSecret, key: &ObjectKey) -> End {
-        if takeover::has_untried_edit(object) {
-            match self.shared.api.get::<Secret>(&SECRETS, key).await {
-                Ok(None) => return Ending::Deleted.into(),
-                Ok(Some(secret)) if may_delete(object, &secret) => return untried("secret", &key.name),
-                Ok(Some(_)) => {}
-                Err(error) => return failed(Ending::DeleteFailed, error.to_string()),
-            }
+    pub(super) async fn delete_target(
+        &self,
+        object: &ExternalSecret,
+        key: &ObjectKey,
+        stores: &ReadStores,
+    ) -> End {
+        let secret = match self.shared.api.get::<Secret>(&SECRETS, key).await {
+            Ok(Some(secret)) => secret,
+            Ok(None) => return Ending::Deleted.into(),
+            Err(error) => return failed(Ending::DeleteFailed, error.to_string()),
+        };
+        let recorded = secret.annotation(&ReadStores::annotation(object));
+        if takeover::has_untried_edit(object, stores, recorded) && may_delete(object, &secret) {
+            return untried("secret", &key.name);
         }
-        match self.delete_own(object, key).await {
+        match self.dispose(object, key, secret).await {
             Ok(Deletion::Done) => {
                 self.event(
                     object,

@@ -9,13 +9,13 @@ use super::controller::Controller;
 use super::machine::{self, Ending};
 use super::provenance::{self, Provenance};
 use super::refresh::End;
-use super::target;
+use super::{placeholder, target};
 
 const EDITED: &str =
     "; the spec was edited afterwards, which causes no refresh under CreatedOnce or an interval of 0";
 
 impl Controller {
-    /// Reports an `Orphan` target that is gone or lacks keys and sync windows that never open, and withdraws a failure
+    /// Reports an `Orphan` target that is gone or lacks values and sync windows that never open, and withdraws a failure
     /// that is over. None of these is a refresh, and an ExternalSecret that is in order causes no request.
     pub(super) async fn correct_condition(
         &self,
@@ -38,11 +38,9 @@ impl Controller {
                 return Ok(());
             }
             End::from(Ending::OrphanMissing).saying(remedy(spec))
-        } else if self
-            .edited_orphan(object, spec)
-            .await?
-            .is_some_and(|secret| target::has_lost_keys(object, &secret))
-        {
+        } else if self.edited_orphan(object, spec).await?.is_some_and(|secret| {
+            target::has_lost_keys(object, &secret) || placeholder::is_wiped(object, spec, &secret)
+        }) {
             if says_missing && has_failed {
                 return Ok(());
             }

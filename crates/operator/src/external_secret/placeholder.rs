@@ -77,7 +77,7 @@ pub(super) fn awaits_values(owner: &ExternalSecret, spec: &Spec, secret: &Secret
 
 /// Whether generated values of `owner` were emptied in `secret`, or have gone together with its annotations. The
 /// removal of only a key is a request for a new value.
-fn is_wiped(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
+pub(crate) fn is_wiped(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     let is_empty = |key: &String| secret.data.get(key).is_some_and(|value| value.expose().is_empty());
     has_generated(owner, spec)
         && match (Provenance::of(secret, owner), secret.annotation(HASH_ANNOTATION)) {

@@ -7,7 +7,7 @@ use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::fetch::{self, EntryPath, FetchError, Unmatched};
+use coffer_resolver::fetch::{self, EntryPath, FetchError, ReadStores, Unmatched};
 use coffer_resolver::render::{TemplateSources, source_resource};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::stores::WINDOW;
@@ -275,11 +275,11 @@ impl Controller {
     }
 
     async fn deliver(&self, object: &ExternalSecret, spec: &Spec, fetched: fetch::Fetched, run: &Run) -> End {
-        let fetch::Fetched { data, absent, unmatched, versions, .. } = fetched;
+        let fetch::Fetched { data, absent, unmatched, stores, versions, .. } = fetched;
         for entry in &absent {
             self.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
         }
-        let mut end = self.write_target(object, spec, data, &absent, unmatched, run).await;
+        let mut end = self.write_target(object, spec, data, &absent, (unmatched, &stores), run).await;
         if end.ending == Ending::Synced && !absent.is_empty() {
             end.message = format!("; {} {}", absent.len(), machine::LACKS_ENTRIES);
         }
@@ -300,7 +300,7 @@ impl Controller {
         spec: &Spec,
         data: SecretMap,
         absent: &[EntryPath],
-        unmatched: Unmatched,
+        (unmatched, stores): (Unmatched, &ReadStores),
         run: &Run,
     ) -> End {
         let sources = match self.load_sources(object, spec).await {
@@ -318,7 +318,7 @@ impl Controller {
         let engine = &self.shared.resolver.engine;
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data: &data, sources: &sources, engine };
-            return self.sync_generic(&inputs, absent).boxed().await;
+            return self.sync_generic(&inputs, absent, stores).boxed().await;
         }
         let is_empty = data.is_empty();
         let stored = takeover::stored_values(spec, &data, &run.values());
@@ -333,7 +333,17 @@ impl Controller {
         self.sync_secret(
             object,
             spec,
-            Fetched { content, stored, merges_random, is_empty, absent, unmatched, templates, refresh },
+            Fetched {
+                content,
+                stored,
+                merges_random,
+                is_empty,
+                absent,
+                unmatched,
+                stores,
+                templates,
+                refresh,
+            },
         )
         .await
     }

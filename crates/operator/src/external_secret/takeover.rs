@@ -5,18 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use coffer_model::annotations::{HASH_ANNOTATION, OWNER_LABEL};
+use coffer_model::annotations::{self, HASH_ANNOTATION, OWNER_LABEL};
 use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::Resolver;
-use coffer_resolver::fetch::{EntryPath, Unmatched};
+use coffer_resolver::fetch::{EntryPath, ReadStores, Unmatched};
 use coffer_resolver::managed::{self, Owned};
 use coffer_resolver::render::TemplateSources;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 
+use super::own_source::OwnSource;
 use super::provenance::{self, Provenance};
 use super::target::{self, Wanted};
 use super::{origin, placeholder};
@@ -42,6 +43,10 @@ pub(crate) struct Write<'a> {
     /// The entries that the store reported as not found. Unlike for `lacks_entries`, an empty result does not count.
     pub(crate) absent: &'a [EntryPath],
     pub(crate) unmatched: &'a Unmatched,
+    pub(crate) stores: &'a ReadStores,
+    pub(crate) own_source: &'a OwnSource,
+    /// The digest of the template texts, if their edits are followed.
+    pub(crate) templates: Option<&'a str>,
     pub(crate) refuse_foreign_keys: bool,
 }
 
@@ -56,6 +61,8 @@ pub(crate) enum Blocked {
     NeverFound(Vec<String>),
     /// These keys may have had values from this `dataFrom` entry, whose search has no matches now.
     Unmatched { index: usize, keys: Vec<String> },
+    /// The ExternalSecret reads the Secret itself, so nothing else has the values of these keys.
+    OwnSource(Vec<String>),
     /// The Secret would be claimed and frozen, although it keeps other values.
     Immutable,
     /// Values that were generated once have been wiped, and no earlier state has them.
@@ -102,6 +109,10 @@ impl<'a> Write<'a> {
         self.check_promise()?;
         if keeps_values {
             self.check_kept()?;
+        }
+        let lost = self.own_source.lost(self.owner, self.spec, self.existing, &wanted.secret);
+        if !lost.is_empty() {
+            return Err(Blocked::OwnSource(lost));
         }
         let dropped = self.check_values(wanted)?;
         self.check_lasting()?;
@@ -152,7 +163,8 @@ impl<'a> Write<'a> {
         }
         let is_filled = |data: &SecretMap, key: &str| data.get(key).is_some_and(|it| !it.expose().is_empty());
         let lost = old.keys().filter(|key| is_filled(old, key) && !is_filled(new, key));
-        check_absent(self.owner, self.spec, self.absent, lost)?;
+        let recorded = self.existing.annotation(&ReadStores::annotation(self.owner));
+        check_absent(self.owner, self.spec, self.absent, (self.stores, recorded), lost)?;
         if let Some(index) = self.newly_unmatched() {
             // A composed value keeps its key when a search gives it less. Any other value was merely rotated.
             let own = managed::own_keys(self.owner, self.spec, self.existing);
@@ -255,11 +267,24 @@ impl<'a> Write<'a> {
             return Some(existing.data.keys().cloned().collect());
         }
         let is_edited = !owner.status.synced.starts_with(&format!("{}-", owner.generation));
+        is_edited.then(|| self.foreign_keys()).flatten()
+    }
+
+    /// The keys that someone else wrote last, if the Secret shows that and was never owned.
+    fn foreign_keys(&self) -> Option<Vec<String>> {
+        let (owner, existing) = (self.owner, self.existing);
         let is_tracked = existing.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty());
-        (is_edited && is_tracked && !is_labelled(owner, existing)).then(|| {
+        (is_tracked && !is_labelled(owner, existing)).then(|| {
             let own = Owned::of(owner, existing).data;
             existing.data.keys().filter(|key| !own.contains(*key)).cloned().collect()
         })
+    }
+
+    /// Whether a `templateFrom` source may have been edited since the last write.
+    fn may_have_new_texts(&self) -> bool {
+        let recorded = self.existing.annotation(&annotations::templates(&self.owner.key.name));
+        self.spec.target.template.as_ref().is_some_and(|template| template.sources().next().is_some())
+            && (recorded.is_none() || recorded != self.templates)
     }
 
     /// The values that a takeover must not replace. For a merge, those of a Secret that has another controller
@@ -366,8 +391,10 @@ impl<'a> Write<'a> {
         // `others_values` covers the periodic generators of the policies that do not merge.
         let merges = self.merges_random || spec.has_generators() && spec.target.creation.keeps_foreign_keys();
         let record = Provenance::of(existing, owner);
-        // An edit can bring a generated value to any key that this ExternalSecret has not written.
-        let mut unwritten = self.claimed_keys().filter(|_| merges).unwrap_or_default();
+        // An edit of the spec or of a template can bring a generated value to any key that it has not written.
+        let claimed =
+            self.claimed_keys().or_else(|| self.may_have_new_texts().then(|| self.foreign_keys())?);
+        let mut unwritten = claimed.filter(|_| merges).unwrap_or_default();
         unwritten.retain(|key| {
             existing.data.get(key).is_some_and(|value| !value.expose().is_empty())
                 && !record.as_ref().is_some_and(|it| it.keys().contains(key))
@@ -406,23 +433,28 @@ pub(super) fn is_repair(owner: &ExternalSecret, spec: &Spec) -> bool {
     spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current()
 }
 
-/// Whether the spec was edited after its last sync. What the store lacks may then be mistyped instead of deleted.
-pub(crate) fn has_untried_edit(owner: &ExternalSecret) -> bool {
+/// Whether the spec or one of `stores` was edited after the last sync. What a store lacks may then be mistyped instead
+/// of deleted. `recorded` is the target's [`ReadStores::annotation`].
+pub(crate) fn has_untried_edit(owner: &ExternalSecret, stores: &ReadStores, recorded: Option<&str>) -> bool {
     owner.status.synced_generation().is_some_and(|synced| synced != owner.generation)
+        || stores.are_untried(owner, recorded)
 }
 
 /// Fails if a write drops or empties a key that one of the `absent` entries may have filled before an untried edit.
+/// After that of a store, a search without matches counts as absent.
 pub(super) fn check_absent<'a>(
     owner: &ExternalSecret,
     spec: &Spec,
     absent: &[EntryPath],
+    (stores, recorded): (&ReadStores, Option<&str>),
     lost: impl Iterator<Item = &'a String>,
 ) -> Result<(), Blocked> {
-    if !has_untried_edit(owner) {
+    if !has_untried_edit(owner, stores, recorded) {
         return Ok(());
     }
-    let keys: Vec<String> =
-        lost.filter(|key| absent.iter().any(|it| it.may_fill(spec, key))).cloned().collect();
+    let searches = if stores.are_untried(owner, recorded) { stores.empty_searches() } else { &[] };
+    let may_be_missed = |key: &&String| absent.iter().chain(searches).any(|it| it.may_fill(spec, key));
+    let keys: Vec<String> = lost.filter(may_be_missed).cloned().collect();
     if keys.is_empty() { Ok(()) } else { Err(Blocked::NeverFound(keys)) }
 }
 
@@ -599,14 +631,20 @@ impl fmt::Display for Blocked {
             ),
             Self::NeverFound(keys) => write!(
                 formatter,
-                "{} would be dropped or emptied, and the store lacks entries of a spec that has not synced since \
-                 its edit. Check the remote keys, or remove those keys by hand",
+                "{} would be dropped or emptied, and the store lacks entries after an edit of the ExternalSecret or \
+                 of that store. Check the remote keys and the store, or remove those keys by hand",
                 named(keys)
             ),
             Self::Unmatched { index, keys } => write!(
                 formatter,
                 "spec.dataFrom[{index}].find matches nothing, and {} would be dropped or shortened. Correct or \
                  remove that entry, or accept the loss with deletionPolicy Merge",
+                named(keys)
+            ),
+            Self::OwnSource(keys) => write!(
+                formatter,
+                "it is its own source, and the only copy of {} would be dropped or replaced. Choose another \
+                 target.name, correct the store, or remove those keys by hand",
                 named(keys)
             ),
             Self::Wiped => write!(

@@ -4,7 +4,7 @@ use coffer_model::annotations::{self, HASH_ANNOTATION, key_changes};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::fetch::{EntryPath, Unmatched};
+use coffer_resolver::fetch::{EntryPath, ReadStores, Unmatched};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_resolver::{Error, managed};
@@ -14,6 +14,7 @@ use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
+use super::own_source::OwnSource;
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
@@ -33,6 +34,7 @@ pub(super) struct Fetched<'a> {
     /// The entries that the store lacks.
     pub(super) absent: &'a [EntryPath],
     pub(super) unmatched: Unmatched,
+    pub(super) stores: &'a ReadStores,
     /// The digest of the template texts, if their edits are followed.
     pub(super) templates: Option<String>,
     pub(super) refresh: Refresh<'a>,
@@ -109,7 +111,7 @@ impl Controller {
                 let why = "the store returned no values for the renamed target, so the earlier secret stays";
                 failed(Ending::DeletionRefused, why).saying(format!(": {why}"))
             }
-            Step::Delete => self.delete_target(object, &key).await,
+            Step::Delete => self.delete_target(object, &key, fetched.stores).await,
             Step::Write { create, sweep } => {
                 if sweep && let Err(end) = self.check_rename(object, spec, &fetched).await {
                     return end;
@@ -199,8 +201,17 @@ impl Controller {
         create: bool,
     ) -> Result<(End, Delivery), End> {
         let key = object.target();
-        let Fetched { content, stored, merges_random, is_empty, absent, unmatched, templates, refresh } =
-            fetched;
+        let Fetched {
+            content,
+            stored,
+            merges_random,
+            is_empty,
+            absent,
+            unmatched,
+            stores,
+            templates,
+            refresh,
+        } = fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
                 &(
@@ -209,6 +220,7 @@ impl Controller {
                     &content.labels,
                     &content.annotations,
                     &unmatched,
+                    stores.record(),
                     &templates,
                 ),
                 &content.data,
@@ -241,6 +253,8 @@ impl Controller {
             Err(_) => Some(End::kept(&key.name).saying(". Its template fails, so correct that first")),
         });
         let generates = spec.renders_random || refresh.has_new_values();
+        let own_source = Box::pin(OwnSource::find(&self.shared, object, spec, current.as_ref())).await;
+        let own_source = own_source.map_err(|why| failed(Ending::FetchFailed, why))?;
         let write = current.as_ref().map(|existing| takeover::Write {
             owner: object,
             spec,
@@ -252,6 +266,9 @@ impl Controller {
             lacks_entries: is_empty || !absent.is_empty(),
             absent,
             unmatched: &unmatched,
+            stores,
+            own_source: &own_source,
+            templates: templates.as_deref(),
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         });
         let (mut wanted, replaced) =
@@ -278,8 +295,9 @@ impl Controller {
         }
         if takes_values {
             unmatched.write(object, &mut wanted.secret);
-            record_templates(object, templates, current.as_ref(), &mut wanted.secret);
+            record_templates(object, templates.clone(), current.as_ref(), &mut wanted.secret);
         }
+        record_stores(object, stores, &mut wanted.secret);
         let recorded = current.as_ref().filter(|_| self.shared.settings.record_key_changes);
         if let Some(current) = recorded {
             key_changes::keep(current, &mut wanted.secret);
@@ -357,6 +375,7 @@ impl Controller {
         let replaced = write.check(&wanted, keeps_values).map_err(|blocked| {
             let (ending, verb) = match blocked {
                 Blocked::Unmatched { .. } | Blocked::NeverFound(_) => (Ending::FetchFailed, "update"),
+                Blocked::OwnSource(_) => (Ending::Guarded, "update"),
                 _ => (Ending::Guarded, "take over"),
             };
             failed(ending, format!("refused to {verb} secret {name}: {blocked}"))
@@ -405,6 +424,13 @@ impl Controller {
             }
         }
     }
+}
+
+fn record_stores(owner: &ExternalSecret, stores: &ReadStores, wanted: &mut Secret) {
+    let (annotations, name) =
+        (wanted.metadata.annotations.get_or_insert_default(), ReadStores::annotation(owner));
+    annotations.remove(&name);
+    annotations.extend(stores.record().map(|digest| (name, digest)));
 }
 
 /// A Secret without the record gets it with its next new value, so that a switch of operators causes no write.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::annotations::{
     HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER, TEMPLATES_PREFIX,
 };
-use coffer_resolver::fetch::UNMATCHED_PREFIX;
+use coffer_resolver::fetch::{STORES_PREFIX, UNMATCHED_PREFIX};
 use serde_json::Value as Json;
 
 use crate::external_secret::origin;
@@ -45,7 +45,7 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
     {
         let entries = map.as_object().into_iter().flatten().filter(|(key, _)| {
             !BOOKKEEPING.contains(&key.as_str())
-                && ![UNMATCHED_PREFIX, TEMPLATES_PREFIX].iter().any(|it| key.starts_with(it))
+                && ![UNMATCHED_PREFIX, STORES_PREFIX, TEMPLATES_PREFIX].iter().any(|it| key.starts_with(it))
         });
         fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
     }

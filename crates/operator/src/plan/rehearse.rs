@@ -8,7 +8,7 @@ use coffer_model::eso::store::StoreKey;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
-use coffer_resolver::fetch::{EntryPath, Unmatched};
+use coffer_resolver::fetch::{EntryPath, ReadStores, Unmatched};
 use coffer_resolver::mixed::MixedKeys;
 use coffer_resolver::render::{TemplateSources, check_syntax};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -22,9 +22,10 @@ use tokio::sync::OnceCell;
 use super::{Entry, Verdict, difference};
 use crate::external_secret::generic::build::Inputs;
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
+use crate::external_secret::own_source::OwnSource;
 use crate::external_secret::provenance::Provenance;
 use crate::external_secret::takeover::{self, Blocked};
-use crate::external_secret::{delete, generic, origin, restored, target};
+use crate::external_secret::{delete, generic, origin, placeholder, restored, target};
 use crate::generator::{self, Unresolved};
 use crate::view::View;
 
@@ -100,7 +101,8 @@ impl<'a> Rehearsal<'a> {
         }
         self.check_support(object, spec).await?;
         let fetched = view.resolver.fetch(object, spec, WINDOW, None).await.map_err(unknown)?;
-        let (data, absent, unmatched) = (fetched.data, fetched.absent, fetched.unmatched);
+        let (data, absent, unmatched, stores) =
+            (fetched.data, fetched.absent, fetched.unmatched, fetched.stores);
         let sources = view.resolver.template_sources(&object.key.namespace, spec.target.template.as_deref());
         let sources = sources.await.map_err(unknown)?;
         let (existing, secret) = match &spec.target.manifest {
@@ -112,7 +114,23 @@ impl<'a> Rehearsal<'a> {
             }
         };
         let merges_random = takeover::merges_random(&view.resolver, spec, &sources).await;
-        Ok(Case { view, object, spec, data, absent, unmatched, sources, merges_random, existing, secret })
+        let own_source = OwnSource::find(view, object, spec, secret.as_ref()).await.map_err(unknown)?;
+        let templates = spec.followed_template().map(|template| sources.digest(template));
+        Ok(Case {
+            view,
+            object,
+            spec,
+            data,
+            absent,
+            unmatched,
+            stores,
+            own_source,
+            sources,
+            templates,
+            merges_random,
+            existing,
+            secret,
+        })
     }
 
     async fn must_stay(&self, object: &ExternalSecret) -> Result<bool, Finding> {
@@ -165,7 +183,11 @@ struct Case<'a> {
     /// The entries that the store lacks.
     absent: Vec<EntryPath>,
     unmatched: Unmatched,
+    stores: ReadStores,
+    own_source: OwnSource,
     sources: TemplateSources,
+    /// The digest of `sources`, if their edits are followed.
+    templates: Option<String>,
     merges_random: bool,
     existing: Option<Json>,
     /// `existing`, unless the target is generic.
@@ -184,11 +206,14 @@ impl Case<'_> {
         }
         let out_of_date = self.is_out_of_date();
         if !out_of_date && !self.spec.is_periodic() {
-            let is_lost =
-                !exists || self.secret.as_ref().is_some_and(|it| target::has_lost_keys(self.object, it));
+            let is_lost = !exists
+                || self.secret.as_ref().is_some_and(|it| {
+                    target::has_lost_keys(self.object, it)
+                        || placeholder::is_wiped(self.object, self.spec, it)
+                });
             if is_lost && target.creation == CreationPolicy::Orphan && self.object.is_bound() {
                 return Err(unknown(
-                    "the target or one of its keys was deleted, and no refresh is due to restore it",
+                    "the target or one of its values was deleted, and no refresh is due to restore it",
                 ));
             }
             return Ok(finding(
@@ -205,6 +230,7 @@ impl Case<'_> {
             return Err(unknown(why));
         }
         let is_empty = self.data.is_empty() && !self.spec.has_generators();
+        let recorded = self.existing.as_ref().and_then(|it| generic::recorded_stores(self.object, it));
         match machine::fetched(is_empty, target.deletion, target.creation, exists) {
             Step::Leave(Ending::DeletionRefused) => {
                 Err(unknown("deletionPolicy=Delete needs creationPolicy=Owner"))
@@ -222,7 +248,7 @@ impl Case<'_> {
                 };
                 Err(unknown(format!("the store returned no values, and {cause}")))
             }
-            Step::Delete if exists && takeover::has_untried_edit(self.object) => {
+            Step::Delete if exists && takeover::has_untried_edit(self.object, &self.stores, recorded) => {
                 Err(unknown(format!("the store returned no values, and {}", delete::UNTRIED)))
             }
             Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
@@ -281,6 +307,9 @@ impl Case<'_> {
             lacks_entries: !self.absent.is_empty() || (self.data.is_empty() && !self.spec.has_generators()),
             absent: &self.absent,
             unmatched: &self.unmatched,
+            stores: &self.stores,
+            own_source: &self.own_source,
+            templates: self.templates.as_deref(),
             refuse_foreign_keys: self.view.settings.refuse_foreign_keys,
         })
     }
@@ -385,7 +414,7 @@ impl Case<'_> {
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data, sources, engine };
             let wanted = inputs.build(self.existing.as_ref()).await.map_err(unknown)?;
-            generic::check_absent(&inputs, &self.absent, self.existing.as_ref(), &wanted)
+            generic::check_absent(&inputs, &self.absent, &self.stores, self.existing.as_ref(), &wanted)
                 .map_err(|blocked| unknown(format!("the existing target would not be updated: {blocked}")))?;
             return Ok(wanted);
         }
@@ -397,7 +426,10 @@ impl Case<'_> {
         // Without their values, the keys of a generator would seem to be dropped.
         if let Some(write) = self.write().filter(|_| !spec.has_generators()) {
             write.check(&wanted, false).map_err(|blocked| {
-                let fate = if matches!(blocked, Blocked::Unmatched { .. } | Blocked::NeverFound(_)) {
+                let fate = if matches!(
+                    blocked,
+                    Blocked::Unmatched { .. } | Blocked::NeverFound(_) | Blocked::OwnSource(_)
+                ) {
                     "updated"
                 } else {
                     "taken over"

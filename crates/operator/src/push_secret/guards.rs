@@ -19,7 +19,7 @@ pub(super) fn may_be_kubernetes_secret(view: &View, location: &Location) -> bool
 }
 
 /// `provider` and the built-in one of its key, because a wrapper of that one may not pass its guards on.
-pub(super) fn with_built_in(provider: &Arc<dyn Provider>) -> impl Iterator<Item = Arc<dyn Provider>> + use<> {
+pub(crate) fn with_built_in(provider: &Arc<dyn Provider>) -> impl Iterator<Item = Arc<dyn Provider>> + use<> {
     [provider.clone()].into_iter().chain(registry::store(provider.key()))
 }
 

@@ -8,7 +8,7 @@ mod draws;
 mod entries;
 mod follow;
 mod generated;
-mod guards;
+pub(crate) mod guards;
 mod journal;
 mod ledger;
 mod locks;

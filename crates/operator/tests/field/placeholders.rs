@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::target_world::{SYNCED, message, once, password, reading, setting, state};
+use crate::target_world::{MISSING, SYNCED, message, once, password, reading, setting, state};
 use crate::world::{ES, SECRETS, World, seconds};
 
 /// What `kubectl apply` does with an empty key, and `kubectl replace` with and without one.
@@ -74,6 +74,25 @@ async fn a_wiped_password_that_cannot_be_put_back_is_replaced_only_on_request() 
             world.api.put(SECRETS, "ns", "es", json!({"data": {"password": ""}}));
             world.pass(seconds(600)).await;
             assert!(value(&world).len() == before.len() && value(&world) != before, "{index} {object}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_wiped_orphan_that_cannot_be_put_back_is_not_ready() {
+    for object in objects("Orphan") {
+        for (index, wipe) in WIPES.into_iter().enumerate() {
+            let (world, _) = merged(&object).await;
+            let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+            world.api.edit(SECRETS, "ns", "es", wipe);
+            world.api.compact();
+            let operator = world.start("second", |_| {}).await;
+            world.pass(seconds(60)).await;
+            assert_eq!(state(&world, "es"), MISSING, "{index} {object}");
+            world.api.edit(SECRETS, "ns", "es", |secret| *secret = backup);
+            world.pass(seconds(60)).await;
+            assert_eq!(state(&world, "es"), SYNCED, "{index} {object}");
             operator.end().await;
         }
     }

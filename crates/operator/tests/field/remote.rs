@@ -34,7 +34,7 @@ struct State {
 
 /// The store. In `spec.provider.remote`, `token` names the Secret of the credentials (in the namespace of who
 /// asks, for a cluster store), `delay` how many seconds each answer takes, and `hangs` that none comes.
-/// With `empty`, no search matches.
+/// With `empty`, no search matches, and with `elsewhere`, no key is found either.
 #[derive(Default)]
 pub(crate) struct Remote(Mutex<State>);
 
@@ -103,7 +103,8 @@ impl Provider for Store {
             token,
             delay: Duration::from_secs_f64(spec["delay"].as_f64().unwrap_or(0.0)),
             hangs: spec["hangs"] == true,
-            empty: spec["empty"] == true,
+            empty: spec["empty"] == true || spec["elsewhere"] == true,
+            elsewhere: spec["elsewhere"] == true,
             clock: context.clock.clone(),
         }))
     }
@@ -116,6 +117,7 @@ struct Client {
     delay: Duration,
     hangs: bool,
     empty: bool,
+    elsewhere: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -135,7 +137,7 @@ impl SecretsClient for Client {
         if !self.delay.is_zero() {
             self.clock.sleep(self.delay).await;
         }
-        let value = self.remote.0.lock().values.get(&remote.key).cloned();
+        let value = self.remote.0.lock().values.get(&remote.key).filter(|_| !self.elsewhere).cloned();
         let mut document = Document::new(value.ok_or(ProviderError::NotFound)?.into());
         document.version.clone_from(&remote.version);
         self.remote.0.lock().returned.push(Arc::downgrade(&document.content));

@@ -484,3 +484,32 @@ async fn a_merge_puts_no_generated_value_in_place_of_a_hand_made_one() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_edited_template_source_puts_no_random_value_in_place_of_a_hand_made_one() {
+    let world = setting();
+    let write = |text: &str| world.api.put("configmaps", "ns", "t", json!({"data": {"all": text}}));
+    let from =
+        json!([{"configMap": {"name": "t", "items": [{"key": "all", "templateAs": "KeysAndValues"}]}}]);
+    write("salt: x{{ randAlphaNum 8 }}");
+    hand_made(&world, "es", &["password"]);
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        reading(json!({"creationPolicy": "Merge", "template": {"templateFrom": from}})),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    world
+        .api
+        .edit(SECRETS, "ns", "es", |secret| secret["data"]["salt"] = crate::world::encode("drift").into());
+    world.pass(seconds(4000)).await;
+    assert_eq!(world.secret("es").unwrap()["salt"].len(), 9);
+    write("salt: x{{ randAlphaNum 8 }}\npassword: x{{ randAlphaNum 23 }}");
+    world.pass(seconds(4000)).await;
+    assert!(world.secret("es").unwrap()["password"] == "by hand");
+    assert!(message(&world, "es").contains("password would be replaced"));
+    adopt(&world).await;
+    assert_eq!(world.secret("es").unwrap()["password"].len(), 24);
+    operator.end().await;
+}

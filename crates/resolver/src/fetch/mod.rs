@@ -1,6 +1,7 @@
 //! The data of a Secret, from the entries of `data` and `dataFrom`.
 
 mod entry;
+mod read_stores;
 mod reader;
 pub(crate) mod rewrite;
 mod unmatched;
@@ -13,6 +14,7 @@ use coffer_model::secret::SecretMap;
 use coffer_providers::contract::ProviderError;
 
 pub use self::entry::{EntryPath, FetchError};
+pub use self::read_stores::{PREFIX as STORES_PREFIX, ReadStores};
 use self::reader::Reader;
 pub use self::unmatched::{PREFIX as UNMATCHED_PREFIX, Unmatched};
 pub use self::versions::SourceVersions;
@@ -28,6 +30,8 @@ pub struct Fetched {
     pub absent: Vec<EntryPath>,
     /// Empty unless the deletion policy is `Retain`.
     pub unmatched: Unmatched,
+    /// Empty if the deletion policy is `Retain`.
+    pub stores: ReadStores,
     /// The version of each remote key.
     pub versions: SourceVersions,
 }
@@ -84,8 +88,8 @@ impl Resolver {
         for mut map in maps.into_iter().chain([values]) {
             data.append(&mut map);
         }
-        let (unmatched, versions) = reader.finish();
-        Ok(Fetched { data, absent: absent.entries, unmatched, versions })
+        let (unmatched, stores, versions) = reader.finish();
+        Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions })
     }
 }
 

@@ -11,6 +11,8 @@ use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
+use super::entry::EntryPath;
+use super::read_stores::ReadStores;
 use super::rewrite;
 use super::unmatched::Unmatched;
 use super::versions::SourceVersions;
@@ -28,6 +30,7 @@ pub(super) struct Reader<'a> {
     /// Of what was read so far.
     versions: Mutex<SourceVersions>,
     unmatched: Mutex<Unmatched>,
+    stores: Mutex<ReadStores>,
 }
 
 impl<'a> Reader<'a> {
@@ -37,12 +40,12 @@ impl<'a> Reader<'a> {
         spec: &'a Spec,
         max_age: Duration,
     ) -> Self {
-        let (versions, unmatched) = Default::default();
-        Self { resolver, owner, spec, max_age, budget: Budget::current(), versions, unmatched }
+        let (versions, unmatched, stores) = Default::default();
+        Self { resolver, owner, spec, max_age, budget: Budget::current(), versions, unmatched, stores }
     }
 
-    pub(super) fn finish(self) -> (Unmatched, SourceVersions) {
-        (self.unmatched.into_inner(), self.versions.into_inner())
+    pub(super) fn finish(self) -> (Unmatched, ReadStores, SourceVersions) {
+        (self.unmatched.into_inner(), self.stores.into_inner(), self.versions.into_inner())
     }
 
     pub(super) async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Error> {
@@ -99,6 +102,8 @@ impl<'a> Reader<'a> {
                 };
                 if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
                     self.unmatched.lock().insert(index, find, entry.store.as_ref());
+                } else if map.is_empty() {
+                    self.stores.lock().empty_searches.push(EntryPath::DataFrom(index));
                 }
                 map
             }
@@ -158,14 +163,19 @@ impl<'a> Reader<'a> {
         let store = self.resolver.readable_store(&key, namespace)?;
         // A "not found" during login says nothing about the secret.
         let connection = self.resolver.connections.connect(&store, namespace, self.max_age.is_zero()).await;
-        connection.map_err(|error| {
+        let connection = connection.map_err(|error| {
             let has_provider = self.resolver.connections.provider(&store).is_ok();
             Error::caused_by(
                 if has_provider { ErrorKind::Login } else { ErrorKind::StoreUnusable },
                 "",
                 error,
             )
-        })
+        })?;
+        // Without a server, the spec holds the values, so its edit is their deletion.
+        if self.spec.target.deletion != DeletionPolicy::Retain && connection.provider.has_server() {
+            self.stores.lock().insert(&store);
+        }
+        Ok(connection)
     }
 }
 

@@ -11,6 +11,7 @@ use coffer_model::{Object, Selector};
 use coffer_providers::contract::RetrySettings;
 use coffer_providers::duration;
 use coffer_template::{Meter, Regexp};
+use coffer_types::time::Timestamp;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 
@@ -31,6 +32,7 @@ pub struct Store {
     pub resource_version: String,
     /// Changes with the spec.
     pub generation: i64,
+    pub(crate) created: Option<Timestamp>,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Its annotations.
@@ -87,6 +89,7 @@ impl Store {
             uid: metadata.uid.unwrap_or_default(),
             resource_version: metadata.resource_version.unwrap_or_default(),
             generation: metadata.generation.unwrap_or_default(),
+            created: metadata.creation_timestamp.map(|time| time.0),
             labels: metadata.labels.unwrap_or_default(),
             annotations: metadata.annotations.unwrap_or_default(),
             deleting: metadata.deletion_timestamp.is_some(),

@@ -4,7 +4,7 @@ pub(crate) mod build;
 mod write;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
-use coffer_resolver::fetch::EntryPath;
+use coffer_resolver::fetch::{EntryPath, ReadStores};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use serde_json::Value as Json;
 
@@ -42,13 +42,28 @@ pub(crate) fn blocked_takeover(owner: &ExternalSecret, spec: &Spec, existing: &J
 pub(crate) fn check_absent(
     inputs: &Inputs<'_>,
     absent: &[EntryPath],
+    stores: &ReadStores,
     existing: Option<&Json>,
     wanted: &Json,
 ) -> Result<(), Blocked> {
     let is_filled = |value: &Json| !value.is_null() && value != "";
     let old = existing.and_then(|it| it["data"].as_object()).into_iter().flatten();
     let lost = old.filter(|(key, value)| is_filled(value) && !is_filled(&wanted["data"][key]));
-    takeover::check_absent(inputs.owner, inputs.spec, absent, lost.map(|(key, _)| key))
+    let recorded = existing.and_then(|it| recorded_stores(inputs.owner, it));
+    takeover::check_absent(inputs.owner, inputs.spec, absent, (stores, recorded), lost.map(|(key, _)| key))
+}
+
+/// The [`ReadStores::annotation`] of a target of any kind.
+pub(crate) fn recorded_stores<'a>(owner: &ExternalSecret, target: &'a Json) -> Option<&'a str> {
+    target["metadata"]["annotations"][ReadStores::annotation(owner)].as_str()
+}
+
+fn record_stores(owner: &ExternalSecret, stores: &ReadStores, wanted: &mut Json) {
+    if let Some(annotations) = wanted["metadata"]["annotations"].as_object_mut() {
+        let name = ReadStores::annotation(owner);
+        annotations.remove(&name);
+        annotations.extend(stores.record().map(|digest| (name, digest.into())));
+    }
 }
 
 /// Whether `object` is the controller owner of a generic target.

@@ -1,14 +1,14 @@
 //! Reads and writes of generic targets.
 
 use coffer_model::eso::external_secret::Manifest;
-use coffer_resolver::fetch::EntryPath;
+use coffer_resolver::fetch::{EntryPath, ReadStores};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
 use super::build::{Inputs, content_hash};
-use super::{blocked_takeover, check_absent, controls};
+use super::{blocked_takeover, check_absent, controls, record_stores, recorded_stores};
 use crate::external_secret::controller::Controller;
 use crate::external_secret::delete::{Deletion, not_ours, untried};
 use crate::external_secret::machine::{self, Ending, Step};
@@ -60,7 +60,12 @@ impl Controller {
         }
     }
 
-    pub(crate) async fn sync_generic(&self, inputs: &Inputs<'_>, absent: &[EntryPath]) -> End {
+    pub(crate) async fn sync_generic(
+        &self,
+        inputs: &Inputs<'_>,
+        absent: &[EntryPath],
+        stores: &ReadStores,
+    ) -> End {
         let (object, target) = (inputs.owner, &inputs.spec.target);
         let (resource, existing) = match self.read_generic(object, inputs.kind).await {
             Ok(found) => found,
@@ -88,8 +93,10 @@ impl Controller {
                 ending.into()
             }
             Step::Delete
-                if takeover::has_untried_edit(object)
-                    && existing.as_ref().is_some_and(|it| controls(object, it)) =>
+                if existing.as_ref().is_some_and(|it| {
+                    controls(object, it)
+                        && takeover::has_untried_edit(object, stores, recorded_stores(object, it))
+                }) =>
             {
                 untried(resource.kind, &object.target().name)
             }
@@ -112,12 +119,17 @@ impl Controller {
                 failed(Ending::SpecRefused, &why).saying(why)
             }
             Step::Write { .. } => match inputs.build(existing.as_ref()).await {
-                Ok(wanted) if let Err(why) = check_absent(inputs, absent, existing.as_ref(), &wanted) => {
+                Ok(wanted)
+                    if let Err(why) = check_absent(inputs, absent, stores, existing.as_ref(), &wanted) =>
+                {
                     let detail =
                         format!("refused to update {} {}: {why}", resource.kind, object.target().name);
                     failed(Ending::FetchFailed, detail).saying(format!(": {why}"))
                 }
-                Ok(wanted) => self.put_generic(object, &resource, &wanted, existing.is_some()).await,
+                Ok(mut wanted) => {
+                    record_stores(object, stores, &mut wanted);
+                    self.put_generic(object, &resource, &wanted, existing.is_some()).await
+                }
                 Err(why) => failed(Ending::TemplateFailed, why),
             },
         }

@@ -1,0 +1,64 @@
+//! The stores that one refresh has read. Pure.
+//!
+//! What a store lacks after an edit may be at the address that it had before. The target has a digest of the stores of
+//! its last sync, so an edit is known after a restart. Stores that were never edited need none.
+
+use std::collections::BTreeSet;
+
+use coffer_model::hash;
+use coffer_types::time::Timestamp;
+use serde_json::json;
+
+use super::EntryPath;
+use crate::spec::ExternalSecret;
+use crate::stores::Store;
+
+/// The start of the name of each annotation with a digest of stores.
+pub const PREFIX: &str = "coffer.dev/stores-";
+
+/// The stores whose missing values a deletion policy would act on.
+#[derive(Default)]
+pub struct ReadStores {
+    /// One for each version of a store.
+    digests: BTreeSet<String>,
+    has_edited: bool,
+    last_created: Option<Timestamp>,
+    pub(super) empty_searches: Vec<EntryPath>,
+}
+
+impl ReadStores {
+    pub(super) fn insert(&mut self, store: &Store) {
+        // The UID is a salt, because the settings of a provider may contain a credential.
+        self.digests.insert(hash::text_hash(&json!([store.uid, store.provider.as_ref().ok()]).to_string()));
+        self.has_edited |= 1 < store.generation;
+        self.last_created = self.last_created.max(store.created);
+    }
+
+    /// The name of the target's annotation. Several ExternalSecrets can merge into one target, so each has its own.
+    pub fn annotation(owner: &ExternalSecret) -> String {
+        format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
+    }
+
+    /// The value of that annotation after a sync, if it needs one.
+    pub fn record(&self) -> Option<String> {
+        self.has_edited.then(|| self.digest())
+    }
+
+    /// Whether one may lead elsewhere than at the last sync of `owner`, whose target has the annotation `recorded`.
+    pub fn are_untried(&self, owner: &ExternalSecret, recorded: Option<&str>) -> bool {
+        match (recorded, owner.status.refresh_time) {
+            (Some(recorded), _) => recorded != self.digest(),
+            (None, Some(synced)) => self.has_edited || Some(synced) < self.last_created,
+            (None, None) => false,
+        }
+    }
+
+    /// The `find` entries without matches.
+    pub fn empty_searches(&self) -> &[EntryPath] {
+        &self.empty_searches
+    }
+
+    fn digest(&self) -> String {
+        hash::text_hash(&json!(self.digests).to_string())[..12].to_owned()
+    }
+}

@@ -56,6 +56,7 @@ use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::events;
 use coffer_runtime::lease::{Election, Ended};
 use coffer_runtime::metrics::Registry;
+use coffer_runtime::queue::Controllers;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join, join_all};
 use tokio::task::JoinSet;
@@ -119,6 +120,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let election = config.leader_election.map(|election| {
         let election = Election::new(election, Api::new(config.client.clone()), clock.clone());
         probes.health.add("lease", election.readiness());
+        election.export(&config.metrics);
         election
     });
 
@@ -178,7 +180,8 @@ fn controllers(
     let shared = watches.shared.clone();
     let namespace = |key: &ObjectKey| hash::digest(&key.namespace);
     let secrets_queue = shared.queue("externalsecret", namespace);
-    let stores_queue = shared.queue("secretstore", |key: &StoreKey| hash::digest(&key.namespace));
+    let store_kinds = Controllers::new("secretstore").and("clustersecretstore", |key: &StoreKey| key.cluster);
+    let stores_queue = shared.queue_for(store_kinds, |key: &StoreKey| hash::digest(&key.namespace));
     let states_queue = shared.queue("generatorstate", namespace);
     let secrets = external_secret::controller::Controller::new(watches.clone(), secrets_queue.clone());
     let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));

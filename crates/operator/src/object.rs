@@ -141,9 +141,16 @@ pub(crate) fn merge_diff(old: &Json, new: &Json) -> Json {
 
 /// Retries after a failed write. A conflict only means that a cache was behind, so it is not logged.
 pub(crate) fn retry(object: &dyn std::fmt::Debug, error: &ApiError) -> Outcome {
-    if !error.is_conflict() && !error.is_not_found() {
-        tracing::warn!(?object, %error, "could not update an object");
+    if error.is_conflict() || error.is_not_found() {
+        return stale();
     }
+    tracing::warn!(?object, %error, "could not update an object");
+    Outcome::Retry
+}
+
+/// Retries because a cache was behind, which the metrics do not count as an error.
+pub(crate) fn stale() -> Outcome {
+    coffer_runtime::queue::Remark::Stale.record();
     Outcome::Retry
 }
 

@@ -1,4 +1,4 @@
-//! The checks behind `/healthz` and `/readyz`, and the gauges of the queues.
+//! The checks behind `/healthz` and `/readyz`.
 //!
 //! Liveness fails only for faults of this process, which a restart repairs: a task has ended, or a queue ignores
 //! its work. Faults of the API server or of the operator's role fail readiness. No store and no object fails
@@ -51,7 +51,7 @@ impl Probes {
         task.map(move |()| drop(guard)).boxed()
     }
 
-    /// Fails liveness while `queue` ignores its work, and reports its gauges.
+    /// Fails liveness while `queue` ignores its work.
     pub(crate) fn queue<K, L>(&self, name: &'static str, queue: &Arc<WorkQueue<K, L>>)
     where
         K: Clone + Eq + Hash + Ord + Debug + Send + 'static,
@@ -59,19 +59,7 @@ impl Probes {
     {
         let queue = Arc::downgrade(queue);
         let status = move || queue.upgrade().and_then(|queue| queue.status()).unwrap_or_default();
-        let probed = status.clone();
-        self.health.add_liveness(&format!("queue/{name}"), move || probed().unattended < STALL_TIMEOUT);
-        let depth = self.registry.gauge("workqueue_depth", "Current depth of workqueue", &["name"]);
-        let longest = self.registry.gauge(
-            "workqueue_longest_running_processor_seconds",
-            "Age of the oldest reconcile that is still running.",
-            &["name"],
-        );
-        self.registry.on_render(move || {
-            let status = status();
-            depth.set(&[name], status.depth as f64);
-            longest.set(&[name], status.longest_run.as_secs_f64());
-        });
+        self.health.add_liveness(&format!("queue/{name}"), move || status().unattended < STALL_TIMEOUT);
     }
 
     /// Fails readiness while the list or watch of `source` keeps failing.

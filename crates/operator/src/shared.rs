@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use coffer_runtime::events::Recorder;
-use coffer_runtime::queue::{QueueConfig, WorkQueue};
+use coffer_runtime::queue::{Controllers, QueueConfig, WorkQueue};
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
@@ -44,6 +44,19 @@ impl Shared {
         K: Clone + Eq + Hash + Ord + Debug + Send + 'static,
         L: Clone + Eq + Hash + Debug + Send + 'static,
     {
+        self.queue_for(Controllers::new(name), tenant)
+    }
+
+    /// A queue that several controllers may share.
+    pub(crate) fn queue_for<K, L>(
+        &self,
+        controllers: Controllers<K>,
+        tenant: fn(&K) -> u64,
+    ) -> Arc<WorkQueue<K, L>>
+    where
+        K: Clone + Eq + Hash + Ord + Debug + Send + 'static,
+        L: Clone + Eq + Hash + Debug + Send + 'static,
+    {
         // Half of the slots are shared, and each of the two reserves has a quarter.
         let all = self.settings.concurrent_total.max(4);
         let reserve = all / 4;
@@ -51,7 +64,10 @@ impl Shared {
         let config = QueueConfig { per_lane, total: all - 2 * reserve, ..QueueConfig::default() };
         let queue = WorkQueue::new(config, self.clock.clone()).with_reserves(reserve, tenant);
         let queue = Arc::new(queue.with_pause(self.idle.subscribe()));
-        self.probes.queue(name, &queue);
+        self.probes.queue(controllers.name(), &queue);
+        // A lane type without data has only one lane.
+        let limit = if size_of::<L>() == 0 { per_lane.min(config.total) } else { all };
+        queue.export(&self.probes.registry, controllers, limit);
         queue
     }
 }

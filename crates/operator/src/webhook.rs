@@ -9,8 +9,9 @@ use coffer_model::tree::{self, Tree};
 use coffer_providers::contract::Scope;
 use coffer_providers::registry;
 use coffer_resolver::stores::Store;
-use coffer_runtime::metrics::{Family, Registry};
+use coffer_runtime::metrics::{DECADES, Family, Registry};
 use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
+use coffer_types::time::Clock;
 use http::{Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -25,19 +26,48 @@ const VERSIONS: [&str; 2] = ["external-secrets.io/v1", "external-secrets.io/v1be
 /// Responds to AdmissionReviews and ConversionReviews.
 pub struct Webhook {
     requests: Arc<Family>,
+    in_flight: Arc<Family>,
+    latency: Arc<Family>,
+    clock: Option<Arc<dyn Clock>>,
 }
 
 impl Webhook {
-    /// Creates the handler and registers its metric.
+    /// Creates the handler and registers its metrics.
     pub fn new(metrics: &Registry) -> Self {
-        let help = "Webhook requests by path and HTTP status code.";
-        Self {
+        let webhook = Self {
             requests: metrics.counter(
                 "controller_runtime_webhook_requests_total",
-                help,
+                "Webhook requests by path and HTTP status code.",
                 &["webhook", "code"],
             ),
+            in_flight: metrics.gauge(
+                "controller_runtime_webhook_requests_in_flight",
+                "Webhook requests that are being evaluated.",
+                &["webhook"],
+            ),
+            latency: metrics.histogram(
+                "controller_runtime_webhook_latency_seconds",
+                "Time to evaluate a webhook request.",
+                &["webhook"],
+                DECADES,
+            ),
+            clock: None,
+        };
+        // An error rate needs both series from the start.
+        for kind in KINDS {
+            let path = format!("/validate-external-secrets-io-v1-{}", kind.to_lowercase());
+            webhook.in_flight.set(&[&path], 0.0);
+            for code in ["200", "500"] {
+                webhook.requests.add(&[&path, code], 0.0);
+            }
         }
+        webhook
+    }
+
+    /// Also measures the latency of requests.
+    #[must_use]
+    pub fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
+        Self { clock: Some(clock), ..self }
     }
 }
 
@@ -45,11 +75,20 @@ impl Webhook {
 impl Handler for Webhook {
     async fn handle(&self, request: Request<Bytes>) -> Reply {
         let path = request.uri().path();
-        let response = match validated_kind(path) {
+        let kind = validated_kind(path);
+        if kind.is_none() && path != "/convert" {
+            return status_reply(StatusCode::NOT_FOUND);
+        }
+        let started = self.clock.as_ref().map(|clock| (clock, clock.monotonic()));
+        self.in_flight.add(&[path], 1.0);
+        let response = match kind {
             Some(kind) => review(&request, "AdmissionReview", |request| admit(kind, request).into()),
-            None if path == "/convert" => review(&request, "ConversionReview", convert),
-            None => return status_reply(StatusCode::NOT_FOUND),
+            None => review(&request, "ConversionReview", convert),
         };
+        self.in_flight.add(&[path], -1.0);
+        if let Some((clock, started)) = started {
+            self.latency.observe(&[path], clock.monotonic().saturating_sub(started).as_secs_f64());
+        }
         self.requests.increment(&[path, response.status().as_str()]);
         response
     }

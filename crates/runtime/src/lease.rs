@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, ApiError, LEASES, ObjectKey};
 use crate::informer::Trouble;
+use crate::metrics::Registry;
 
 /// Names and times.
 #[derive(Debug, Clone)]
@@ -126,12 +127,22 @@ pub struct Election {
     seen: Option<Seen>,
     trouble: Trouble,
     usable: Arc<AtomicBool>,
+    leads: Arc<AtomicBool>,
 }
 
 impl Election {
     /// A candidate.
     pub fn new(config: ElectionConfig, api: Api, clock: Arc<dyn Clock>) -> Self {
-        Self { config, api, clock, seen: None, trouble: Trouble::default(), usable: Arc::default() }
+        let (usable, leads) = Default::default();
+        Self { config, api, clock, seen: None, trouble: Trouble::default(), usable, leads }
+    }
+
+    /// Reports `leader_election_master_status`.
+    pub fn export(&self, registry: &Registry) {
+        let help = "1 while this replica holds the Lease, otherwise 0.";
+        let gauge = registry.gauge("leader_election_master_status", help, &["name"]);
+        let (name, leads) = (self.config.lease.name.clone(), self.leads.clone());
+        registry.on_render(move || gauge.set(&[&name], f64::from(leads.load(Ordering::Relaxed))));
     }
 
     /// A readiness check. It passes once the API server has accepted an attempt, whoever leads, and fails when
@@ -154,6 +165,7 @@ impl Election {
             return Ended::Shutdown;
         };
         tracing::info!(lease = %self.config.lease, identity = self.config.identity, "leading");
+        self.leads.store(true, Ordering::Relaxed);
         let stop = shutdown.child_token();
         let mut work = std::pin::pin!(work(stop.clone()));
         let lost = tokio::select! {
@@ -167,6 +179,7 @@ impl Election {
             None => Ended::Finished,
         };
         stop.cancel();
+        self.leads.store(false, Ordering::Relaxed);
         let Some(renewed) = lost else {
             self.release().await;
             return ended;

@@ -23,6 +23,23 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The default bounds of a histogram of seconds, Prometheus' own.
 pub const SECONDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
+/// controller-runtime's bounds for queues and webhooks. Go multiplies by ten repeatedly, and its rounding is part
+/// of each series' identity.
+pub const DECADES: &[f64] = &[
+    1e-8,
+    1e-7,
+    1e-6,
+    9.999999999999999e-6,
+    9.999999999999999e-5,
+    0.001,
+    0.01,
+    0.1,
+    1.0,
+    10.0,
+    100.0,
+    1000.0,
+];
+
 /// All metric families of a process.
 #[derive(Debug, Default)]
 pub struct Registry {

@@ -1,8 +1,5 @@
 //! `coffer monitor`.
 
-use std::sync::Arc;
-
-use coffer_runtime::metrics::Registry;
 use coffer_trace::monitor::{Monitor, Settings};
 use coffer_trace::text::printable;
 
@@ -18,7 +15,8 @@ pub(crate) async fn run(global: &Global, flags: &monitor::Monitor) -> Result<Exi
     process.ignore_rate_limit();
     let mut options = super::trace::inferring(global, &flags.inference);
     options.expiry_warning = flags.expires_within;
-    let server = start::connect(&client::configuration(global)?, &*options.clock).await?;
+    let configuration = client::configuration(global)?.with_metrics(&process.metrics);
+    let server = start::connect(&configuration, &*options.clock).await?;
     let mut settings = Settings::default();
     settings.namespace = global.namespace.clone().unwrap_or_default();
     settings.metadata_only = flags.metadata_only;
@@ -31,9 +29,8 @@ pub(crate) async fn run(global: &Global, flags: &monitor::Monitor) -> Result<Exi
     if monitor.lacks_namespace().await {
         return Err(Failure::unreachable(format!("{scope} does not exist")).next("check --namespace"));
     }
-    let registry = Arc::<Registry>::default();
-    monitor.export(&registry, &process.health);
-    let endpoints = process.listen(registry, flags.healthz_addr, "--healthz-addr").await?;
+    monitor.export(&process.metrics, &process.health);
+    let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the monitor watches {scope} of {} until Ctrl-C; {endpoints}", server.url));
     let stop = process.stop.clone();
     let work = async {

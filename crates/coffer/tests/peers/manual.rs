@@ -147,6 +147,7 @@ fn the_metrics_reference_is_current() {
     std::fs::write(&url, format!("http://127.0.0.1:{}", free_port())).expect("written");
     let mut command = loud();
     command.args(["restarter", "--metrics-addr=0", "--healthz-addr=0", "--restart-alert-url-file"]).arg(url);
+    command.arg("--enable-leader-election");
     let restarter = Process::start("restarter", command.env("KUBECONFIG", coffer.kubeconfig()), home.path());
     until("the restarter", || restarter.log().contains("restarts are watching").then_some(()));
     coffer.end();

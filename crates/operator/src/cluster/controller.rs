@@ -271,7 +271,7 @@ impl Controller {
 
         // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
         if self.parents.get(&meta.key()).is_none_or(|current| current.meta.generation != meta.generation) {
-            return Ok(Outcome::Retry);
+            return Ok(crate::object::stale());
         }
         self.stop_waiting(meta, name, &targets, &mut report).await;
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
@@ -301,15 +301,18 @@ impl Controller {
             self.record_selectors(meta, &selectors, &mut report).await;
         }
         if report.conflict {
-            return Ok(Outcome::Retry);
+            return Ok(crate::object::stale());
         }
         let provisioned = report.provisioned.clone();
         self.hold_namespaces(meta, |namespace| provisioned.contains(&namespace.name), &mut report).await;
         if report.conflict {
-            return Ok(Outcome::Retry);
+            return Ok(crate::object::stale());
         }
 
         self.write_status(parent, report.status(name), "", report.message()).await?;
+        if !report.failed.is_empty() {
+            coffer_runtime::queue::Remark::Failed.record();
+        }
         Ok(match refresh {
             _ if report.retry => Outcome::Retry,
             Duration::ZERO => Outcome::Done,

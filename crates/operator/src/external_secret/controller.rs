@@ -172,7 +172,7 @@ impl Controller {
             if object.deleting { self.finalize(&object).await } else { self.maintain(&object, work).await };
         match result {
             Ok(outcome) => outcome,
-            Err(error) if error.is_conflict() => Outcome::Retry,
+            Err(error) if error.is_conflict() => crate::object::stale(),
             Err(error) => {
                 self.failed(&object, &error.message);
                 Outcome::Retry
@@ -185,7 +185,7 @@ impl Controller {
             return Ok(self.ignore(object));
         }
         if self.awaits_release(object) {
-            return Ok(Outcome::Retry);
+            return Ok(crate::object::stale());
         }
         // Only this policy has anything to clean up. For the others, the finalizer shares a request with the
         // source versions.
@@ -315,6 +315,7 @@ impl Controller {
     pub(super) fn failed(&self, object: &ExternalSecret, why: &str) {
         let (name, namespace) = (&object.key.name, &object.key.namespace);
         self.shared.metrics.failed(name, namespace);
+        coffer_runtime::queue::Remark::Failed.record();
         tracing::warn!(name, namespace, why, "reconciling an ExternalSecret failed");
     }
 

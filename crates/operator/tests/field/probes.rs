@@ -122,7 +122,9 @@ async fn tenants_faults_and_optional_crds_fail_no_probe_of_the_leader_or_the_sta
     let standby = Probed::start(&mut world, "standby", None).await;
     world.pass(seconds(200)).await;
     assert_eq!([leader.failing(), standby.failing()].concat(), [""; 0]);
-    let depth = |count: u8| format!("workqueue_depth{{name=\"externalsecret\"}} {count}\n");
+    let depth = |count: u8| {
+        format!("workqueue_depth{{name=\"externalsecret\",controller=\"externalsecret\"}} {count}\n")
+    };
     assert!(leader.metrics.render().contains(&depth(4)) && standby.metrics.render().contains(&depth(0)));
     standby.operator.end().await;
     crate::lead::stop(&world, leader.operator).await;

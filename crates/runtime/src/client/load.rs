@@ -88,7 +88,17 @@ impl Sources {
             named => named.to_owned(),
         };
         let interactive = self.interactive;
-        Ok(Config { namespace, retry: true, deadline: true, server, cluster, user, proxies, interactive })
+        Ok(Config {
+            namespace,
+            retry: true,
+            deadline: true,
+            server,
+            cluster,
+            user,
+            proxies,
+            interactive,
+            requests: None,
+        })
     }
 
     fn pod(&self) -> Option<(Cluster, User)> {

@@ -22,6 +22,8 @@ use coffer_types::time::Clock;
 use kubeconfig::{Cluster, User};
 pub use throttle::RateLimit;
 
+use crate::metrics::{Family, Registry};
+
 /// The directory of a pod's service account files.
 pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
@@ -71,12 +73,21 @@ pub struct Config {
     user: User,
     proxies: Arc<Proxies>,
     interactive: bool,
+    requests: Option<Arc<Family>>,
 }
 
 impl Config {
     /// The server's URL, without credentials.
     pub fn url(&self) -> String {
         coffer_http::redact_url(self.server.as_str().trim_end_matches('/'))
+    }
+
+    /// Counts every request, including each retry, in `rest_client_requests_total`.
+    #[must_use]
+    pub fn with_metrics(self, registry: &Registry) -> Self {
+        let help = "Requests to the API server. The code is `<error>` if there was no response.";
+        let requests = registry.counter("rest_client_requests_total", help, &["code", "host", "method"]);
+        Self { requests: Some(requests), ..self }
     }
 
     /// The same server without any identity.

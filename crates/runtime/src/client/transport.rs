@@ -135,7 +135,9 @@ impl Transport {
         };
         let sent =
             client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
-        let mut received = self.within_deadline(sent.send(), false).await?;
+        let received = self.within_deadline(sent.send(), false).await;
+        self.count(request.method(), received.as_ref().ok().map(reqwest::Response::status));
+        let mut received = received?;
         let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
         // They carry the connection of an upgrade.
         let extensions = std::mem::take(received.extensions_mut());
@@ -155,6 +157,13 @@ impl Transport {
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
         *response.extensions_mut() = extensions;
         Ok(response)
+    }
+
+    fn count(&self, method: &http::Method, status: Option<StatusCode>) {
+        let Config { requests: Some(requests), server, .. } = &self.config else { return };
+        let port = server.port_or_known_default().unwrap_or_default();
+        let host = format!("{}:{port}", server.host_str().unwrap_or_default());
+        requests.increment(&[status.as_ref().map_or("<error>", StatusCode::as_str), &host, method.as_str()]);
     }
 
     /// A watch may be silent; HTTP/2 pings notice when its connection is dead.

@@ -103,6 +103,8 @@ pub struct Queue<K, L> {
     slots: Slots,
     tenant: fn(&K) -> u64,
     ready: usize,
+    /// How often a key has become ready.
+    pub(super) adds: u64,
     sequence: u64,
     /// Only of lanes that have failed or been slow lately.
     histories: HashMap<L, History>,
@@ -177,6 +179,7 @@ where
             slots: Slots::new(config.total),
             tenant: |_| 0,
             ready: 0,
+            adds: 0,
             sequence: 0,
             histories: HashMap::new(),
             swept: Duration::ZERO,
@@ -215,6 +218,7 @@ where
                 return;
             }
         }
+        self.adds += 1;
         self.make_ready(key, Ticket { urgency, since: now, sequence });
     }
 
@@ -364,6 +368,7 @@ where
             && let Some((at, _, key)) = self.schedule.pop_first()
         {
             let sequence = self.tick();
+            self.adds += 1;
             self.make_ready(key, Ticket { urgency: Urgency::Periodic, since: at, sequence });
         }
     }

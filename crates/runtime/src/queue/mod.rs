@@ -7,8 +7,10 @@
 
 pub mod core;
 mod lane;
+mod metrics;
 mod shell;
 mod slots;
 
 pub use self::core::{QueueConfig, Urgency};
+pub use metrics::{Controllers, Remark, current_controller};
 pub use shell::{Outcome, QueueStatus, Work, WorkQueue};

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::hash::Hash;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coffer_types::time::Clock;
@@ -15,6 +15,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::core::{Next, Queue, QueueConfig, Urgency};
+use super::metrics::{Controllers, Meter, Sample, remarked};
+use crate::metrics::Registry;
 
 /// What a handler answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,7 @@ pub struct WorkQueue<K, L> {
     state: Mutex<State<K, L>>,
     changed: Notify,
     paused: watch::Receiver<bool>,
+    meter: OnceLock<Meter<K>>,
 }
 
 struct State<K, L> {
@@ -85,7 +88,8 @@ where
             active: false,
             unseen: None,
         };
-        Self { clock, state: Mutex::new(state), changed: Notify::new(), paused: watch::channel(false).1 }
+        let paused = watch::channel(false).1;
+        Self { clock, state: Mutex::new(state), changed: Notify::new(), paused, meter: OnceLock::new() }
     }
 
     /// See [`Queue::with_reserves`].
@@ -93,13 +97,38 @@ where
     pub fn with_reserves(self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
         let mut state = self.state.into_inner();
         state.queue = state.queue.with_reserves(reserve, tenant);
-        Self { clock: self.clock, state: Mutex::new(state), changed: self.changed, paused: self.paused }
+        Self { state: Mutex::new(state), ..self }
     }
 
     /// Starts no work while `paused` is true. Work that has started goes on.
     #[must_use]
     pub fn with_pause(self, paused: watch::Receiver<bool>) -> Self {
         Self { paused, ..self }
+    }
+
+    /// Reports the `workqueue_*` and `controller_runtime_*` metrics. `limit` is how many keys can run at once.
+    pub fn export(self: &Arc<Self>, registry: &Registry, controllers: Controllers<K>, limit: usize) {
+        self.meter.get_or_init(|| Meter::new(registry, controllers, limit));
+        let queue = Arc::downgrade(self);
+        registry.on_render(move || {
+            if let Some(queue) = queue.upgrade()
+                && let Some(meter) = queue.meter.get()
+            {
+                meter.show(&queue.sample(&meter.controllers));
+            }
+        });
+    }
+
+    fn sample(&self, controllers: &Controllers<K>) -> Sample {
+        let state = self.state.lock();
+        let now = self.clock.monotonic();
+        let run = |key| Some((controllers.of(key), now.saturating_sub(state.queue.running_since(key)?)));
+        Sample {
+            // What a standby has queued is not delayed.
+            depth: if state.active { state.queue.depth() } else { 0 },
+            adds: state.queue.adds,
+            runs: state.tokens.keys().filter_map(run).collect(),
+        }
     }
 
     /// Asks for `key` as soon as possible.
@@ -154,6 +183,7 @@ where
         Fut: Future<Output = Outcome> + Send + 'static,
     {
         let (mut tasks, mut paused) = (JoinSet::new(), self.paused.clone());
+        self.meter.get().into_iter().for_each(Meter::start);
         loop {
             while *paused.borrow_and_update() {
                 self.state.lock().active = false;
@@ -164,9 +194,22 @@ where
             }
             while let Some(work) = self.next(&shutdown) {
                 let (queue, key) = (self.clone(), work.key.clone());
-                let task = AssertUnwindSafe(handler(work)).catch_unwind();
+                let (meter, started) = (self.meter.get(), self.clock.monotonic());
+                meter.into_iter().for_each(|meter| meter.waited(work.waited));
+                let controller = meter.map(|meter| meter.controllers.of(&key));
+                // Boxed, or each wrapper would hold another copy of a large future.
+                let task = AssertUnwindSafe(Box::pin(handler(work))).catch_unwind();
                 tasks.spawn(async move {
-                    let outcome = task.await.unwrap_or_else(|_| {
+                    let (outcome, remark) = remarked(controller, task.map(Result::ok)).await;
+                    if let Some(meter) = queue.meter.get() {
+                        meter.finished(
+                            &key,
+                            outcome,
+                            remark,
+                            queue.clock.monotonic().saturating_sub(started),
+                        );
+                    }
+                    let outcome = outcome.unwrap_or_else(|| {
                         tracing::error!(?key, "reconciling panicked; retrying");
                         Outcome::Retry
                     });
@@ -320,6 +363,37 @@ mod tests {
         assert_eq!(queue.status().unwrap().unattended, minute);
         assert!((&mut run).now_or_never().is_none());
         assert_eq!(queue.status().unwrap().unattended, Duration::ZERO);
+    }
+
+    #[tokio::test]
+    async fn each_reconcile_is_counted_by_its_result() {
+        use crate::queue::Remark;
+        let hour = Outcome::After(Duration::from_secs(3600));
+        for (outcome, remark, expected) in [
+            (Some(Outcome::Done), None, "success"),
+            (Some(hour), None, "requeue_after"),
+            (Some(hour), Some(Remark::Failed), "error"),
+            (Some(Outcome::Retry), None, "error"),
+            (Some(Outcome::Retry), Some(Remark::Stale), "requeue"),
+            (None, None, "error"),
+        ] {
+            let (queue, stop, registry) = (queue(1), CancellationToken::new(), Registry::default());
+            queue.export(&registry, Controllers::new("even").and("odd", |key| key % 2 == 1), 1);
+            queue.add(1, "s", Urgency::Periodic);
+            queue.add(1, "s", Urgency::Fresh);
+            let handler = |_| {
+                stop.cancel();
+                async move {
+                    remark.into_iter().for_each(Remark::record);
+                    outcome.expect("this case panics")
+                }
+            };
+            queue.clone().run(stop.clone(), handler).await;
+            let line = format!("reconcile_total{{controller=\"odd\",result=\"{expected}\"}} 1\n");
+            assert!(registry.render().contains(&line), "{line}");
+            let sum = |name| registry.values(name).iter().sum::<f64>();
+            assert_eq!(["controller_runtime_reconcile_total", "workqueue_adds_total"].map(sum), [1.0; 2]);
+        }
     }
 
     #[tokio::test]

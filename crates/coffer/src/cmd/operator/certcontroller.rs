@@ -17,7 +17,7 @@ use crate::{client, say};
 pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();
-    let configuration = client::configuration(global)?;
+    let configuration = client::configuration(global)?.with_metrics(&process.metrics);
     let election = election(&flags.election, &configuration.namespace)?;
     let clock = Arc::new(SystemClock::new());
     let api = Api::new(super::start::connect(&configuration, &*clock).await?.client);
@@ -34,8 +34,9 @@ pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit,
     let election = election.map(|config| Election::new(config, api, clock));
     if let Some(election) = &election {
         process.health.add("lease", election.readiness());
+        election.export(&process.metrics);
     }
-    let endpoints = process.listen(Arc::default(), flags.healthz_addr, "--healthz-addr").await?;
+    let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the certcontroller maintains Secret {secret}; {endpoints}"));
     let stop = process.stop.clone();
     let work = async {

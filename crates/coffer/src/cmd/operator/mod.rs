@@ -6,6 +6,7 @@ mod notify;
 mod plan;
 pub(super) mod process;
 pub(super) mod start;
+mod usage;
 pub(super) mod webhook;
 
 use std::sync::Arc;
@@ -38,16 +39,17 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     }
     let process = Process::new(global, &flags.process)?;
     let restarts = flags.enable_restarts.then(|| Restarts::new(global, &flags.restarts)).transpose()?;
-    let configuration = process::configuration(global)?;
+    let configuration = process::configuration(global)?.with_metrics(&process.metrics);
     let election = election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
+    config.metrics = process.metrics.clone();
     options.leader_task = restarts.map(|it| it.task(client.clone(), config.metrics.clone()));
     options.health = Some(process.health.clone());
     let (clock, synced) = (config.clock.clone(), config.synced.clone());
     process.health.add("caches", move || synced.is_cancelled());
-    let mut endpoints = process.listen(config.metrics.clone(), flags.live_addr, "--live-addr").await?;
+    let mut endpoints = process.listen(flags.live_addr, "--live-addr").await?;
     if let Some((endpoint, url)) = notify::listen(&flags.notifications, &config, process.stop.clone()).await?
     {
         options.notifications = Some(endpoint);

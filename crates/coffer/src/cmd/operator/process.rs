@@ -31,6 +31,7 @@ pub(crate) struct Process<'a> {
     flags: &'a ProcessFlags,
     signals: Signals,
     pub(crate) health: Arc<Health>,
+    pub(crate) metrics: Arc<Registry>,
     pub(crate) stop: CancellationToken,
     /// Ends the probes and metrics, which are still served while the work drains.
     ended: CancellationToken,
@@ -49,7 +50,9 @@ impl<'a> Process<'a> {
         let (health, stop) = (Arc::<Health>::default(), CancellationToken::new());
         let stopping = stop.clone();
         health.add("shutdown", move || !stopping.is_cancelled());
-        Ok(Self { global, flags, signals: Signals::listen()?, health, stop, ended: CancellationToken::new() })
+        let (metrics, ended) = (Arc::<Registry>::default(), CancellationToken::new());
+        super::usage::export(&metrics);
+        Ok(Self { global, flags, signals: Signals::listen()?, health, metrics, stop, ended })
     }
 
     /// Reports the flags that only the operator uses.
@@ -65,12 +68,7 @@ impl<'a> Process<'a> {
     }
 
     /// Starts the metrics and the probes, whose address came from `flag`. Returns their URLs for the user.
-    pub(crate) async fn listen(
-        &self,
-        registry: Arc<Registry>,
-        probes: ListenAddress,
-        flag: &str,
-    ) -> Result<String, Failure> {
+    pub(crate) async fn listen(&self, probes: ListenAddress, flag: &str) -> Result<String, Failure> {
         let (mut metrics, mut health) = ("no metrics".to_owned(), "no health probes".to_owned());
         if let Some(address) = self.flags.metrics_addr.0 {
             let tls = self
@@ -89,7 +87,7 @@ impl<'a> Process<'a> {
             tokio::spawn(serve(
                 listener,
                 tls,
-                Arc::new(Metrics { registry, authorizer }),
+                Arc::new(Metrics { registry: self.metrics.clone(), authorizer }),
                 self.ended.clone(),
             ));
         }

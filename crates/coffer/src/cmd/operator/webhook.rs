@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use coffer_operator::{certs, webhook};
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::metrics::Registry;
 use coffer_runtime::serve::{Certificate, TlsPolicy, serve};
 use coffer_types::time::Clock;
 
@@ -26,10 +25,9 @@ pub(crate) async fn run(global: &Global, flags: &Webhook) -> Result<Exit, Failur
     let tls = tls(flags)?;
     let probed = flags.clone();
     process.health.add("certs", move || check(&probed, Duration::ZERO).is_ok());
-    let metrics = Arc::new(Registry::default());
-    let handler = Arc::new(webhook::Webhook::new(&metrics));
+    let handler = Arc::new(webhook::Webhook::new(&process.metrics).with_clock(Arc::new(SystemClock::new())));
     let (listener, address) = bind((flags.bind_address, flags.port).into(), "--port").await?;
-    let endpoints = process.listen(metrics, flags.healthz_addr, "--healthz-addr").await?;
+    let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the webhook listens on https://{address}; {endpoints}"));
     let server = serve(listener, Some(tls), handler, process.stop.clone());
     let work = async {

@@ -30,20 +30,21 @@ pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Fail
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();
     let restarts = Restarts::new(global, &flags.restarts)?;
-    let configuration = process::configuration(global)?;
+    let configuration = process::configuration(global)?.with_metrics(&process.metrics);
     let election = process::election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &*restarts.clock).await?;
     let election = election.map(|it| Election::new(it, Api::new(client.clone()), restarts.clock.clone()));
     if let Some(election) = &election {
         process.health.add("lease", election.readiness());
+        election.export(&process.metrics);
     }
-    let (registry, leads) = (Arc::<Registry>::default(), Arc::new(AtomicBool::new(election.is_none())));
+    let (registry, leads) = (process.metrics.clone(), Arc::new(AtomicBool::new(election.is_none())));
     let probed = (registry.clone(), leads.clone());
     process
         .health
         .add("watches", move || !probed.1.load(Ordering::Relaxed) || watches_are_current(&probed.0));
     process.health.export(&registry);
-    let endpoints = process.listen(registry.clone(), flags.healthz_addr, "--healthz-addr").await?;
+    let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     let does = if election.is_some() { "stands by to watch" } else { "watches" };
     let scope = match restarts.settings.namespace.as_str() {
         "" => "all namespaces".to_owned(),

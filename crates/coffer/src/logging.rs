@@ -1,16 +1,36 @@
 //! Log lines: which, and where to.
 
-use tracing::Metadata;
+mod json;
+
+use std::io::Write as _;
+use std::sync::OnceLock;
+
+use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{EnvFilter, FilterFn, LevelFilter, filter_fn};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry};
 
+pub(crate) use self::json::Json;
+
+/// Set if standard error carries JSON.
+static JSON: OnceLock<Json> = OnceLock::new();
+
 /// Log lines go to standard error; `COFFER_LOG` overrides the level, module by module.
-pub(crate) fn start(verbose: u8, level: Option<&str>) {
+pub(crate) fn start(verbose: u8, level: Option<&str>, json: Option<Json>) {
+    if let Some(json) = json {
+        JSON.get_or_init(|| json);
+    }
     let filter = EnvFilter::try_from_env("COFFER_LOG")
         .unwrap_or_else(|_| level.map_or_else(|| wanted(verbose), at_level));
     tracing_subscriber::registry().with(lines(filter)).init();
+}
+
+/// Writes a message for the user at any log level, in the format of the log.
+pub(crate) fn message(level: Level, message: &str) {
+    let json = JSON.get().map(|json| json.message(level, message));
+    // Nobody is left to tell when standard error is gone.
+    let _ = writeln!(std::io::stderr(), "{}", json.as_deref().unwrap_or(message));
 }
 
 /// What is logged unless `COFFER_LOG` says otherwise.
@@ -32,12 +52,14 @@ fn at_level(level: &str) -> EnvFilter {
 
 fn lines(filter: EnvFilter) -> impl Layer<Registry> + Send + Sync {
     let bodies = silent_bodies(filter.max_level_hint());
-    tracing_subscriber::fmt::layer()
-        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-        .with_writer(std::io::stderr)
-        .with_target(false)
-        .with_filter(filter)
-        .with_filter(bodies)
+    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let layer = match JSON.get() {
+        Some(json) => layer.event_format(*json).boxed(),
+        None => {
+            layer.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).with_target(false).boxed()
+        }
+    };
+    layer.with_filter(filter).with_filter(bodies)
 }
 
 /// Lets everything up to `most` pass but the modules that print bodies.
@@ -65,8 +87,6 @@ fn own_crates(level: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tracing::Level;
-
     use super::*;
 
     /// While a subscriber exists, its level affects `enabled!` on every thread.

@@ -28,7 +28,7 @@ const BLOCKING_TIMEOUT: Duration = Duration::from_secs(1);
 fn main() -> ExitCode {
     // clap ends the process itself: with 0 after --help, with 2 on wrong usage.
     let cli = cli::shared::parse();
-    logging::start(cli.global.verbose, cli.command.log_level());
+    logging::start(cli.global.verbose, cli.command.log_level(), cli.command.log_json());
     // The one provider of TLS and crypto in this process; a second call would only fail.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -61,8 +61,7 @@ fn end(runtime: tokio::runtime::Runtime, timeout: Option<Duration>) {
 }
 
 fn report(failure: &Failure) -> ExitCode {
-    // Nobody is left to tell when standard error is gone.
-    let _ = writeln!(std::io::stderr(), "coffer: {failure}");
+    logging::message(tracing::Level::ERROR, &format!("coffer: {failure}"));
     failure.exit.into()
 }
 
@@ -88,7 +87,7 @@ fn put_bytes(bytes: &[u8]) -> Result<(), Failure> {
 
 /// Tells the user something that is not the command's output.
 pub(crate) fn say(text: &str) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    logging::message(tracing::Level::INFO, text);
 }
 
 #[cfg(test)]

@@ -47,7 +47,6 @@ impl std::str::FromStr for ListenAddress {
 
 /// ESO's flags without effect, with the reason. Names that contain `enable-` are booleans.
 const IGNORED: &[(&[&str], &str)] = &[
-    (&["zap-time-encoding"], "log times are always RFC 3339"),
     (&["enable-http2"], "metrics and webhooks are served over HTTP/1.1"),
     (&["enable-extended-metric-labels"], "metrics have the standard labels only"),
     (

@@ -9,6 +9,7 @@ use coffer_runtime::client::RateLimit;
 
 use super::go_duration;
 use super::go_flags::{GoBool, Ignored, ListenAddress};
+use crate::logging::Json;
 
 /// `coffer operator`.
 #[derive(Debug, Clone, Args)]
@@ -296,6 +297,14 @@ pub(crate) struct ProcessFlags {
     #[arg(long, value_name = "LEVEL", value_parser = zap_level)]
     pub(crate) loglevel: Option<&'static str>,
 
+    /// Format of the log; json has ESO's field names. Defaults to text
+    #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"], hide_possible_values = true)]
+    log_format: Option<String>,
+
+    /// Times in a JSON log: epoch, millis, nanos, iso8601, rfc3339 or rfc3339nano. Makes json the default format
+    #[arg(long, value_name = "ENCODING")]
+    zap_time_encoding: Option<String>,
+
     /// API requests per second, except watches and the Lease. Unlimited by default
     #[arg(long, value_name = "RATE", hide = true, allow_negative_numbers = true)]
     pub(crate) client_qps: Option<f64>,
@@ -336,11 +345,25 @@ impl super::Command {
     pub(crate) fn log_level(&self) -> Option<&'static str> {
         match self {
             Self::Apiserver(flags) => flags.log_level(),
-            Self::Operator(flags) => flags.process.loglevel,
-            Self::Webhook(flags) => flags.process.loglevel,
-            Self::Certcontroller(flags) => flags.process.loglevel,
-            Self::Restarter(flags) => flags.process.loglevel,
-            Self::Monitor(flags) => flags.process.loglevel,
+            _ => self.process()?.loglevel,
+        }
+    }
+
+    /// The JSON format, if the command logs in it.
+    pub(crate) fn log_json(&self) -> Option<Json> {
+        let flags = self.process()?;
+        let times = flags.zap_time_encoding.as_deref();
+        let is_json = flags.log_format.as_ref().map_or(times.is_some(), |format| format == "json");
+        is_json.then(|| Json::with_times(times.unwrap_or_default()))
+    }
+
+    fn process(&self) -> Option<&ProcessFlags> {
+        match self {
+            Self::Operator(flags) => Some(&flags.process),
+            Self::Webhook(flags) => Some(&flags.process),
+            Self::Certcontroller(flags) => Some(&flags.process),
+            Self::Restarter(flags) => Some(&flags.process),
+            Self::Monitor(flags) => Some(&flags.process),
             _ => None,
         }
     }

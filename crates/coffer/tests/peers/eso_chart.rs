@@ -1,6 +1,8 @@
 //! Coffer in place of the image in ESO's Helm chart: the chart's arguments, RBAC and webhook
 //! configurations on kube-apiserver. The test plays the kubelet.
 
+mod dashboard;
+
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -50,7 +52,8 @@ fn the_three_deployments_run_unchanged() {
         pod.process.signal(rustix::process::Signal::TERM);
         assert_eq!(pod.process.wait(), 0);
         let log = pod.process.log();
-        assert_eq!(log.matches("--zap-time-encoding has no effect").count(), 1, "{log}");
+        let is_json = |line: &str| line.parse::<Value>().is_ok_and(|line| line["ts"].is_f64());
+        assert!(!log.is_empty() && log.lines().all(is_json), "{log}");
         assert!(!log.contains("forbidden") && !log.contains("hunter2"), "{log}");
     }
 }

@@ -588,6 +588,7 @@ spec:
         - --enable-leader-election
         - --healthz-addr=:8081
         - --leader-election-id=coffer-cert-controller
+        - --log-format=json
         - --loglevel=info
         - --metrics-addr=:8080
         - --secret-name=coffer-webhook
@@ -602,7 +603,7 @@ spec:
             path: /healthz
             port: ready
           timeoutSeconds: 5
-        name: coffer
+        name: cert-controller
         ports:
         - containerPort: 8080
           name: metrics
@@ -660,6 +661,7 @@ spec:
         - --enable-leader-election
         - --leader-election-id=coffer-controller
         - --live-addr=:8082
+        - --log-format=json
         - --loglevel=info
         - --metrics-addr=:8080
         image: coffer:0.1.0
@@ -670,7 +672,7 @@ spec:
             path: /healthz
             port: live
           timeoutSeconds: 5
-        name: coffer
+        name: external-secrets
         ports:
         - containerPort: 8082
           name: live
@@ -728,6 +730,7 @@ spec:
         - --check-interval=5m
         - --dns-name=coffer-webhook.coffer.svc
         - --healthz-addr=:8081
+        - --log-format=json
         - --loglevel=info
         - --metrics-addr=:8080
         - --port=10250
@@ -739,7 +742,7 @@ spec:
             path: /healthz
             port: ready
           timeoutSeconds: 5
-        name: coffer
+        name: webhook
         ports:
         - containerPort: 8080
           name: metrics

@@ -9,6 +9,9 @@ image:
   digest: ""
   pullPolicy: IfNotPresent
 
+# Rejects the unknown values that ESO's chart ignores, instead of listing them in the release's notes.
+strictValues: false
+
 nameOverride: ""
 fullnameOverride: ""
 namespaceOverride: ""
@@ -126,6 +129,50 @@ notifications:
     port: 8443
     annotations: {}
 
+# Adds a sidecar that downloads the WebAssembly file that stores of the provider onepasswordSDK need.
+onepasswordSDK:
+  enabled: false
+  # The archive of 1Password's Go SDK, or a copy of it. The operator accepts only this release's file.
+  url: https://proxy.golang.org/github.com/1password/onepassword-sdk-go/@v/v0.4.1.zip
+  # Any image with BusyBox.
+  image: docker.io/library/alpine:3.22
+  resources: {}
+
+# Runs the server that stores of the provider bitwardensecretsmanager call. These are the values of its own chart.
+bitwarden-sdk-server:
+  enabled: false
+  nameOverride: bitwarden-sdk-server
+  fullnameOverride: bitwarden-sdk-server
+  namespaceOverride: ""
+  replicaCount: 1
+  image:
+    repository: ghcr.io/external-secrets/bitwarden-sdk-server
+    # Defaults to v0.6.0.
+    tag: ""
+    pullPolicy: IfNotPresent
+    tls:
+      enabled: true
+      # A Secret with tls.crt, tls.key and ca.crt, which you create.
+      secretName: bitwarden-tls-certs
+      volumes: []
+      volumeMounts: []
+  serviceAccount: {create: true, name: "", labels: {}, annotations: {}}
+  service: {type: ClusterIP, port: 9998, labels: {}, annotations: {}}
+  commonLabels: {}
+  deploymentLabels: {}
+  deploymentAnnotations: {}
+  podLabels: {}
+  podAnnotations: {}
+  podSecurityContext: {}
+  securityContext: {}
+  podDnsPolicy: ""
+  podDnsConfig: {}
+  resources: {}
+  imagePullSecrets: []
+  affinity: {}
+  nodeSelector: {}
+  tolerations: []
+
 rbac:
   create: true
   # Stores with a serviceAccountRef need this.
@@ -150,8 +197,10 @@ service:
 replicaCount: 1
 revisionHistoryLimit: 10
 strategy: {}
-log: &log
+log: &jsonLog
   level: info
+  # json or text. The key manager, its agent and the replicator always log text.
+  format: json
 serviceAccount: &serviceAccount
   create: true
   name: ""
@@ -273,7 +322,7 @@ webhook:
     port: 8081
     timeoutSeconds: 5
     periodSeconds: 5
-  log: *log
+  log: *jsonLog
   serviceAccount: *serviceAccount
   securityContext: *securityContext
   podSecurityContext: *podSecurityContext
@@ -289,7 +338,7 @@ certController:
   replicaCount: 1
   livenessProbe: *livenessProbe
   readinessProbe: *readinessProbe
-  log: *log
+  log: *jsonLog
   serviceAccount: *serviceAccount
   securityContext: *securityContext
   podSecurityContext: *podSecurityContext
@@ -310,7 +359,8 @@ monitor:
   replicaCount: 1
   livenessProbe: *livenessProbe
   readinessProbe: *readinessProbe
-  log: *log
+  log: &log
+    level: info
   serviceAccount: *serviceAccount
   securityContext: *securityContext
   podSecurityContext: *podSecurityContext

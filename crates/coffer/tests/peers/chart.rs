@@ -5,6 +5,7 @@ mod monitoring;
 mod newer;
 mod pair;
 mod restarter;
+mod swap;
 
 use std::process::Command;
 
@@ -98,16 +99,15 @@ fn the_packaged_chart_has_the_operators_crds_and_keeps_them() {
 #[test]
 fn bad_values_are_rejected_with_their_name() {
     for (values, message) in [
-        ("replicas=2", "Additional property replicas is not allowed"),
-        ("webhook.securityContex.runAsUser=1", "Additional property securityContex is not allowed"),
+        ("replicas=2,strictValues=true", "have no effect: replicas"),
+        ("webhook.securityContex.runAsUser=1,strictValues=true", "have no effect: webhook.securityContex"),
         ("certController.podDisruptionBudget.enabled=yes", "certController.podDisruptionBudget.enabled"),
         ("webhook.failurePolicy=ignore", "webhook.failurePolicy must be one of"),
         ("storeRequeueInterval=1d", "storeRequeueInterval: Does not match"),
         ("concurrent=0", "concurrent: Must be greater than or equal to 1"),
         ("extraArgs.--concurrent=1", "extraArgs"),
         ("extendedMetricLabels=true", "extendedMetricLabels must be one of"),
-        ("bitwarden-sdk-server.enabled=true", "bitwarden-sdk-server.enabled must be one of"),
-        ("webhook.image.repository=example.com/external-secrets/external-secrets", "name Coffer's image"),
+        ("image.repository=example.com/external-secrets/external-secrets", "name Coffer's image"),
         ("scopedNamespace=team", "set scopedRBAC=true"),
         ("replicaCount=2,leaderElect=false", "needs leaderElect"),
         ("processPushSecret=false", "processClusterPushSecret needs processPushSecret"),

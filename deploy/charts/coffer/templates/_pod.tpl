@@ -4,6 +4,7 @@ A component's pod. The component also has:
   flags    a dict of flags; empty strings are left out
   ports    a dict of the container's ports besides `metrics`
   probes   a dict of the container's probes
+  container, sidecars  optional; the container's name, and more containers
   env, mounts  optional; a mount has a `name`, a `path`, a volume `source`, and may be `writable`
 */}}
 {{- define "coffer.pod" -}}
@@ -20,7 +21,7 @@ A component's pod. The component also has:
 {{- if kindIs "bool" $v.hostUsers }}{{ $_ := set $pod "hostUsers" $v.hostUsers }}{{ end -}}
 {{- $_ := set $pod "automountServiceAccountToken" (dig "automount" (not .offline) $v.serviceAccount) -}}
 {{- with include "coffer.securityContext" (list . $v.podSecurityContext) | fromYaml }}{{ $_ := set $pod "securityContext" . }}{{ end -}}
-{{- $_ := set $pod "containers" (prepend ($v.extraContainers | default list) (include "coffer.container" . | fromYaml)) -}}
+{{- $_ := set $pod "containers" (prepend (concat (.sidecars | default list) ($v.extraContainers | default list)) (include "coffer.container" . | fromYaml)) -}}
 {{- with $v.extraInitContainers }}{{ $_ := set $pod "initContainers" (tpl (toYaml .) $.root | fromYamlArray) }}{{ end -}}
 {{- $volumes := list -}}
 {{- range .mounts }}{{ $volumes = append $volumes (merge (dict "name" .name) .source) }}{{ end -}}
@@ -42,7 +43,7 @@ spec: {{- toYaml $pod | nindent 2 }}
 {{- fail (print $repository " is the image of the External Secrets Operator: name Coffer's image in image.repository, and remove the other repositories and tags") -}}
 {{- end -}}
 {{- $tag := $image.tag | default .root.Chart.AppVersion -}}
-name: coffer
+name: {{ .container | default "coffer" }}
 image: {{ print $repository ":" (kindIs "string" $tag | ternary $tag (toJson $tag)) (empty $image.digest | ternary "" (print "@" $image.digest)) | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}
 args:
@@ -116,6 +117,8 @@ volumeMounts: {{ toJson . }}
 {{- fail "metrics.listen.auth needs metrics.listen.secure, so that tokens are encrypted" -}}
 {{- end -}}
 loglevel: {{ .log.level }}
+log-format: {{ .log.format | default "" | quote }}
+zap-time-encoding: {{ .log.timeEncoding | default "" | quote }}
 metrics-addr: ":{{ int $listen.port }}"
 {{- if $listen.secure.enabled }}
 metrics-secure: true
@@ -166,6 +169,18 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- end -}}
 {{- include "coffer.addSecret" (list . "restart-alerts" $v.alerts.urlSecretName (dict "restart-alert-url-file" "url")) -}}
 {{- $_ := set . "restarts" true -}}
+{{- end -}}
+
+{{/* Gives the operator 1Password's core. A sidecar downloads it, so that no other store waits for it. */}}
+{{- define "coffer.addOnePassword" -}}
+{{- $v := .root.Values.onepasswordSDK -}}
+{{- $path := "/var/run/onepassword" -}}
+{{- $_ := set . "env" (append (.env | default list) (dict "name" "COFFER_ONEPASSWORD_CORE" "value" (print $path "/core.wasm"))) -}}
+{{- $_ := set . "mounts" (append (.mounts | default list) (dict "name" "onepassword" "path" $path "source" (dict "emptyDir" dict))) -}}
+{{- $_ := set . "sidecars" (list (dict "name" "onepassword-core" "image" $v.image "workingDir" $path "resources" $v.resources
+  "command" (list "sh" "-c" (.root.Files.Get "files/onepassword-core.sh")) "env" (list (dict "name" "SDK_URL" "value" $v.url))
+  "volumeMounts" (list (dict "name" "onepassword" "mountPath" $path))
+  "securityContext" (include "coffer.securityContext" (list . .values.securityContext) | fromYaml))) -}}
 {{- end -}}
 
 {{/* Takes (list COMPONENT PREFIX ETCD): adds the flags and the certificates of one etcd. */}}

@@ -1,10 +1,57 @@
 {{/*
-Resolves null values in place; each template calls it first. Helm removes the default of a null value, or passes the
-null on if there is no default. Afterwards a null boolean is false, a null list is empty, and most others are defaults.
+Resolves null values and removes ignored ones in place; each template calls it first. Helm removes the default of a null
+value, or passes the null on if there is no default.
+Afterwards a null boolean is false, a null list is empty, and most others are defaults.
 */}}
 {{- define "coffer.resolveNulls" -}}
 {{- $defaults := .Files.Get "files/defaults.yaml" | required "files/defaults.yaml is missing: copy the chart with `helm package`" | fromYaml -}}
+{{- if not (hasKey .Values "_ignored") -}}
+{{- $schema := .Files.Get "files/schema.json" | fromJson -}}
+{{- $ignored := dict "given" (deepCopy (omit .Values)) "paths" list -}}
+{{- include "coffer.removeIgnored" (list .Values $schema "" $schema.definitions $ignored) -}}
+{{- /* Coffer's image takes the place of ESO's in these two, so that it is named once. */ -}}
+{{- range $name := list "webhook" "certController" -}}
+{{- $component := get $.Values $name | default dict -}}
+{{- if hasSuffix "external-secrets/external-secrets" (($component.image).repository | default "") -}}
+{{- $_ := unset $component "image" -}}
+{{- $_ := set $ignored "paths" (append $ignored.paths (print $name ".image")) -}}
+{{- end -}}
+{{- end -}}
+{{- /* Older releases of ESO's chart had this on. The CRDs of this chart need no conversion. */ -}}
+{{- if and .Values.installCRDs ((.Values.crds).conversion).enabled -}}
+{{- $_ := set .Values.crds.conversion "enabled" false -}}
+{{- $_ := set $ignored "paths" (append $ignored.paths "crds.conversion.enabled") -}}
+{{- end -}}
+{{- if and .Values.strictValues $ignored.paths -}}
+{{- fail (print "strictValues is set, and these values have no effect: " (sortAlpha $ignored.paths | join ", ")) -}}
+{{- end -}}
 {{- include "coffer.resolveNullsIn" (list .Values $defaults) -}}
+{{- $_ := set .Values "_ignored" $ignored -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Takes (list VALUES SCHEMA PATH DEFINITIONS IGNORED). ESO's chart ignores unknown keys. They are removed here, because
+some sections reach a manifest whole.
+*/}}
+{{- define "coffer.removeIgnored" -}}
+{{- $values := index . 0 -}}
+{{- $schema := index . 1 -}}
+{{- $definitions := index . 3 -}}
+{{- $ignored := index . 4 -}}
+{{- with get $schema "$ref" }}{{ $schema = get $definitions (base .) }}{{ end -}}
+{{- $shared := hasKey $schema "allOf" | ternary $definitions.workload.properties dict -}}
+{{- $pattern := $schema.patternProperties | default (dict "^$" dict) | keys | first -}}
+{{- range $name, $value := $values -}}
+{{- $path := print (index $ 2) $name -}}
+{{- $field := get ($schema.properties | default dict) $name | default (get $shared $name) -}}
+{{- if $field -}}
+{{- if kindIs "map" $value }}{{ include "coffer.removeIgnored" (list $value $field (print $path ".") $definitions $ignored) }}{{ end -}}
+{{- else if and (hasKey $schema "x-others") (not (regexMatch $pattern $name)) -}}
+{{- $_ := unset $values $name -}}
+{{- if not (has (toJson $value) (list "null" `""` "{}" "[]")) }}{{ $_ := set $ignored "paths" (append $ignored.paths $path) }}{{ end -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Takes (list VALUES DEFAULTS). */}}

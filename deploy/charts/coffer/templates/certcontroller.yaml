@@ -18,7 +18,7 @@ cluster:
 
 {{- $v := .Values.certController -}}
 {{- if and $v.create .Values.webhook.create (not .Values.webhook.certManager.enabled) -}}
-{{- $c := dict "root" . "values" $v "suffix" "-cert-controller" "command" (list "certcontroller") -}}
+{{- $c := dict "root" . "values" $v "suffix" "-cert-controller" "container" "cert-controller" "command" (list "certcontroller") -}}
 {{- $webhook := include "coffer.name" (list (dict "root" . "suffix" "-webhook") "") -}}
 {{- $namespace := include "coffer.namespace" $c -}}
 {{- $lease := include "coffer.name" (list $c "") -}}

@@ -15,9 +15,6 @@ upgrades, with a policy that makes it keep them.
 {{- if not $files -}}
 {{- fail "files/crds is empty: it is a symbolic link to deploy/crds, so copy the chart with `helm package`" -}}
 {{- end -}}
-{{- if and .Values.installCRDs $v.conversion.enabled -}}
-{{- fail "the chart's CRDs need no conversion webhook: set crds.conversion.enabled=false" -}}
-{{- end -}}
 
 {{- range $path, $_ := $files -}}
 {{- $groupAndPlural := base $path | trimSuffix ".yaml" | splitList "_" -}}

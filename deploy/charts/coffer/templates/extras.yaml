@@ -10,7 +10,9 @@ data:
   coffer.json: | {{- $.Files.Get "files/dashboard.json" | trim | nindent 4 }}
 {{- end -}}
 {{- end -}}
+{{- /* They may use values that only they know. */ -}}
+{{- $context := set (omit .) "Values" (merge (deepCopy (omit .Values)) .Values._ignored.given) -}}
 {{- range .Values.extraObjects }}
 ---
-{{ tpl (kindIs "string" . | ternary . (toYaml .)) $ }}
+{{ tpl (kindIs "string" . | ternary . (toYaml .)) $context }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- include "coffer.resolveNulls" . -}}
 {{- $v := .Values -}}
-{{- $c := dict "root" . "values" (omit $v) "suffix" "" "command" (list "operator") -}}
+{{- $c := dict "root" . "values" (omit $v) "suffix" "" "container" "external-secrets" "command" (list "operator") -}}
 {{- $scope := $v.scopedNamespace | default ($v.scopedRBAC | ternary .Release.Namespace "") -}}
 {{- $lease := $v.leaderElectionID | default (include "coffer.name" (list $c "-controller")) -}}
 
@@ -52,6 +52,8 @@
 {{- $_ := set $flags "enable-restarts" true -}}
 {{- include "coffer.addRestarts" $c -}}
 {{- end -}}
+
+{{- if $v.onepasswordSDK.enabled }}{{ include "coffer.addOnePassword" $c }}{{ end -}}
 
 {{- with $v.notifications -}}
 {{- if .enabled -}}

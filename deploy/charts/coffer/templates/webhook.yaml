@@ -1,7 +1,7 @@
 {{- include "coffer.resolveNulls" . -}}
 {{- $v := .Values.webhook -}}
 {{- if $v.create -}}
-{{- $c := dict "root" . "values" $v "suffix" "-webhook" "command" (list "webhook") "offline" (not $v.metrics.listen.auth.enabled) -}}
+{{- $c := dict "root" . "values" $v "suffix" "-webhook" "container" "webhook" "command" (list "webhook") "offline" (not $v.metrics.listen.auth.enabled) -}}
 {{- $name := include "coffer.name" (list $c "") -}}
 {{- $namespace := include "coffer.namespace" $c -}}
 {{- $labels := dict "external-secrets.io/component" "webhook" -}}

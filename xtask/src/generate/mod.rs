@@ -1,4 +1,4 @@
-//! `cargo xtask generate`: the CRDs, the plain manifests, the generated pages and the output of the Go generators.
+//! `cargo xtask generate`: the CRDs, their JSON schemas, the plain manifests, the generated pages and the output of the Go generators.
 
 pub(crate) mod upstream;
 
@@ -20,6 +20,7 @@ const PAGES: Generators = Generators {
     tests: &[
         "pages_match_the_specs",
         "the_command_reference_is_current",
+        "the_json_schemas_are_current",
         "the_metrics_reference_is_current",
         "the_reference_of_flags_is_current",
         // It only compares, because `chart::render` writes the manifests.

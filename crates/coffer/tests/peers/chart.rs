@@ -5,6 +5,7 @@ mod monitoring;
 mod newer;
 mod pair;
 mod restarter;
+mod schemas;
 mod swap;
 
 use std::process::Command;

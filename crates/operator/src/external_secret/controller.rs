@@ -10,7 +10,7 @@ use coffer_resolver::spec::{DeletionPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::Change;
-use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
+use coffer_runtime::queue::{Outcome, Remark, Urgency, Work, WorkQueue};
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -138,6 +138,8 @@ impl Controller {
     /// One reconciliation.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
         let started = self.shared.clock.monotonic();
+        // Every failure passes through `failed`. Any other retry only waits.
+        Remark::Stale.record();
         let (name, namespace) = (&work.key.name, &work.key.namespace);
         let abandoned = async {
             work.cancelled.cancelled().await;
@@ -172,7 +174,7 @@ impl Controller {
             if object.deleting { self.finalize(&object).await } else { self.maintain(&object, work).await };
         match result {
             Ok(outcome) => outcome,
-            Err(error) if error.is_conflict() => crate::object::stale(),
+            Err(error) if error.is_conflict() => Outcome::Retry,
             Err(error) => {
                 self.failed(&object, &error.message);
                 Outcome::Retry
@@ -185,7 +187,7 @@ impl Controller {
             return Ok(self.ignore(object));
         }
         if self.awaits_release(object) {
-            return Ok(crate::object::stale());
+            return Ok(Outcome::Retry);
         }
         // Only this policy has anything to clean up. For the others, the finalizer shares a request with the
         // source versions.
@@ -315,7 +317,7 @@ impl Controller {
     pub(super) fn failed(&self, object: &ExternalSecret, why: &str) {
         let (name, namespace) = (&object.key.name, &object.key.namespace);
         self.shared.metrics.failed(name, namespace);
-        coffer_runtime::queue::Remark::Failed.record();
+        Remark::Failed.record();
         tracing::warn!(name, namespace, why, "reconciling an ExternalSecret failed");
     }
 

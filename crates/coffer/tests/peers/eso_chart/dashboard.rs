@@ -35,8 +35,8 @@ fn every_panel_has_data_and_errors_rise_only_with_a_failure() {
     let reconciles = |result: &str| {
         format!(r#"controller_runtime_reconcile_total{{controller="externalsecret", result="{result}"}}"#)
     };
-    until("a reconcile", || prometheus.has(&format!("{} > 0", reconciles("requeue_after"))).then_some(()));
-    assert!(prometheus.has(&format!("{} == 0", reconciles("error"))));
+    let healthy = format!("{} > 0 and on () {} == 0", reconciles("requeue_after"), reconciles("error"));
+    until("a reconcile without an error", || prometheus.has(&healthy).then_some(()));
 
     let failing = failing_objects();
     failing.iter().for_each(|object| release.apply(object));

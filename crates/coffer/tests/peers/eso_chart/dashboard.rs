@@ -128,7 +128,12 @@ impl Prometheus {
         let address = format!("127.0.0.1:{}", free_port());
         let mut command =
             Command::new(program("promtool").canonicalize().expect("a file").with_file_name("prometheus"));
-        command.args(["--config.file=prometheus.yml", "--web.listen-address", &address]);
+        command.args([
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=data",
+            "--web.listen-address",
+            &address,
+        ]);
         let process = Process::start("prometheus", command.current_dir(release.path("")), &release.path(""));
         Self { _process: process, url: format!("http://{address}") }
     }

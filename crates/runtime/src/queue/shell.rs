@@ -378,7 +378,7 @@ mod tests {
             (None, None, "error"),
         ] {
             let (queue, stop, registry) = (queue(1), CancellationToken::new(), Registry::default());
-            queue.export(&registry, Controllers::new("even").and("odd", |key| key % 2 == 1), 1);
+            queue.export(&registry, Controllers::new("even").and("odd", |key: &u32| key % 2 == 1), 1);
             queue.add(1, "s", Urgency::Periodic);
             queue.add(1, "s", Urgency::Fresh);
             let handler = |_| {

@@ -62,7 +62,7 @@ pub(crate) struct Drifted {
 pub(crate) enum Doubt {
     /// It blocks a wait.
     Strong,
-    /// The report names the gap. Most optional objects have never existed, and most old changes are unrelated.
+    /// The report names the gap. Most optional objects have never existed, and most changes are unrelated.
     Weak,
 }
 
@@ -73,7 +73,8 @@ pub(crate) struct Suspicion<'a> {
     pub(crate) rotation: Option<Write>,
     /// Whether changed objects count, besides deleted ones.
     pub(crate) knows_old_value: bool,
-    pub(crate) spans_namespaces: bool,
+    /// Whether a person is about to revoke a value. Other namespaces count then, and changed objects block a wait.
+    pub(crate) has_given_value: bool,
 }
 
 impl Drift {
@@ -127,12 +128,13 @@ impl Drift {
                     });
                     (is_absent, usage.required().is_some())
                 }
-                (Some(write), Some(Write { time, revision })) => {
-                    (suspicion.knows_old_value, write.follows(time.map(|it| it - LEAD), revision))
+                (Some(write), rotation) => {
+                    let is_near =
+                        rotation.is_none_or(|it| write.follows(it.time.map(|it| it - LEAD), it.revision));
+                    (suspicion.knows_old_value, suspicion.has_given_value && is_near)
                 }
-                (Some(_), None) => (suspicion.knows_old_value, true),
             };
-            (is_suspect && (suspicion.spans_namespaces || pod.namespace == suspicion.namespace))
+            (is_suspect && (suspicion.has_given_value || pod.namespace == suspicion.namespace))
                 .then_some((it, if is_strong { Doubt::Strong } else { Doubt::Weak }))
         })
     }

@@ -44,7 +44,7 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
         let pods = ["deleted", "edited", "emptied"].iter();
         Vec::from_iter(pods.flat_map(|pod| namespaces.iter().map(move |ns| format!("{ns} Pod/{pod}"))))
     };
-    assert_eq!(holders("--skip-source"), expected(&["home"]));
+    assert_eq!(holders("--skip-source"), ["home Pod/deleted"]);
     assert_eq!(holders(&given), expected(&["far", "home"]));
     assert_eq!(holders(&format!("{given} --ignore-copy far:ConfigMap/*")), expected(&["home"]));
 

@@ -82,12 +82,18 @@ impl ContainerSearch<'_> {
             candidates.push(Candidate { pod: &it.pod, usage: &it.usage, source: it.source(), holder });
         }
         let (verifies, retired) = (options.verify && needles.knows_old_value(), needles.retired());
-        let checks = Vec::from_iter(candidates.into_iter().map(|it| {
-            let container = Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
-            let needles = if it.holder.is_some() { needles } else { &retired };
-            async move { (it, if verifies { container.search(needles).await } else { Sighting::Unreadable }) }
-                .boxed()
-        }));
+        let checks =
+            Vec::from_iter(
+                candidates.into_iter().map(|it| {
+                    let container =
+                        Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
+                    let needles = if it.holder.is_some() { needles } else { &retired };
+                    async move {
+                        (it, if verifies { container.search(needles).await } else { Sighting::Unreadable })
+                    }
+                    .boxed()
+                }),
+            );
         let (mut stale, mut found) = (BTreeMap::new(), Found::default());
         for (it, sighting) in futures::stream::iter(checks).buffered(CONCURRENT).collect::<Vec<_>>().await {
             let workload = &it.pod.workload;

@@ -22,7 +22,7 @@ pub(super) fn export(registry: &Registry) {
     collect(|| Some((stat(14)? + stat(15)?) / TICKS), &cpu);
     collect(
         || Some(number("/proc/stat", "btime")? + stat(22)? / TICKS),
-        &gauge("process_start_time_seconds", "Start of the process, in seconds since 1970."),
+        &gauge("process_start_time_seconds", "Start time of the process since unix epoch in seconds."),
     );
     collect(
         || Some(number("/proc/self/status", "VmRSS:")? * 1024.0),

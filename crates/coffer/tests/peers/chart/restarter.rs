@@ -174,6 +174,7 @@ fn the_restarter_restarts_and_alerts_under_its_role() {
     }
     let status = json!({"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}});
     cluster.kubectl(&format!("patch statefulset db --subresource=status --type=merge -p {status}"));
+    cluster.kubectl("annotate statefulset db coffer.dev/evict-only-pod=true");
     let values = "--set=restarts.configMaps=true,restarts.evict=true,restarts.namespaceSelector=!frozen";
     let manifests = succeeds(template(&format!("{ALONE} {QUICK} {values}")));
 

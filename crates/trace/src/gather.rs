@@ -333,8 +333,7 @@ impl Tracer<'_> {
         );
         let mut in_containers = Vec::new();
         if let Some(needles) = needles.filter(|_| options.follow_copies) {
-            let own = ObjectRef::new(SECRETS.kind, &key.namespace, &key.name);
-            let is_ignored = |object: &ObjectRef| *object == own || facts.acknowledged.ignores(object);
+            let is_ignored = |object: &ObjectRef| facts.acknowledged.ignores(object);
             let followed = Vec::from_iter(copies.iter().map(|it| &it.copy.object));
             // A stale consumer blocks the wait already.
             let is_delivered = facts.holders.iter().all(|it| it.consumer.state != crate::State::Stale);

@@ -154,15 +154,21 @@ impl Container<'_> {
             futures::future::try_join(drain(process.stdout()), drain(process.stderr())).await?;
         let errors = errors.expose().trim_ascii_end();
         let absent = errors.ends_with(b"No such file or directory") || errors.ends_with(b"Is a directory");
-        match status.await.ok_or(INTERRUPTED)?.status.as_deref() {
+        let status = status.await.ok_or(INTERRUPTED)?;
+        // Runtimes report a missing program in the status, or with the exit codes of a shell.
+        let lacks_cat = ["not found", "no such file", "code 126", "code 127", "code: 126", "code: 127"]
+            .iter()
+            .any(|it| status.message.as_deref().is_some_and(|message| message.contains(it)));
+        match status.status.as_deref() {
             Some("Success") => Ok(Some(output)),
             _ if errors.starts_with(b"cat: ") && absent => Ok(None),
-            _ => Err(NO_CAT.to_owned()),
+            _ if errors.starts_with(b"cat: ") || lacks_cat => Err(NO_CAT.to_owned()),
+            _ => Err("cat failed".to_owned()),
         }
     }
 }
 
-const NO_CAT: &str = "the image has no cat, or cat failed";
+const NO_CAT: &str = "the image has no cat, or cat may not read the file";
 const INTERRUPTED: &str = "exec was interrupted";
 
 async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, String> {

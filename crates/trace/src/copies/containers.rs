@@ -44,6 +44,8 @@ struct Candidate<'a> {
     source: String,
     /// What it counts as whenever nothing shows that it lacks the value.
     holder: Option<Match>,
+    /// Whether it uses the Secret or a followed copy, and so may have a value that has moved to another key.
+    is_traced: bool,
 }
 
 impl ContainerSearch<'_> {
@@ -71,31 +73,42 @@ impl ContainerSearch<'_> {
                     usage,
                     source: format!("{} {}", usage.from, usage.secret),
                     holder: None,
+                    is_traced: true,
                 },
             ));
         }
         let has_files = candidates.iter().any(|it| it.usage.kind == UseKind::File);
-        for (it, doubt) in
-            scan.drift.suspects(&suspicion, &scan.searched).filter(|it| !is_ignored(&it.0.object()))
-        {
-            let holder = (doubt == Doubt::Strong && !followed.contains(&&it.object())).then(|| it.holder());
-            candidates.push(Candidate { pod: &it.pod, usage: &it.usage, source: it.source(), holder });
+        let own = ObjectRef::new(subject.kind.resource().kind, &subject.key.namespace, &subject.key.name);
+        let is_delivered = !candidates.is_empty();
+        for (it, doubt) in scan.drift.suspects(&suspicion, &scan.searched) {
+            let object = it.object();
+            let is_followed = followed.contains(&&object);
+            // The removal of a key leaves no trace in the Secret, so its own consumers may seem current.
+            let counts = match object == own {
+                true => is_delivered && doubt == Doubt::Strong && !it.sees_updates(options),
+                false => !is_ignored(&object),
+            };
+            candidates.extend(counts.then(|| Candidate {
+                pod: &it.pod,
+                usage: &it.usage,
+                source: it.source(),
+                holder: (doubt == Doubt::Strong && !is_followed).then(|| it.holder()),
+                is_traced: is_followed || object == own,
+            }));
         }
         let (verifies, retired) = (options.verify && needles.knows_old_value(), needles.retired());
-        let checks =
-            Vec::from_iter(
-                candidates.into_iter().map(|it| {
-                    let container =
-                        Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
-                    let needles = if it.holder.is_some() { needles } else { &retired };
-                    async move {
-                        (it, if verifies { container.search(needles).await } else { Sighting::Unreadable })
-                    }
-                    .boxed()
-                }),
-            );
+        let search = async |it: &Candidate<'_>| {
+            let container = Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
+            if verifies {
+                container.search(if it.is_traced { &retired } else { needles }).await
+            } else {
+                Sighting::Unreadable
+            }
+        };
+        let checks = Vec::from_iter(candidates.iter().map(|it| search(it).boxed()));
+        let sightings: Vec<_> = futures::stream::iter(checks).buffered(CONCURRENT).collect().await;
         let (mut stale, mut found) = (BTreeMap::new(), Found::default());
-        for (it, sighting) in futures::stream::iter(checks).buffered(CONCURRENT).collect::<Vec<_>>().await {
+        for (it, sighting) in candidates.into_iter().zip(sightings) {
             let workload = &it.pod.workload;
             match sighting {
                 Sighting::Found => {

@@ -14,7 +14,7 @@ use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
 use crate::{InputKind, Options, Search, SearchResult, UseKind};
 
-/// How long before a rotation its copies are likely to have been corrected.
+/// How long before a rotation its copies in other namespaces are likely to have been corrected.
 const LEAD: i64 = 3600;
 /// Every pod mounts this ConfigMap, which has only the cluster's certificate.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -119,6 +119,7 @@ impl Drift {
         searched: &'a [Search],
     ) -> impl Iterator<Item = (&'a Drifted, Doubt)> {
         self.found.iter().filter_map(move |it @ Drifted { pod, usage, write }| {
+            let is_home = suspicion.has_given_value && pod.namespace == suspicion.namespace;
             let (is_suspect, is_strong) = match (write, suspicion.rotation) {
                 (None, _) => {
                     let is_absent = searched.iter().any(|it| {
@@ -126,12 +127,12 @@ impl Drift {
                             && it.result == SearchResult::Searched
                             && ["", &pod.namespace].contains(&it.namespace.as_str())
                     });
-                    (is_absent, usage.required().is_some())
+                    (is_absent, is_home || usage.required().is_some())
                 }
                 (Some(write), rotation) => {
                     let is_near =
                         rotation.is_none_or(|it| write.follows(it.time.map(|it| it - LEAD), it.revision));
-                    (suspicion.knows_old_value, suspicion.has_given_value && is_near)
+                    (suspicion.knows_old_value, is_home || suspicion.has_given_value && is_near)
                 }
             };
             (is_suspect && (suspicion.has_given_value || pod.namespace == suspicion.namespace))
@@ -141,6 +142,13 @@ impl Drift {
 }
 
 impl Drifted {
+    /// Whether the kubelet brings it up to date without a restart.
+    pub(crate) fn sees_updates(&self, options: &Options) -> bool {
+        self.usage.kind == UseKind::File
+            && !options.files_read_once
+            && matches!(self.pod.run(&self.usage.container), Some(Run::Running(_)))
+    }
+
     pub(crate) fn object(&self) -> ObjectRef {
         ObjectRef::new(self.usage.from.resource().kind, &self.pod.namespace, &self.usage.secret)
     }
@@ -159,7 +167,7 @@ impl Drifted {
         let earlier = if self.write.is_some() { "earlier " } else { "" };
         Match {
             object: self.pod.workload.clone(),
-            usage: format!("it has the {earlier}values of {}, which may have been a copy", self.source()),
+            usage: format!("it has the {earlier}values of {}, which may include the old one", self.source()),
             confidence: Confidence::Possible,
             holds: true,
         }

@@ -57,6 +57,11 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
     }
     waiting.passes();
 
+    let optional = json!([{"configMapRef": {"name": "absent", "optional": true}}]);
+    let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "app", "envFrom": optional}]});
+    [&home, &far].iter().for_each(|ns| drop(ns.pod(json!({"name": "optional"}), &spec)));
+    assert_eq!(holders(&given), ["home Pod/optional"]);
+
     let annotations =
         json!({"nginx.ingress.kubernetes.io/configuration-snippet": format!("set $token {OLD};")});
     far.apply(&json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",

@@ -75,7 +75,7 @@ groups:
       - alert: CofferRotationUnfinished
         expr: >-
           max by (namespace, secret) (label_replace(
-          coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state=~"stale|unknown"},
+          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state=~"stale|unknown"}[5m]),
           "namespace", "$1", "exported_namespace", "(.+)")) > 0
         for: 1h
         labels: {severity: warning}

@@ -52,7 +52,7 @@ tests:
       - {series: 'coffer_restart_halted{job="coffer-restarter-metrics", namespace="coffer", exported_namespace="shop", input="secret/db"}', values: 1x130}
       - {series: 'coffer_monitor_complete{job="coffer-monitor-metrics"}', values: 0x130}
       - {series: 'coffer_monitor_omitted{job="coffer-monitor-metrics", kind="secrets"}', values: 1x130}
-      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="stale"}', values: 1x100 stale}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="stale"}', values: 1x90 stale 1x8 stale}
       - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="unknown"}', values: _x100 1x30}
       # Between two crashes, a pod is unready instead.
       - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", namespace="coffer", exported_namespace="shop", secret="db", state="failing"}', values: 1x124 stale 1x5}

@@ -51,11 +51,12 @@ fn prometheus(target: u16) -> (Process, u16, tempfile::TempDir) {
     let rules =
         find(&render(&format!("{ALONE} {flags}")), "PrometheusRule", "coffer-monitor")["spec"].to_string();
     let rules = Regex::new(r#""for":"\w+""#).expect("a pattern").replace_all(&rules, r#""for":"1s""#);
+    let rules = rules.replace("[5m]", "[3s]");
     // The Prometheus Operator labels a target with its own namespace.
     let targets = json!([{"targets": [format!("127.0.0.1:{target}")], "labels": {"namespace": "coffer"}}]);
     let config = json!({"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": ["rules.yml"],
         "scrape_configs": [{"job_name": "coffer-monitor-metrics", "static_configs": targets}]});
-    std::fs::write(directory.path().join("rules.yml"), &*rules).expect("written");
+    std::fs::write(directory.path().join("rules.yml"), rules).expect("written");
     std::fs::write(directory.path().join("prometheus.yml"), config.to_string()).expect("written");
     // Both programs are in one package.
     let mut command =

@@ -228,6 +228,7 @@ impl Controller {
 
     /// Reports an invalid spec and keeps all children.
     async fn reject(&self, parent: &Parent, error: &str) -> Result<Outcome, ApiError> {
+        coffer_runtime::queue::Remark::Failed.record();
         let mut report = Report::default();
         let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.meta.name);
         let keep = |namespace: &Meta| namespace.has_finalizer(&finalizer) && !namespace.is_deleting();

@@ -1,4 +1,4 @@
-{{/* The named templates of ESO's chart, for `extraObjects` and parent charts. They describe this chart's objects. */}}
+{{/* The named templates of ESO's chart, for `extraObjects`, and for parent charts that pass their `.Subcharts` entry. They describe this chart's objects. */}}
 
 {{/* Takes (list ROOT SUFFIX TEMPLATE): renders that template for the operator, the webhook or the certcontroller. */}}
 {{- define "coffer.forComponent" -}}

@@ -22,7 +22,7 @@ A component's pod. The component also has:
 {{- $_ := set $pod "automountServiceAccountToken" (dig "automount" (not .offline) $v.serviceAccount) -}}
 {{- with include "coffer.securityContext" (list . $v.podSecurityContext) | fromYaml }}{{ $_ := set $pod "securityContext" . }}{{ end -}}
 {{- $_ := set $pod "containers" (prepend (concat (.sidecars | default list) ($v.extraContainers | default list)) (include "coffer.container" . | fromYaml)) -}}
-{{- with $v.extraInitContainers }}{{ $_ := set $pod "initContainers" (tpl (toYaml .) $.root | fromYamlArray) }}{{ end -}}
+{{- with $v.extraInitContainers }}{{ $_ := set $pod "initContainers" (include "coffer.userTemplate" (list $.root (toYaml .)) | fromYamlArray) }}{{ end -}}
 {{- $volumes := list -}}
 {{- range .mounts }}{{ $volumes = append $volumes (merge (dict "name" .name) .source) }}{{ end -}}
 {{- with concat $volumes ($v.extraVolumes | default list) }}{{ $_ := set $pod "volumes" . }}{{ end -}}

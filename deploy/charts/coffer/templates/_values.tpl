@@ -74,3 +74,9 @@ some sections reach a manifest whole.
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Takes (list ROOT TEXT): renders a text from the values, which may use values that only it knows. */}}
+{{- define "coffer.userTemplate" -}}
+{{- $root := first . -}}
+{{- tpl (last .) (set (omit $root) "Values" (merge (deepCopy (omit $root.Values)) $root.Values._ignored.given)) -}}
+{{- end -}}

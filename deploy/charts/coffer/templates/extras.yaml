@@ -10,9 +10,7 @@ data:
   coffer.json: | {{- $.Files.Get "files/dashboard.json" | trim | nindent 4 }}
 {{- end -}}
 {{- end -}}
-{{- /* They may use values that only they know. */ -}}
-{{- $context := set (omit .) "Values" (merge (deepCopy (omit .Values)) .Values._ignored.given) -}}
 {{- range .Values.extraObjects }}
 ---
-{{ tpl (kindIs "string" . | ternary . (toYaml .)) $context }}
+{{ include "coffer.userTemplate" (list $ (kindIs "string" . | ternary . (toYaml .))) }}
 {{- end }}

@@ -19,6 +19,7 @@ pub mod certs;
 mod cluster;
 pub mod crd;
 mod external_secret;
+mod field_warnings;
 mod generator;
 mod generator_state;
 mod kinds;

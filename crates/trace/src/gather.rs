@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coffer_http::Proxies;
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, SECRETS, percent_encode};
+use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
 use coffer_runtime::clock::SystemClock;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};

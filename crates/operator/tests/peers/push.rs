@@ -106,8 +106,9 @@ async fn the_delete_policy_removes_remote_values_and_holds_the_store() {
 #[tokio::test]
 async fn a_deleted_source_is_cleaned_up_only_under_the_delete_policy() {
     let mut world = World::pushing("push-source").await;
-    for name in ["deleted", "kept"] {
-        world.push(name, json!({"refreshInterval": "1s"})).await;
+    // Each property is a version.
+    for (name, keys) in [("deleted", &["a"][..]), ("kept", &["a"]), ("versioned", &["a", "b"])] {
+        world.push(name, json!({"refreshInterval": "1s", "data": world.entries(name, keys)})).await;
         world.pushed(name, SYNCED).await;
     }
     world.patch(&PUSH_SECRETS, "kept", json!({"spec": {"deletionPolicy": "None"}})).await;
@@ -115,13 +116,19 @@ async fn a_deleted_source_is_cleaned_up_only_under_the_delete_policy() {
     world.delete(&SECRETS, "source").await;
     world.pushed("deleted", "False SourceDeleted source secret deleted; provider secrets cleaned up").await;
     world.pushed("kept", "False Errored could not get source secret").await;
+    world
+        .pushed("versioned", "False SourceDeleted source secret deleted; some provider secrets were not")
+        .await;
     world.delete(&PUSH_SECRETS, "kept").await;
-    assert_eq!(world.stored_keys().await, json!(["foreign", "kept"]));
+    assert_eq!(world.stored_keys().await, json!(["foreign", "kept", "versioned"]));
 
     world.create(&SECRETS, "source", json!({"stringData": {"a": "3", "b": "4"}})).await;
     world.pushed("deleted", SYNCED).await;
-    assert_eq!(world.stored("deleted").await, json!({"a": "3", "b": "4"}));
+    world.pushed("versioned", SYNCED).await;
+    assert_eq!(world.stored("deleted").await, json!({"a": "3"}));
+    assert_eq!(world.stored("versioned").await, json!({"a": "3", "b": "4"}));
     world.delete(&PUSH_SECRETS, "deleted").await;
+    world.delete(&PUSH_SECRETS, "versioned").await;
     world.field(&STORES, "vault", "/metadata/finalizers", Json::Null).await;
     world.stop().await;
 }

@@ -200,6 +200,11 @@ pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
     rotate(UNREADY);
     ns.restart("-A secret/shared --timeout=5s", 1);
     assert_eq!([ns.restarted(), other.restarted()], [vec!["a"], vec![]]);
+    // A pod that starts later gets the next value.
+    until("the new pod to start", || {
+        let pods = ns.get("pods");
+        items(&pods["items"]).any(|it| it["status"]["containerStatuses"][0]["ready"] == false).then_some(())
+    });
     rotate(NEW);
     let reports = ns.restart("-A secret/shared --wait", 0);
     assert_eq!(Vec::from_iter(items(&reports["items"]).flat_map(actions)), ["Deployment/a restarted"; 2]);

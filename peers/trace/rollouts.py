@@ -158,9 +158,10 @@ def main() -> None:
         until("the pods", lambda: not watch.unavailable())
         replicas = Replicas(stack)
         replicas.leader()
-        rotate(watch, replicas, "app-1")
-        kubectl("annotate", "statefulset", QUORUM, "coffer.dev/restart-wave=-1")
+        # It is the only workload that keeps pods while it tries a value.
         rotate(watch, replicas, QUORUM)
+        kubectl("annotate", "deployment", "app-1", "coffer.dev/restart-wave=-1")
+        rotate(watch, replicas, "app-1")
 
 
 main()

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | none, or complete | | due if a pod is stale, and otherwise idle |
 //! | rolling or failed | none | rolling or failed |
-//! | rolling or failed | exists | due, as a repair unless it is healthy between two evictions |
+//! | rolling or failed | exists | due, as a repair unless it is healthy between two evictions; a probation ends first |
 //! | reverted | none | due for eviction if that is allowed, and otherwise stuck |
 //! | reverted | exists | due |
 

@@ -155,10 +155,11 @@ impl Container<'_> {
         let errors = errors.expose().trim_ascii_end();
         let absent = errors.ends_with(b"No such file or directory") || errors.ends_with(b"Is a directory");
         let status = status.await.ok_or(INTERRUPTED)?;
-        // Runtimes report a missing program in the status, or with the exit codes of a shell.
+        // Runtimes report a missing program in the status, with the exit codes of a shell, or on standard error.
         let lacks_cat = ["not found", "no such file", "code 126", "code 127", "code: 126", "code: 127"]
             .iter()
-            .any(|it| status.message.as_deref().is_some_and(|message| message.contains(it)));
+            .any(|it| status.message.as_deref().is_some_and(|message| message.contains(it)))
+            || memchr::memmem::find(errors, b"executable file").is_some();
         match status.status.as_deref() {
             Some("Success") => Ok(Some(output)),
             _ if errors.starts_with(b"cat: ") && absent => Ok(None),

@@ -127,7 +127,8 @@ impl Drift {
                             && it.result == SearchResult::Searched
                             && ["", &pod.namespace].contains(&it.namespace.as_str())
                     });
-                    (is_absent, is_home || usage.required().is_some())
+                    let is_older = suspicion.rotation.is_none_or(|it| it.follows_start(pod));
+                    (is_absent, is_home && is_older || usage.required().is_some())
                 }
                 (Some(write), rotation) => {
                     let is_near =

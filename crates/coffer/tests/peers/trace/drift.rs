@@ -60,6 +60,8 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
     let optional = json!([{"configMapRef": {"name": "absent", "optional": true}}]);
     let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "app", "envFrom": optional}]});
     [&home, &far].iter().for_each(|ns| ns.pod(json!({"name": "optional"}), &spec));
+    assert_eq!(holders(&given), [""; 0], "these pods are newer than the rotation");
+    home.kubectl("label secret db touched=yes");
     assert_eq!(holders(&given), ["home Pod/optional"]);
 
     let annotations =

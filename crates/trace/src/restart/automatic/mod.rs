@@ -82,7 +82,7 @@ pub struct Controls {
     pub evict: bool,
     /// The workloads of one change that may roll at once, or 0 for all.
     pub max_parallel: usize,
-    /// How long the first new pod of each workload has to run.
+    /// How long the first new pod of each workload has to stay ready.
     pub probation: Duration,
     /// Selects namespaces by their labels.
     pub namespace_selector: Option<LabelSelector>,

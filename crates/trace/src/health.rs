@@ -28,7 +28,39 @@ const NO_RUNTIME: &str = "NoContainerRuntime";
 
 /// The signs that a pod does not work, or may not.
 #[derive(Clone, Default)]
-pub(crate) struct Health(Vec<Symptom>);
+pub(crate) struct Health {
+    symptoms: Vec<Symptom>,
+    pub(crate) exits: Box<[Exit]>,
+}
+
+/// The last run of a container that has been restarted or has failed.
+#[derive(Clone)]
+pub(crate) struct Exit {
+    pub(crate) container: String,
+    pub(crate) started: i64,
+    pub(crate) finished: i64,
+    /// The container's, since the pod was created.
+    pub(crate) restarts: i64,
+}
+
+impl Exit {
+    fn new(status: &Json) -> Option<Self> {
+        let present = Some(&status["state"]["terminated"]).filter(|it| it.is_object() && it["exitCode"] != 0);
+        let run = present.unwrap_or(&status["lastState"]["terminated"]);
+        let finished = second(&run["finishedAt"])?;
+        Some(Self {
+            // The runtime reports the year 1970 for a program that it could not start.
+            started: second(&run["startedAt"]).filter(|time| 0 < *time).unwrap_or(finished),
+            finished,
+            container: string(&status["name"]).to_owned(),
+            restarts: status["restartCount"].as_i64().unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        self.finished - self.started < LONG_RUN
+    }
+}
 
 #[derive(Clone)]
 enum Symptom {
@@ -61,7 +93,7 @@ impl Health {
     /// `pod` has not finished and is not terminating.
     pub(crate) fn new(pod: &Object) -> Self {
         let serves = matches!(string(&pod.spec["restartPolicy"]), "" | "Always");
-        let mut symptoms = Vec::new();
+        let (mut symptoms, mut exits) = (Vec::new(), Vec::new());
         for (statuses, specs) in
             [("initContainerStatuses", "initContainers"), ("containerStatuses", "containers")]
         {
@@ -70,6 +102,7 @@ impl Health {
                 let unprobed = !items(&pod.spec[specs]).iter().any(probed);
                 let name = || string(&status["name"]).to_owned();
                 symptoms.extend(trouble(status, unprobed).map(|it| Symptom::Container(name(), it)));
+                exits.extend(Exit::new(status));
             }
         }
         let containers = items(&pod.status["containerStatuses"]);
@@ -81,7 +114,7 @@ impl Health {
             symptoms.push(Symptom::NotReady);
         }
         symptoms.shrink_to_fit();
-        Self(symptoms)
+        Self { symptoms, exits: exits.into() }
     }
 
     /// The verdict and description of the worst symptom, unless the pod works.
@@ -92,12 +125,25 @@ impl Health {
 
     /// Whether every container has come far enough for a value to be the cause of its trouble.
     pub(crate) fn has_images(&self) -> bool {
-        !self.0.iter().any(Symptom::precedes_pull)
+        !self.symptoms.iter().any(Symptom::precedes_pull)
+    }
+
+    /// Whether it does not serve now. A pod that is merely new or was restarted recently does.
+    pub(crate) fn is_down(&self) -> bool {
+        let runs = |it: &Symptom| {
+            matches!(it, Symptom::Container(_, Trouble::Restarted { .. } | Trouble::Unprobed { .. }))
+        };
+        !self.symptoms.iter().all(runs)
+    }
+
+    pub(crate) fn is_unready(&self) -> bool {
+        self.symptoms.iter().any(|it| matches!(it, Symptom::NotReady))
     }
 
     /// The first of the worst symptoms that a use of this kind can cause.
     fn worst(&self, kind: UseKind, now: i64, probation: Duration) -> Option<(Verdict, &Symptom)> {
-        let relevant = self.0.iter().filter(|it| kind != UseKind::PullCredential || it.precedes_pull());
+        let relevant =
+            self.symptoms.iter().filter(|it| kind != UseKind::PullCredential || it.precedes_pull());
         let rated = relevant.map(|symptom| (symptom.verdict(now, probation), symptom));
         rated.rev().max_by_key(|(verdict, _)| *verdict)
     }

@@ -21,7 +21,7 @@ use self::object::Object;
 use self::reduced::{Reduced, Role};
 use self::references::{Mention, Referrer};
 use crate::consumers::pod::Pod;
-use crate::restart::Controller;
+use crate::restart::{Controller, Revisions};
 use crate::secret::Timeline;
 use crate::source::{self, External, Store};
 use crate::{InputKind, Reference, Search, SearchResult};
@@ -46,6 +46,7 @@ pub(crate) struct Inventory {
     pub(crate) config_map_writers: HashMap<ObjectKey, ObjectRef>,
     pub(crate) stores: HashMap<ObjectRef, Store>,
     pub(crate) controllers: HashMap<ObjectRef, Controller>,
+    pub(crate) revisions: Revisions,
     replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
     /// Each node, with the reason if it is not ready.
     nodes: HashMap<String, Option<String>>,
@@ -147,6 +148,7 @@ impl Inventory {
                 let controller = Controller::new(*resource, object, self.inputs);
                 self.controllers.insert(controller.object.clone(), controller);
             }
+            "ReplicaSet" => self.revisions.add(object),
             "ExternalSecret" => {
                 self.config_map_writers.extend(source::config_map_target(object).map(|it| (it, key())));
             }

@@ -15,6 +15,7 @@ use super::member::{self, Member};
 use super::plan::{self, Planner};
 use super::record::{Attempt, KeyChange};
 use super::stage::{Deferral, Hindrance, Rules};
+use super::suspects::{self, Witness};
 use super::{Action, Report, Step, progress};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
@@ -46,7 +47,7 @@ pub struct Request {
     pub evict: bool,
     /// The workloads that may roll at once, or 0 for all.
     pub max_parallel: usize,
-    /// How long the first new pod of each workload has to run.
+    /// How long the first new pod of each workload has to stay ready.
     pub probation: Duration,
     /// Whether the last restarts are awaited too.
     pub wait: bool,
@@ -145,8 +146,11 @@ impl Command<'_> {
         let matches = |it: &LabelSelector| {
             labels.is_some_and(|labels| it.matches_with(|key| labels.get(key).map(String::as_str)))
         };
-        self.request.selector.as_ref().is_none_or(matches)
-            && !self.request.excluded.iter().any(|it| it.is(workload))
+        self.request.selector.as_ref().is_none_or(matches) && !self.excludes(workload)
+    }
+
+    fn excludes(&self, workload: &ObjectRef) -> bool {
+        self.request.excluded.iter().any(|it| it.is(workload))
     }
 
     async fn scope(&self) -> Result<Scope, String> {
@@ -330,20 +334,22 @@ impl Command<'_> {
     async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, inventory } = evidence;
         let mut members = Member::all(inventory, self.request.probation);
-        let foreign = |test| self.foreign(inventory, members.values(), subjects, test);
+        let foreign = |test| self.foreign(evidence, members.values(), test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
         let untried = foreign(progress::is_untried);
+        let mut doubted = self.doubted(evidence, &members).await;
         members.retain(|workload, _| self.selects(inventory, workload));
-        for member in members.values_mut().filter(|_| !suspects.is_empty()) {
+        for (workload, member) in &mut members {
             let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
-            member.suspect = found.map(|(input, by)| (input.clone(), by.to_string()));
+            let found = found.map(|(input, by)| (input.clone(), *by)).or_else(|| doubted.remove(workload));
+            member.suspect = found.map(|(input, by)| (input, by.to_string()));
         }
         for member in members.values_mut().filter(|_| !untried.is_empty()) {
             let waits = member.uses().any(|usage| untried.contains_key(&usage.input()));
             member.is_early = waits;
         }
         let (mut holders, mut problems, mut concerned) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
+        for (input, subject @ Subject { key, secret, timeline, unreadable, .. }) in subjects {
             let mut evaluator = Evaluator::of(input.kind, inventory, self.options, key, timeline.as_ref());
             evaluator.unreadable = *unreadable;
             let referrers = inventory.references_to(input.kind, key, None);
@@ -353,11 +359,7 @@ impl Command<'_> {
             }
             evaluator.uses.retain(|(pod, _)| self.selects(inventory, &pod.workload));
             holders.extend(evaluator.all(self.client, secret.as_ref()).await);
-            let times = timeline
-                .iter()
-                .flat_map(|it| it.changes())
-                .map(|(key, since)| (key.clone(), since))
-                .collect();
+            let times = times(subject);
             for (workload, member) in &mut members {
                 let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
@@ -382,6 +384,7 @@ impl Command<'_> {
         for holder in &holders {
             members.entry(&holder.pod.workload).and_modify(|member| member.add(holder));
         }
+        members.values_mut().for_each(|member| member.undone = inventory.revisions.reverted(member));
         let decisions = Planner { inventory, options: self.options, referrers: &[] }.decide(&holders);
         tally.steps.insert(
             namespace.clone(),
@@ -395,24 +398,70 @@ impl Command<'_> {
             .collect()
     }
 
+    /// The workloads that a restart would give a value with which another has not worked, each with both.
+    async fn doubted<'e>(
+        &self,
+        evidence: &'e Evidence,
+        members: &BTreeMap<&'e ObjectRef, Member<'e>>,
+    ) -> BTreeMap<&'e ObjectRef, (Input, &'e ObjectRef)> {
+        let mut witnesses = BTreeMap::<_, Vec<_>>::new();
+        for member in members.values().filter(|it| !self.excludes(&it.controller.object)) {
+            let witness = Witness::new(member, &evidence.inventory.revisions);
+            for input in witness.inputs().into_iter().filter(|it| !self.repairs(evidence, member, it)) {
+                witnesses.entry(input).or_default().push(witness);
+            }
+        }
+        let mut found = BTreeMap::new();
+        for (input, witnesses) in witnesses {
+            let uses = |member: &Member<'_>, input: &Input| {
+                member.uses().any(|it| it.is_of(input.kind, &input.name))
+            };
+            let is_concerned = |it: &&Member<'e>| {
+                uses(it, &input)
+                    && evidence
+                        .subjects
+                        .iter()
+                        .any(|(named, _)| self.repairs(evidence, it, named) && uses(it, named))
+            };
+            let users = Vec::from_iter(members.values().filter(is_concerned));
+            if users.is_empty() {
+                continue;
+            }
+            let key = ObjectKey::new(&evidence.namespace, &input.name);
+            let times = Subject::read_as(self.client, input.kind, key, None).await.ok().map(|it| times(&it));
+            for witness in witnesses {
+                let doubted = times.as_ref().map(|times| witness.doubted(&input, times));
+                let gets = |it: &&&Member<'e>| {
+                    doubted.as_ref().is_none_or(|keys| suspects::would_get(it, &input, keys))
+                };
+                found.extend(
+                    users
+                        .iter()
+                        .filter(gets)
+                        .map(|it| (&it.controller.object, (input.clone(), witness.workload()))),
+                );
+            }
+        }
+        found
+    }
+
+    /// Whether this rollout answers for `input` in that workload.
+    fn repairs(&self, evidence: &Evidence, member: &Member<'_>, input: &Input) -> bool {
+        self.selects(&evidence.inventory, &member.controller.object)
+            && evidence.subjects.iter().any(|(own, _)| own == input)
+    }
+
     /// The inputs of the restarts that pass `test` and that are no part of this rollout, each with that workload.
     fn foreign<'m, 'e: 'm>(
         &self,
-        inventory: &Inventory,
+        evidence: &Evidence,
         members: impl Iterator<Item = &'m Member<'e>>,
-        subjects: &[(Input, Subject)],
         test: fn(&Member<'_>, &Attempt) -> bool,
     ) -> BTreeMap<Input, &'e ObjectRef> {
         let mut found = BTreeMap::new();
-        for member in
-            members.filter(|it| !self.request.excluded.iter().any(|target| target.is(&it.controller.object)))
-        {
+        for member in members.filter(|it| !self.excludes(&it.controller.object)) {
             let attempt = member.controller.record.attempt.iter().filter(|it| test(member, it));
-            let is_repaired = |input: &Input| {
-                self.selects(inventory, &member.controller.object)
-                    && subjects.iter().any(|(own, _)| own == input)
-            };
-            let others = attempt.flat_map(|it| &it.inputs).filter(|it| !is_repaired(it));
+            let others = attempt.flat_map(|it| &it.inputs).filter(|it| !self.repairs(evidence, member, it));
             found.extend(others.map(|input| (input.clone(), &member.controller.object)));
         }
         found
@@ -421,6 +470,11 @@ impl Command<'_> {
     /// `None` leaves the advice of a trace. `started` is the reason if this rollout has restarted it.
     fn step(&self, member: &Member<'_>, status: &Status, started: Option<&String>) -> Option<Step> {
         let (action, message) = match (status, started) {
+            // It was failing before the change, so nothing shows whether it works with the value.
+            (Status::Idle, None) if self.request.wait && self.request.inputs.is_some() => {
+                let takers = member.changes.keys().flat_map(|input| member.takers(input));
+                (Action::Unknown, plan::crash(takers, member.now)?)
+            }
             (Status::Idle, None) => return None,
             (Status::Started(_), Some(reason)) if self.request.dry_run => {
                 (Action::WouldRestart, reason.clone())
@@ -508,6 +562,11 @@ impl Tally {
             && !any(|it| matches!(it, Status::Failed(_)))
             && (has_work || (is_rolling && (wait || any(|it| matches!(it, Status::Waiting(_))))))
     }
+}
+
+/// The last change of each key.
+fn times(subject: &Subject) -> BTreeMap<String, i64> {
+    subject.timeline.iter().flat_map(|it| it.changes()).map(|(key, since)| (key.clone(), since)).collect()
 }
 
 /// The status of a workload whose last stale pod is terminating. It delays no other workload.

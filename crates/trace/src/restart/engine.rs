@@ -13,6 +13,7 @@ use serde_json::{Value as Json, json};
 use super::lanes::Assessed;
 use super::machine::{self, Lane, Order};
 use super::member::Member;
+use super::onset::Onsets;
 use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Method, Pending, Record};
 use super::requirements::{self, Startable};
@@ -67,6 +68,8 @@ pub(super) struct Engine {
     written: Mutex<HashMap<String, (Record, usize)>>,
     /// The halts that a workload's record lacks because a write has failed, by its UID.
     unwritten: Mutex<HashMap<String, BTreeMap<Input, Pending>>>,
+    /// By the workload's UID.
+    onsets: Mutex<HashMap<String, Onsets>>,
     /// By the monotonic clock.
     last_start: Mutex<Option<Duration>>,
     /// Of a command.
@@ -81,6 +84,7 @@ impl Engine {
             rules,
             written: Mutex::default(),
             unwritten: Mutex::default(),
+            onsets: Mutex::default(),
             last_start: Mutex::default(),
             last_halt: Mutex::default(),
         }
@@ -90,6 +94,7 @@ impl Engine {
     pub(super) fn forget(&self, uid: &str) {
         self.written.lock().remove(uid);
         self.unwritten.lock().remove(uid);
+        self.onsets.lock().remove(uid);
     }
 
     /// All that is known of the workload's part in a rollout.
@@ -188,12 +193,26 @@ impl Engine {
             let matter =
                 |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
             let Record { attempt, pending } = self.record(controller);
-            let (stage, attempt) = stage::of(member, attempt.as_ref(), &self.rules);
+            let (stage, attempt) =
+                stage::of(member, attempt.as_ref().or(member.undone.as_ref()), &self.rules);
             let recorded = pending.into_iter().filter_map(|(input, it)| Some((input, it.halt?)));
             let halts = recorded.chain(member.inherited.clone()).collect();
+            let mut onsets = self.onsets.lock().remove(&controller.uid).unwrap_or_default();
+            // The old pods of a restart that is stuck stay, and can still get its values.
+            let is_open = |input: &Input| {
+                attempt
+                    .as_ref()
+                    .is_none_or(|it| matches!(stage, Stage::Stuck(..)) && it.inputs.contains(input))
+            };
             let (exposed, exposure) =
-                attempt.is_none().then(|| exposure::of(member, matter)).flatten().unzip();
-            Assessed { stage: exposed.unwrap_or(stage), attempt, exposure, halts }
+                exposure::of(member, |it| is_open(it) && matter(it), &mut onsets).unzip();
+            self.onsets.lock().extend(onsets.into_next().map(|it| (controller.uid.clone(), it)));
+            Assessed {
+                stage: exposed.filter(|_| attempt.is_none()).unwrap_or(stage),
+                attempt,
+                exposure,
+                halts,
+            }
         };
         members.iter().map(assess).collect()
     }

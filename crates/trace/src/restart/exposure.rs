@@ -1,46 +1,59 @@
-//! A change that has reached a workload without a restart, as after a drain or a release. Pure.
+//! A change that has reached a workload without a restart, as after a drain, a release or the restart of a container. Pure.
 //!
-//! Until one of the new pods works, it counts as a restart that is under way, and it can fail as one does.
+//! Until one of the pods that have it works, it counts as a restart that is under way, and it can fail as one does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::member::Member;
+use super::onset::Onsets;
 use super::progress::GRACE;
 use super::record::Attempt;
 use super::stage::Stage;
-use crate::{Input, Verdict, wait};
+use crate::{Input, Verdict};
 
 pub(super) struct Exposure {
-    /// What the new pods amount to. It is not recorded.
+    /// What those pods amount to. It is not recorded.
     pub(super) attempt: Attempt,
     /// Describes one that crashes. A slow one is no doubt, because drains and autoscalers often remove those.
     pub(super) doubt: Option<String>,
 }
 
 /// Only the inputs that `matter` are considered.
-pub(super) fn of<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Exposure)> {
-    let (mut inputs, mut troubled) = (BTreeSet::new(), Vec::new());
+pub(super) fn of<'a>(
+    member: &Member<'a>,
+    matter: impl Fn(&Input) -> bool,
+    onsets: &mut Onsets,
+) -> Option<(Stage<'a>, Exposure)> {
+    let (mut inputs, mut troubled) = (BTreeSet::new(), BTreeMap::new());
     for (input, change) in member.changes.iter().chain(&member.incidental) {
         if !matter(input) || Some(change.changed) < member.proven(input) {
             continue;
         }
-        for pod in member.takers(input).filter(|pod| change.changed <= pod.created && pod.health.has_images())
-        {
+        for pod in member.takers(input).filter(|pod| pod.health.has_images()) {
+            let is_old = pod.created < change.changed;
+            if (is_old && onsets.was_failing(pod, change.changed, member.now))
+                || member.last_read(pod, input) < change.changed
+            {
+                continue;
+            }
             if let Some((verdict, symptom)) = member.reservation(pod) {
                 inputs.insert(input.clone());
-                troubled.push((pod, verdict, symptom));
+                // The start of a run would move with each crash.
+                let reached = if is_old { change.changed + 1 } else { pod.created };
+                let known = troubled.entry(&pod.name).or_insert((pod, verdict, symptom, reached));
+                known.3 = reached.max(known.3);
             }
         }
     }
-    let started = troubled.iter().map(|(pod, ..)| pod.created).min()?;
-    let (pod, verdict, symptom) =
-        troubled.into_iter().max_by_key(|(pod, verdict, _)| (*verdict, -pod.created))?;
+    let started = troubled.values().map(|(.., reached)| *reached).min()?;
+    let (pod, verdict, symptom, reached) =
+        troubled.into_values().max_by_key(|(pod, verdict, ..)| (*verdict, -pod.created))?;
     let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
     // A pod that has worked for long gets the same time for a passing fault.
-    let since = pod.readiness_changed.map_or(pod.created, |it| it.max(pod.created));
-    let has_failed = since + limit <= member.now && pod.health.trouble(member.now, wait::PROBATION).is_some();
+    let since = pod.readiness_changed.map_or(reached, |it| it.max(reached));
+    let has_failed = since + limit <= member.now && pod.health.is_down();
     let stage = if has_failed { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
 }

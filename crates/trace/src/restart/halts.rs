@@ -9,14 +9,14 @@
 //! | has only tried values that all waiting workloads have already | ends |
 //! | has failed, or is in trouble and cannot be restarted | is final |
 //! | is due or rolling again for a newer value, or rolls and has not failed yet | is provisional |
-//! | has a working pod from such an attempt | ends |
-//! | cannot be tried again, and every key that it tried has a newer value | ends |
+//! | has a working pod from such an attempt, or one that is younger than the final halt | ends |
+//! | cannot be tried again, has no pod in trouble, and every key that it tried has a newer value | ends |
 //! | otherwise | is final |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::machine::{Lane, Seat};
-use super::record::Halt;
+use super::record::{Halt, Time};
 use super::stage::Stage;
 use crate::Input;
 
@@ -57,16 +57,22 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             let known = seats.iter().filter_map(|it| Some(&it.halts.get(lane)?.halt)).find(same);
             let reason = known.map_or(reason, |it| &it.reason).clone();
             let keys = known.map(|it| &it.keys).filter(|it| !it.is_empty()).unwrap_or(keys);
-            add(*lane, Halt { by, started, keys: keys.clone(), reason, provisional });
+            let since = (!provisional).then(|| known.and_then(|it| it.since).unwrap_or(Time(seat.now)));
+            add(*lane, Halt { by, started, keys: keys.clone(), reason, provisional, since });
         }
     }
     for (lane, Recorded { halt, is_cured }) in recorded() {
         let seat = by_name.get(&*halt.by).filter(|it| !it.abandoned.contains(lane));
         let is_retried = retried.contains(&*halt.by);
         let restarted = seat.and_then(|it| it.restarted).filter(|time| halt.started < *time);
-        let is_open = halt.provisional || is_retried || restarted.is_some();
+        let is_renewed =
+            halt.since.zip(seat).is_some_and(|(since, it)| Some(&since.0) <= it.renewed.get(lane));
+        let is_open = halt.provisional || is_retried || is_renewed || restarted.is_some();
         let is_proven = seat.is_some_and(|it| Some(&halt.started) <= it.proven.get(lane));
-        let kept = |provisional| Halt { provisional, ..halt.clone() };
+        let is_ailing = seat.is_some_and(|it| it.ailing.contains(lane));
+        let since = halt.since.or(seat.map(|it| Time(it.now)));
+        let kept =
+            |provisional: bool| Halt { provisional, since: since.filter(|_| !provisional), ..halt.clone() };
         match seat.map(|it| (&it.stage, it)) {
             Some((Stage::Failed(_), seat)) if seat.carries.contains_key(lane) => {}
             Some((Stage::Due { is_repair, .. }, _)) if *is_repair || is_retried => add(*lane, kept(true)),
@@ -74,7 +80,7 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
                 let keys = seat.carries.get(lane).filter(|it| !it.is_empty()).unwrap_or(&halt.keys).clone();
                 add(*lane, Halt { started: restarted.unwrap_or(halt.started), keys, ..kept(true) });
             }
-            _ if (is_open && is_proven) || *is_cured => {}
+            _ if (is_open && is_proven) || (*is_cured && !is_ailing) => {}
             _ => add(*lane, kept(false)),
         }
     }

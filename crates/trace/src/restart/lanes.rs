@@ -15,7 +15,7 @@ use crate::Input;
 pub(super) struct Assessed<'a> {
     pub(super) stage: Stage<'a>,
     pub(super) attempt: Option<Attempt>,
-    /// Only without an attempt.
+    /// Only without an attempt that can go on.
     pub(super) exposure: Option<Exposure>,
     /// Those of earlier rounds.
     pub(super) halts: BTreeMap<Input, Halt>,
@@ -50,7 +50,10 @@ pub(super) fn seats<'s>(
                 oldest: member.live().map(|pod| pod.created).min(),
                 wants: BTreeSet::new(),
                 carries: BTreeMap::new(),
+                now: member.now,
                 proven: BTreeMap::new(),
+                renewed: BTreeMap::new(),
+                ailing: BTreeSet::new(),
                 changed: BTreeMap::new(),
                 halts: BTreeMap::new(),
                 abandoned: BTreeSet::new(),
@@ -110,8 +113,12 @@ fn in_changes<'s>(
     let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));
     seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
     seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();
-    let concerns = used.into_iter().chain(member.changes.keys());
-    seat.proven = concerns.filter_map(|it| Some((Lane::Input(it), member.proven(it)?))).collect();
+    for input in used.into_iter().chain(member.changes.keys()) {
+        let lane = Lane::Input(input);
+        seat.proven.extend(member.proven(input).map(|time| (lane, time)));
+        seat.renewed.extend(member.renewed(input).map(|time| (lane, time)));
+        seat.ailing.extend(member.takers(input).any(|pod| member.reservation(pod).is_some()).then_some(lane));
+    }
     seat.changed = member
         .changes
         .iter()

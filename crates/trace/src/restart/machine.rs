@@ -43,8 +43,14 @@ pub(super) struct Seat<'a> {
     pub(super) carries: BTreeMap<Lane<'a>, BTreeSet<String>>,
     /// Describes a new pod that does not work, before that counts as a failure.
     pub(super) doubt: Option<String>,
-    /// The creation of its newest pod that works with a change.
+    /// The time of this round.
+    pub(super) now: i64,
+    /// When a pod that works with a change has last received it.
     pub(super) proven: BTreeMap<Lane<'a>, i64>,
+    /// The creation of its newest pod that works with a change.
+    pub(super) renewed: BTreeMap<Lane<'a>, i64>,
+    /// The changes that a pod takes which does not work, or not for long enough.
+    pub(super) ailing: BTreeSet<Lane<'a>>,
     /// The last change of the keys that it uses.
     pub(super) changed: BTreeMap<Lane<'a>, i64>,
     pub(super) halts: BTreeMap<Lane<'a>, Recorded>,

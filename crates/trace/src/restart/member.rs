@@ -6,13 +6,14 @@ use std::time::Duration;
 use coffer_model::ObjectRef;
 
 use super::Controller;
-use super::record::{Halt, KeyChange};
+use super::record::{Attempt, Halt, KeyChange};
 use crate::cluster::Inventory;
 use crate::consumers::Holder;
-use crate::consumers::pod::Pod;
+use crate::consumers::pod::{Pod, Run};
 use crate::consumers::uses::{OtherKeys, Use};
 use crate::{Input, State, UseKind, Verdict, text, wait};
 
+#[derive(Clone)]
 pub(super) struct Member<'a> {
     pub(super) controller: &'a Controller,
     /// Those that have not finished.
@@ -27,6 +28,8 @@ pub(super) struct Member<'a> {
     pub(super) incidental: BTreeMap<Input, KeyChange>,
     /// For a command, another input that it uses and the workload that has not worked with that.
     pub(super) suspect: Option<(Input, String)>,
+    /// For a command, a restart that was rolled back together with its record.
+    pub(super) undone: Option<Attempt>,
     /// The inputs that its annotations name, and that it may use without saying so.
     pub(super) named: BTreeSet<Input>,
     /// The inputs whose halt in its record no longer speaks against their values.
@@ -73,6 +76,7 @@ impl<'a> Member<'a> {
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
             suspect: None,
+            undone: None,
             named: BTreeSet::new(),
             cured: BTreeSet::new(),
             inherited: BTreeMap::new(),
@@ -108,8 +112,43 @@ impl<'a> Member<'a> {
     }
 
     /// The creation of its newest pod that works and has a changed key of `input`.
+    pub(super) fn renewed(&self, input: &Input) -> Option<i64> {
+        self.working(input).map(|pod| pod.created).max()
+    }
+
+    /// As [`Self::renewed`], or the later time since which a working pod's containers have all restarted in place.
     pub(super) fn proven(&self, input: &Input) -> Option<i64> {
-        self.takers(input).filter(|pod| self.reservation(pod).is_none()).map(|pod| pod.created).max()
+        let restarted = |pod: &Pod| {
+            let starts = self.readers(pod, input).map(|(name, run)| match run {
+                Run::Running(at) if pod.health.exits.iter().any(|it| it.container == *name) => Some(*at),
+                _ => None,
+            });
+            starts.min().flatten()
+        };
+        let current = self.working(input).filter(|pod| !self.stale_pods.contains_key(pod.name.as_str()));
+        current.filter_map(restarted).max().max(self.renewed(input))
+    }
+
+    /// The last time at which the pod has read `input`, whether or not that run has lasted.
+    pub(super) fn last_read(&self, pod: &Pod, input: &Input) -> i64 {
+        let starts = self.readers(pod, input).filter_map(|(name, run)| match run {
+            Run::Running(at) | Run::Initialized(at) => Some(*at),
+            Run::Stopped => pod.health.exits.iter().find(|it| it.container == *name).map(|it| it.started),
+        });
+        starts.fold(pod.created, i64::max)
+    }
+
+    fn readers<'p>(&self, pod: &'p Pod, input: &Input) -> impl Iterator<Item = &'p (String, Run)> {
+        let reads =
+            |name: &str| pod.uses.iter().any(|it| it.container == name && it.is_of(input.kind, &input.name));
+        let is_implicit = self.named.contains(input) && pod.uses_of(input.kind, &input.name).is_empty();
+        pod.containers
+            .iter()
+            .filter(move |(name, run)| reads(name) || (is_implicit && !matches!(run, Run::Initialized(_))))
+    }
+
+    fn working(&self, input: &Input) -> impl Iterator<Item = &'a Pod> {
+        self.takers(input).filter(|pod| self.reservation(pod).is_none())
     }
 
     /// Why `pod` does not show that its values work. Many programs are ready before they first use a credential.

@@ -13,6 +13,7 @@ mod halts;
 mod lanes;
 mod machine;
 mod member;
+mod onset;
 mod plan;
 mod progress;
 mod record;
@@ -20,6 +21,7 @@ mod reloader;
 mod requirements;
 mod schedule;
 mod stage;
+mod suspects;
 
 use futures::future::BoxFuture;
 use kube::{Client, Error};
@@ -28,6 +30,7 @@ use serde::Serialize;
 pub use self::command::{Reports, Request, roll};
 pub(crate) use self::controller::{Controller, RESTARTED_AT};
 pub(crate) use self::plan::{Decision, Planner};
+pub(crate) use self::suspects::Revisions;
 use crate::{Input, InputKind, Options, Verdict};
 
 /// The result of [`roll`] in one namespace.

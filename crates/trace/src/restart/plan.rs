@@ -1,6 +1,7 @@
 //! Decides for each workload whether a restart helps, and which command does it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coffer_model::ObjectRef;
 
@@ -88,12 +89,15 @@ impl Planner<'_> {
         }
         let updates_itself = |it: &Holder<'_>| it.kind == UseKind::File && !self.options.files_read_once;
         let open = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
-        match open.min_by_key(|it| updates_itself(it)) {
-            None => decision(Action::NotNeeded, "current"),
-            Some(holder) if updates_itself(holder) => {
-                decision(Action::NotNeeded, "the kubelet updates its files")
-            }
-            Some(holder) => decision(Action::Unknown, &holder.consumer.message),
+        let (action, message) = match open.min_by_key(|it| updates_itself(it)) {
+            None => (Action::NotNeeded, "current"),
+            Some(holder) if updates_itself(holder) => (Action::NotNeeded, "the kubelet updates its files"),
+            Some(holder) => (Action::Unknown, holder.consumer.message.as_str()),
+        };
+        match (action, crash(holders.iter().map(|it| it.pod), self.inventory.now.as_second())) {
+            (_, None) => decision(action, message),
+            (Action::Unknown, Some(crash)) => decision(action, &crash),
+            (_, Some(crash)) => decision(action, &format!("{message}; {crash}")),
         }
     }
 
@@ -149,6 +153,14 @@ pub(super) fn command(
     let evidence = evidence.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
     let words = inputs.iter().chain(flags).map(String::as_str).chain(evidence);
     options.command("coffer restart", namespace, &Vec::from_iter(words))
+}
+
+/// Describes the first of `pods` that crashes or cannot start.
+pub(super) fn crash<'a>(mut pods: impl Iterator<Item = &'a Pod>, now: i64) -> Option<String> {
+    pods.find_map(|pod| {
+        let (verdict, symptom) = pod.health.trouble(now, Duration::ZERO)?;
+        (verdict == Verdict::Stale).then(|| format!("pod {}: {symptom}", pod.name))
+    })
 }
 
 fn pods<'a>(holders: &[&Holder<'a>]) -> BTreeMap<&'a str, &'a Pod> {

@@ -75,7 +75,7 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
     let is_quiet = symptom.is_none()
         && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)
         && member.pods.iter().all(|pod| !pod.terminating);
-    let is_broken = |pod: &Pod| pod.created < started && pod.health.trouble(now, Duration::ZERO).is_some();
+    let is_broken = |pod: &Pod| pod.created < started && pod.health.is_down();
     let broken = member.live().filter(|pod| is_quiet && is_broken(pod)).min_by_key(|pod| ordinal(pod));
     if attempt.method == Method::Eviction {
         let is_complete = is_available && controller.wanted <= member.pods.len();

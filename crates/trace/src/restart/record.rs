@@ -115,6 +115,9 @@ pub(super) struct Halt {
     /// Whether that workload can still succeed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) provisional: bool,
+    /// When it became final, if that workload existed then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) since: Option<Time>,
 }
 
 impl Halt {
@@ -151,6 +154,10 @@ impl Record {
         self.pending.keys().chain(self.attempt.iter().flat_map(|attempt| &attempt.inputs))
     }
 }
+
+/// Unix seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Time(#[serde(with = "time")] pub(super) i64);
 
 /// Unix seconds as RFC 3339.
 mod time {

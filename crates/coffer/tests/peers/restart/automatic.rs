@@ -126,6 +126,18 @@ pub(super) fn a_value_that_returns_with_a_new_secret_restarts_only_the_failed_wo
     assert_eq!(ns.restarted(), ["a"]);
 }
 
+pub(super) fn a_secret_that_is_created_again_while_no_operator_runs_resumes_the_change(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"]);
+    let operator = ns.operator("");
+    ns.rotate(BAD);
+    halt(ns);
+    drop(operator);
+    ns.delete("secrets/db");
+    ns.add("secrets/db", content("secrets/db", &[("a", NEW)]));
+    let _operator = ns.operator("");
+    ns.wait_for(&["a", "b"], NEW);
+}
+
 pub(super) fn a_halted_change_delays_no_other(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"]);
     ns.input("secrets/api");

@@ -293,6 +293,67 @@ pub(super) fn a_pod_that_fails_on_the_value_without_a_restart_stops_the_rollout(
     assert_eq!(ns.restarted(), [""; 0]);
 }
 
+pub(super) fn a_failure_that_is_rolled_back_still_holds_its_value(ns: &Namespace<'_>) {
+    ns.input("secrets/other");
+    deploy(ns, &["z"], &json!({}));
+    ns.workload("deployments/b", &["secrets/db/a", "secrets/other/a"], json!({}));
+    ns.workload("deployments/c", &["secrets/db/b", "secrets/other/a"], json!({}));
+    ns.settle();
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait --exclude=deployment/b --exclude=deployment/c", 1);
+    let output = ns.paste(&format!("kubectl -n {} rollout undo deployment/z", ns.name));
+    assert_eq!(output.code, 0, "{output:?}");
+    until("the rollback", || ns.holds("z", OLD).then_some(()));
+    ns.settle();
+    ns.change("secrets/other", &[("a", NEW)]);
+    assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked", "Deployment/c restarted"]);
+    let again = ns.actions("secret/db --wait --exclude=deployment/c", 1);
+    assert_eq!(again, ["Deployment/b blocked", "Deployment/z failed"]);
+
+    assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/z", ns.name)).code, 0);
+    until("the rollback", || ns.holds("z", OLD).then_some(()));
+    ns.rotate(NEW);
+    ns.restart("secret/other --wait", 0);
+    ns.wait_for(&["b"], NEW);
+}
+
+/// Reports that the containers of a workload have just been restarted, and have crashed.
+fn crash(ns: &Namespace<'_>, workload: &str, restarts: u32) {
+    let now = format!("{:.0}", jiff::Timestamp::now());
+    let container = json!({"name": "c", "ready": false, "restartCount": restarts,
+        "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+        "lastState": {"terminated": {"exitCode": 1, "startedAt": now, "finishedAt": now}}});
+    let ready = json!({"type": "Ready", "status": "False", "lastTransitionTime": now});
+    for pod in items(&ns.get(&format!("pods?labelSelector=app={workload}"))["items"]) {
+        let status = json!({"status": {"conditions": [ready], "containerStatuses": [container]}});
+        ns.patch(&format!("pods/{}/status", text(&pod["metadata"]["name"])), &status);
+    }
+}
+
+pub(super) fn a_container_that_restarts_and_fails_on_the_value_stops_the_rollout(ns: &Namespace<'_>) {
+    ns.input("secrets/other");
+    deploy(ns, &["c"], &json!({}));
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], json!({}));
+    ns.settle();
+    ns.rotate(BAD);
+    crash(ns, "c", 1);
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked", "Deployment/c failed"]);
+    assert_eq!(ns.actions("secret/db --wait --exclude=deployment/a", 1), ["Deployment/c failed"]);
+    ns.change("secrets/other", &[("a", NEW)]);
+    assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/a blocked"]);
+    assert_eq!(ns.restarted(), [""; 0]);
+}
+
+pub(super) fn a_pod_that_was_crashing_before_stops_nothing_but_is_no_success(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "c"], &json!({}));
+    crash(ns, "c", 5);
+    ns.rotate(NEW);
+    crash(ns, "c", 20);
+    let report = ns.restart("secret/db --wait", 4);
+    assert_eq!(actions(&report), ["Deployment/a restarted", "Deployment/c unknown"]);
+    assert!(text(&report["workloads"][1]["message"]).contains("CrashLoopBackOff"), "{report}");
+}
+
 pub(super) fn removing_a_key_repairs_the_restart_that_it_broke(ns: &Namespace<'_>) {
     ns.input("secrets/db");
     for name in ["a", "b"] {

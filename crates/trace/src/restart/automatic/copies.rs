@@ -147,7 +147,7 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
             .halt
             .take_if(|it| it.started <= change.changed && it.by == member.controller.object.to_string());
         let activity = match status {
-            Status::Idle if Some(change.changed) < member.proven(input) => {
+            Status::Idle if Some(change.changed) < member.renewed(input) => {
                 finding.worked.extend(change.all_keys());
                 Activity::None
             }

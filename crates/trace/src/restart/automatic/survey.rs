@@ -12,7 +12,8 @@ use crate::consumers::uses::Use;
 use crate::gather::Subject;
 use crate::restart::Controller;
 use crate::restart::member::{self, Member};
-use crate::restart::record::{KeyChange, Record};
+use crate::restart::progress;
+use crate::restart::record::{Halt, KeyChange, Record};
 use crate::restart::reloader::Choice;
 use crate::secret::Secret;
 use crate::{Evidence, Input, Options, Verdict};
@@ -69,6 +70,24 @@ impl Proven {
         }
     }
 
+    /// The keys that `member` has failed on, and that were written since without a watch that could compare them.
+    ///
+    /// That proves no change, but it may be the correction. Only the workload that has failed is exposed by a try.
+    fn rewritten(&self, member: &Member<'_>, own: &Record, halts: &[&Halt]) -> BTreeMap<String, i64> {
+        let name = member.controller.name(false);
+        let halted = halts.iter().filter(|it| it.by == name).map(|it| (it.started, it.keys.clone()));
+        let failing = own.attempt.as_ref().filter(|it| progress::doubt(member, it).is_some());
+        let failing = failing
+            .zip(own.pending.get(&self.input))
+            .map(|(it, pending)| (it.started, pending.change.all_keys()));
+        let tried = Vec::from_iter(halted.chain(failing));
+        let written = self.subject.timeline.iter().flat_map(|it| it.changes()).filter(|(key, time)| {
+            !self.seen.changed.contains_key(*key)
+                && tried.iter().any(|(started, keys)| started <= time && keys.contains(*key))
+        });
+        written.map(|(key, time)| (key.clone(), time)).collect()
+    }
+
     /// `None` if it has no data.
     pub(super) fn hash(&self, hasher: &impl BuildHasher) -> Option<u64> {
         let data = Vec::from_iter(self.object()?.data.iter().map(|(key, value)| (key, value.expose())));
@@ -117,7 +136,10 @@ pub(super) fn of<'a>(
     let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
     // Workloads are annotated for Reloader because they do not read their files again.
     let read_once = Options { files_read_once: true, ..options.clone() };
-    for Proven { input, subject, seen, is_early } in changes {
+    for proven @ Proven { input, subject, seen, is_early } in changes {
+        let halts = records.iter().filter_map(|it| it.pending.get(input)?.halt.as_ref());
+        let mut halts = Vec::from_iter(halts.filter(|it| !it.provisional));
+        halts.dedup();
         let [plain, annotated] = [options, &read_once].map(|options| {
             Evaluator::of(input.kind, inventory, options, &subject.key, subject.timeline.as_ref())
         });
@@ -132,10 +154,12 @@ pub(super) fn of<'a>(
             let whole = implicit("");
             member.named.extend(whole.iter().map(Use::input));
             let uses = member.uses().filter(|it| it.is_of(input.kind, &input.name)).chain(&whole);
-            let none = BTreeMap::new();
+            let (none, rewritten) = (BTreeMap::new(), proven.rewritten(member, record, &halts));
             let all = Vec::from_iter(uses.flat_map(|usage| {
                 let created = if usage.required().is_none() { &seen.created } else { &none };
-                [&seen.changed, created].into_iter().flat_map(|times| member::key_changes(usage, times))
+                [&seen.changed, created, &rewritten]
+                    .into_iter()
+                    .flat_map(|times| member::key_changes(usage, times))
             }));
             let recorded = record.pending.get(input).map(|it| &it.change);
             let Some(last) = KeyChange::latest(all.iter().chain(recorded).cloned()) else { continue };

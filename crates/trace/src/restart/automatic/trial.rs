@@ -146,7 +146,14 @@ mod tests {
     }
 
     fn halt(by: &str, tried: &str, provisional: bool) -> Halt {
-        Halt { by: by.to_owned(), started: 11, keys: keys(tried), reason: "crashes".to_owned(), provisional }
+        Halt {
+            by: by.to_owned(),
+            started: 11,
+            keys: keys(tried),
+            reason: "crashes".to_owned(),
+            provisional,
+            since: None,
+        }
     }
 
     fn admit(trial: &Trial, changed: &str, now: Duration) -> Admission {

@@ -22,24 +22,66 @@ pub(super) enum Strategy {
     Rolling,
     Recreate,
     OnDelete,
+    /// A StatefulSet's rolling update, which waits for every pod that is not ready.
+    Ordered,
 }
 
+/// What a program does if it cannot work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Symptom {
+    Crashes,
+    /// It has no readiness probe, and is therefore ready for a moment before each crash.
+    Flaps,
+    Hangs,
+}
+
+#[derive(Default)]
 pub(super) struct Pod {
     pub(super) name: String,
     pub(super) created: i64,
     restarted_at: Value,
     /// With the values that it read then.
     pub(super) started: Option<(i64, BTreeMap<&'static str, Version>)>,
+    /// Whether it fails with any value.
+    pub(super) is_broken: bool,
+    /// Whether its container is restarted at the next step.
+    pub(super) is_killed: bool,
+    pub(super) restarts: u64,
+    /// The start and the end of its last run that has ended.
+    ended: Option<(i64, i64)>,
+    readiness_changed: i64,
 }
 
 impl Pod {
     pub(super) fn is_ready(&self) -> bool {
-        self.started.as_ref().is_some_and(|(_, values)| values.values().all(|it| !it.is_bad))
+        !self.is_broken
+            && self.started.as_ref().is_some_and(|(_, values)| values.values().all(|it| !it.is_bad))
+    }
+
+    pub(super) fn fails(&self) -> bool {
+        self.started.is_some() && !self.is_ready()
+    }
+
+    fn start(&mut self, now: i64, values: BTreeMap<&'static str, Version>, symptom: Symptom) {
+        let was_ready = self.is_ready();
+        if let Some((at, _)) = self.started.replace((now, values)) {
+            self.restarts += 1;
+            self.ended = self.ended.filter(|it| it.0 == at).or(Some((at, now)));
+        }
+        if self.fails() && symptom != Symptom::Hangs {
+            self.ended = Some((now, now));
+        }
+        if was_ready || self.is_ready() || symptom == Symptom::Flaps {
+            // A container is no longer ready before it ends.
+            self.readiness_changed = now - i64::from(self.fails() && symptom != Symptom::Flaps);
+        }
+        self.is_killed = false;
     }
 }
 
 pub(super) struct Workload {
     pub(super) strategy: Strategy,
+    pub(super) symptom: Symptom,
     pub(super) uses: Vec<&'static str>,
     pub(super) wave: u64,
     pub(super) record: Value,
@@ -75,13 +117,21 @@ impl Workload {
         self.pods.iter().filter(|it| it.is_ready()).count()
     }
 
+    pub(super) fn has_attempt(&self) -> bool {
+        self.record.as_str().is_some_and(|it| it.contains("attempt"))
+    }
+
     fn spec(&self) -> Value {
         let sources = Value::from_iter(self.uses.iter().map(|name| json!({"secretRef": {"name": name}})));
-        json!({"nodeName": "n", "containers": [{"name": "c", "readinessProbe": {}, "envFrom": sources}]})
+        let probe = (self.symptom != Symptom::Flaps).then(|| json!({}));
+        json!({"nodeName": "n", "containers": [{"name": "c", "readinessProbe": probe, "envFrom": sources}]})
     }
 
     pub(super) fn kind(&self) -> &'static str {
-        if self.strategy == Strategy::OnDelete { "StatefulSet" } else { "Deployment" }
+        match self.strategy {
+            Strategy::OnDelete | Strategy::Ordered => "StatefulSet",
+            Strategy::Rolling | Strategy::Recreate => "Deployment",
+        }
     }
 
     pub(super) fn object(&self, name: &str) -> Value {
@@ -97,14 +147,22 @@ impl Workload {
 
     pub(super) fn pod(&self, name: &str, pod: &Pod) -> Value {
         let state = match &pod.started {
-            Some((at, _)) if pod.is_ready() => json!({"running": {"startedAt": time(*at)}}),
+            Some((at, _)) if pod.is_ready() || self.symptom == Symptom::Hangs => {
+                json!({"running": {"startedAt": time(*at)}})
+            }
             Some(_) => json!({"waiting": {"reason": "CrashLoopBackOff"}}),
             None => json!({"waiting": {"reason": "ContainerCreating"}}),
         };
+        let ended = pod
+            .ended
+            .map(|(start, end)| json!({"exitCode": 1, "startedAt": time(start), "finishedAt": time(end)}));
+        let container = json!({"name": "c", "state": state, "lastState": {"terminated": ended}, "restartCount": pod.restarts});
+        let ready = json!({"type": "Ready", "status": if pod.is_ready() { "True" } else { "False" },
+            "lastTransitionTime": time(pod.readiness_changed)});
         json!({"metadata": {"name": pod.name, "namespace": "n", "uid": pod.name, "creationTimestamp": time(pod.created),
                 "annotations": {RESTARTED_AT: pod.restarted_at},
                 "ownerReferences": [{"kind": self.kind(), "name": name, "controller": true}]},
-            "spec": self.spec(), "status": {"containerStatuses": [{"name": "c", "state": state}]}})
+            "spec": self.spec(), "status": {"conditions": [ready], "containerStatuses": [container]}})
     }
 }
 
@@ -123,9 +181,11 @@ impl Cluster {
             let (before, template) = ((workload.pods.len(), workload.ready()), workload.restarted_at.clone());
             for pod in &mut workload.pods {
                 // A container that crashes reads the values again after its back-off.
-                if pod.started.as_ref().is_none_or(|(at, _)| !pod.is_ready() && at + 100 < self.now) {
-                    pod.started =
-                        Some((self.now, workload.uses.iter().map(|it| (*it, self.secrets[it])).collect()));
+                let crashes = pod.fails() && workload.symptom != Symptom::Hangs;
+                if pod.is_killed || pod.started.as_ref().is_none_or(|(at, _)| crashes && at + 100 < self.now)
+                {
+                    let values = workload.uses.iter().map(|it| (*it, self.secrets[it])).collect();
+                    pod.start(self.now, values, workload.symptom);
                 }
             }
             let is_old = |pod: &Pod| pod.restarted_at != template;
@@ -142,11 +202,22 @@ impl Cluster {
                     REPLICAS
                 }
                 Strategy::OnDelete => REPLICAS,
+                Strategy::Ordered => {
+                    let old = workload.pods.iter().position(is_old).filter(|_| workload.ready() == REPLICAS);
+                    old.map(|index| workload.pods.remove(index));
+                    REPLICAS.min(workload.ready() + 1)
+                }
             };
             if workload.pods.len() < limit {
                 self.serial += 1;
                 let name = format!("{name}-{}", self.serial);
-                workload.pods.push(Pod { name, created: self.now, restarted_at: template, started: None });
+                workload.pods.push(Pod {
+                    name,
+                    created: self.now,
+                    restarted_at: template,
+                    readiness_changed: self.now,
+                    ..Pod::default()
+                });
             }
             workload.version += u64::from(before != (workload.pods.len(), workload.ready()));
         }

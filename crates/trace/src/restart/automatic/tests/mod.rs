@@ -1,8 +1,10 @@
-//! Automatic restarts among good and bad values, labels, failed writes, drains, deleted workloads and new leaders.
+//! Automatic restarts among good and bad values, labels, failed writes, drains, containers that restart in place,
+//! pods that hang or always crash, deleted workloads and new leaders.
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
 mod cluster;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -17,7 +19,7 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Version, Workload, Write};
+use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Symptom, Version, Workload, Write};
 use super::ledger::Seen;
 use super::survey::{self, Proven};
 use crate::cluster::{Inventory, kinds};
@@ -28,6 +30,9 @@ use crate::secret::Timeline;
 use crate::{Input, InputKind, Options};
 
 const TICK: i64 = 7;
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+/// The workload that has never worked.
+const BROKEN: &str = "f";
 
 struct Run {
     seed: u64,
@@ -35,14 +40,19 @@ struct Run {
     cluster: Arc<Mutex<Cluster>>,
     options: Options,
     engine: Engine,
+    evicts: bool,
+    /// When each Secret had last been written as this leader started.
+    listed: BTreeMap<&'static str, i64>,
     /// The changes that this leader knows, from its watch or from the history.
     seen: BTreeMap<&'static str, i64>,
     /// The workloads that the engine has given each bad version.
     exposed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
+    /// The workloads in which a container has restarted in place with each bad version, and crashes.
+    crashed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
     log: Vec<String>,
 }
 
-fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration) -> Engine {
+fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration, evict: bool) -> Engine {
     let cluster = cluster.clone();
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let cluster = cluster.clone();
@@ -55,13 +65,8 @@ fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration) 
             Ok::<_, Infallible>(response.unwrap())
         }
     });
-    let rules = Rules {
-        evict: true,
-        max_parallel: 1,
-        cooldown: Duration::from_secs(20),
-        interval,
-        ..Rules::default()
-    };
+    let rules =
+        Rules { evict, max_parallel: 1, cooldown: Duration::from_secs(20), interval, ..Rules::default() };
     Engine::new(Api::new(kube::Client::new(service, "n")), options.clock.clone(), rules)
 }
 
@@ -72,10 +77,13 @@ impl Run {
             cluster.secrets.insert(name, Version { written: 0, is_bad: false });
             cluster.touched.insert(name, 0);
         }
-        for name in ["a", "b", "c", "d", "e"] {
+        let evicts = seed % 3 != 2;
+        let strategies = [Strategy::Rolling, Strategy::Recreate, Strategy::Ordered, Strategy::OnDelete];
+        for name in NAMES.into_iter().chain((seed % 2 == 1).then_some(BROKEN)) {
+            let symptoms = [Symptom::Crashes, Symptom::Flaps, Symptom::Hangs];
             let workload = Workload {
-                strategy: [Strategy::Rolling, Strategy::Recreate, Strategy::OnDelete]
-                    [random.below(3) as usize],
+                strategy: strategies[random.below(3 + u64::from(evicts)) as usize],
+                symptom: symptoms[random.below(2 + u64::from(name != BROKEN)) as usize],
                 uses: Vec::from_iter(SECRETS.into_iter().filter(|_| random.one_in(2))),
                 wave: random.below(2),
                 record: Value::Null,
@@ -86,15 +94,23 @@ impl Run {
             cluster.workloads.insert(name.to_owned(), workload);
         }
         (0..=REPLICAS).for_each(|_| cluster.tick(100));
+        for pod in cluster.workloads.get_mut(BROKEN).into_iter().flat_map(|it| &mut it.pods) {
+            pod.is_broken = true;
+        }
+        (0..10).for_each(|_| cluster.tick(101));
+        let listed = cluster.touched.clone();
         let options = Options::new(Arc::new(SimClock::new(Timestamp::UNIX_EPOCH)));
         let cluster = Arc::new(Mutex::new(cluster));
-        let engine = engine(&cluster, &options, Duration::ZERO);
+        let engine = engine(&cluster, &options, Duration::ZERO, evicts);
         Self {
             seed,
             random,
             cluster,
             options,
             engine,
+            evicts,
+            listed,
+            crashed: BTreeMap::new(),
             seen: BTreeMap::new(),
             exposed: BTreeMap::new(),
             log: Vec::new(),
@@ -115,6 +131,69 @@ impl Run {
         self.log.push(format!("{written}: {name} is {}", if is_bad { "bad" } else { "good" }));
     }
 
+    /// Its history has the last 30 s.
+    fn elect(&mut self) {
+        self.engine = engine(&self.cluster, &self.options, Duration::ZERO, self.evicts);
+        let cluster = self.cluster.lock();
+        self.seen.retain(|_, changed| cluster.now < *changed + 30);
+        self.listed = cluster.touched.clone();
+        self.log.push(format!("{}: a new leader", cluster.now));
+    }
+
+    /// Corrects a Secret while no controller runs, so that only its time shows the write.
+    fn correct_unseen(&mut self, name: &'static str) {
+        self.write(name, false);
+        self.seen.remove(name);
+        self.cluster.lock().tick(TICK);
+        self.elect();
+    }
+
+    /// Restarts the first containers of a workload in place.
+    fn kill(&mut self, name: &str, count: usize) {
+        let cluster = &mut *self.cluster.lock();
+        let workload = cluster.workloads.get_mut(name).unwrap();
+        workload.pods.iter_mut().take(count).for_each(|pod| pod.is_killed = true);
+        let uses = workload.uses.clone();
+        let has_begun = |secret: &&str| {
+            cluster.workloads.values().any(|it| it.has_attempt() && it.uses.iter().any(|it| it == secret))
+        };
+        for secret in uses.iter().filter(|it| cluster.secrets[*it].is_bad && !has_begun(it)) {
+            self.crashed
+                .entry((secret, cluster.secrets[secret].written))
+                .or_default()
+                .insert(name.to_owned());
+        }
+        self.log.push(format!("{}: {count} of {name} restart in place", cluster.now));
+    }
+
+    /// An administrator deletes the pods that hang with an older value.
+    fn delete_hung_pods(&mut self) {
+        let cluster = &mut *self.cluster.lock();
+        for workload in cluster.workloads.values_mut().filter(|it| it.symptom == Symptom::Hangs) {
+            let newest = workload.uses.iter().map(|it| cluster.secrets[it].written).max();
+            workload.pods.retain(|pod| !pod.fails() || newest < Some(pod.created));
+        }
+        self.log.push(format!("{}: hung pods are deleted", cluster.now));
+    }
+
+    /// Goes on without disturbances until `is_done`.
+    async fn settle(&mut self, is_done: fn(&Self) -> bool, rule: &str) {
+        for count in 1..=300 {
+            if is_done(self) {
+                return;
+            }
+            if count % 30 == 0 && !self.evicts {
+                self.delete_hung_pods();
+            }
+            self.round().await;
+        }
+        self.check(false, rule);
+    }
+
+    fn has_halt(&self) -> bool {
+        self.cluster.lock().workloads.values().any(|it| it.record.to_string().contains("halt"))
+    }
+
     fn disturb(&mut self) {
         let (name, now) = (SECRETS[self.random.below(3) as usize], self.cluster.lock().now);
         match self.random.below(90) {
@@ -122,16 +201,11 @@ impl Run {
             2 | 17 => self.write(name, true),
             3 | 4 => drop(self.cluster.lock().touched.insert(name, now + 1)),
             5..=9 => self.cluster.lock().fault = Some(self.random.one_in(2)),
-            10..=13 => {
-                self.engine = engine(&self.cluster, &self.options, Duration::ZERO);
-                self.seen.retain(|_, changed| now < *changed + 30);
-                self.log.push(format!("{now}: a new leader"));
-            }
+            10..=13 => self.elect(),
             14 | 18..=20 => {
                 // An administrator gives up on a workload as soon as a round has seen it crash.
                 let workloads = &mut self.cluster.lock().workloads;
-                let crashes =
-                    |it: &Workload| it.pods.iter().any(|pod| pod.started.is_some() && !pod.is_ready());
+                let crashes = |it: &Workload| it.pods.iter().any(|pod| pod.fails() && !pod.is_broken);
                 let victim = workloads.iter().find(|(_, it)| crashes(it)).map(|(name, _)| name.clone());
                 let is_told = |name: &String| {
                     let mut others = workloads.iter().filter(|(other, _)| *other != name);
@@ -145,11 +219,21 @@ impl Run {
                 }
             }
             21 | 22 => {
-                let name = ["a", "b", "c", "d", "e"][self.random.below(5) as usize];
+                let name = NAMES[self.random.below(5) as usize];
                 let workloads = &mut self.cluster.lock().workloads;
                 if let Some(it) = workloads.get_mut(name).filter(|it| it.ready() == REPLICAS) {
                     it.pods.remove(0);
                     self.log.push(format!("{now}: a pod of {name} is drained"));
+                }
+            }
+            23..=34 => {
+                let name = NAMES[self.random.below(5) as usize];
+                // A container that has often been restarted can pass for one that always crashes.
+                let is_at_rest = |it: &Workload| {
+                    it.ready() == REPLICAS && !it.has_attempt() && it.pods.iter().all(|pod| pod.restarts < 3)
+                };
+                if self.cluster.lock().workloads.get(name).is_some_and(is_at_rest) {
+                    self.kill(name, 1 + self.random.below(2) as usize);
                 }
             }
             _ => {}
@@ -208,10 +292,11 @@ impl Run {
             };
             let changed =
                 self.seen.get(name).map(|time| ("password".to_owned(), *time)).into_iter().collect();
+            let first = Some(self.listed[name]).filter(|time| *time < cluster.touched[name]);
             Proven::new(
                 Input::new(InputKind::Secret, name),
                 subject,
-                Seen { changed, ..Seen::default() },
+                Seen { changed, first, ..Seen::default() },
                 false,
             )
         };
@@ -243,10 +328,12 @@ impl Run {
             Write::Eviction { was_ready, .. } => *was_ready,
         };
         for secret in workload.uses.iter().filter(|it| is_healthy && cluster.secrets[*it].is_bad) {
-            let exposed = self.exposed.entry((secret, cluster.secrets[secret].written)).or_default();
-            exposed.insert(name.clone());
-            let rule = format!("the bad {secret} was given to {exposed:?}");
-            let is_contained = exposed.len() == 1;
+            let version = (*secret, cluster.secrets[secret].written);
+            let (exposed, crashed) = (self.exposed.entry(version).or_default(), self.crashed.get(&version));
+            let is_late = exposed.insert(name.clone()) && crashed.is_some_and(|it| !it.contains(name));
+            let rule =
+                format!("the bad {secret} was given to {exposed:?}, after {crashed:?} had failed on it");
+            let is_contained = exposed.len() == 1 && !is_late;
             self.check(is_contained, &rule);
         }
     }
@@ -255,7 +342,7 @@ impl Run {
         let cluster = self.cluster.lock();
         let is_current =
             |values: &BTreeMap<&str, Version>| values.iter().all(|(name, it)| cluster.secrets[name] == *it);
-        cluster.workloads.values().all(|it| {
+        cluster.workloads.iter().filter(|(name, _)| *name != BROKEN).all(|(_, it)| {
             it.record.is_null()
                 && it.ready() == REPLICAS
                 && it
@@ -276,13 +363,16 @@ async fn a_bad_value_reaches_one_workload_and_a_good_one_reaches_all() {
             run.disturb();
             run.round().await;
         }
-        SECRETS.into_iter().for_each(|name| run.write(name, false));
-        for _ in 0..200 {
-            if !run.is_finished() {
+        // Nothing can try a value for a workload that is gone.
+        if NAMES.iter().all(|name| run.cluster.lock().workloads.contains_key(*name)) {
+            for _ in 0..20 {
                 run.round().await;
             }
+            SECRETS.into_iter().for_each(|name| run.correct_unseen(name));
+            run.settle(|run| !run.has_halt(), "a halt has outlasted an unseen correction").await;
         }
-        run.check(run.is_finished(), "the good values did not reach every pod");
+        SECRETS.into_iter().for_each(|name| run.write(name, false));
+        run.settle(Run::is_finished, "the good values did not reach every pod").await;
         exposures += run.exposed.len();
     }
     assert!(0 < exposures, "no bad value was rolled");
@@ -296,6 +386,10 @@ fn sharing(others: &[&str], refusing: &[&'static str]) -> Run {
         for (name, it) in &mut cluster.workloads {
             let secret = if name == "a" || others.contains(&&**name) { "db" } else { "api" };
             (it.strategy, it.wave, it.uses) = (Strategy::Rolling, 0, vec![secret]);
+            it.symptom = Symptom::Crashes;
+            for (_, values) in it.pods.iter_mut().filter_map(|pod| pod.started.as_mut()) {
+                *values = [(secret, Version { written: 0, is_bad: false })].into();
+            }
         }
         cluster.refusing = refusing.to_vec();
     }
@@ -305,9 +399,8 @@ fn sharing(others: &[&str], refusing: &[&'static str]) -> Run {
 /// Gives `a` a bad value.
 async fn failing(mut run: Run) -> Run {
     run.write("db", true);
-    while !run.cluster.lock().workloads["a"].pods.iter().any(|it| it.started.is_some() && !it.is_ready()) {
-        run.round().await;
-    }
+    let fails = |run: &Run| run.cluster.lock().workloads["a"].pods.iter().any(cluster::Pod::fails);
+    run.settle(fails, "a did not get the value").await;
     run
 }
 
@@ -342,7 +435,7 @@ async fn only_workloads_that_can_record_a_provisional_halt_count_as_its_witnesse
         "{}",
         run.log.join("\n")
     );
-    run.engine = engine(&run.cluster, &run.options, Duration::ZERO);
+    run.engine = engine(&run.cluster, &run.options, Duration::ZERO, true);
     assert_halt_outlasts_the_failed_workload(run).await;
 }
 
@@ -359,7 +452,7 @@ async fn a_drained_pod_that_fails_on_the_value_halts_the_change() {
 #[tokio::test]
 async fn a_refused_restart_gives_its_turn_to_the_next() {
     let mut run = sharing(&["e"], &["a"]);
-    run.engine = engine(&run.cluster, &run.options, Duration::from_secs(5));
+    run.engine = engine(&run.cluster, &run.options, Duration::from_secs(5), true);
     run.write("db", false);
     run.round().await;
     assert!(run.cluster.lock().workloads["e"].restarted_at.is_string(), "{}", run.log.join("\n"));

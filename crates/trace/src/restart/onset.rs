@@ -1,0 +1,72 @@
+//! Whether a pod was failing before a change, so that its trouble says nothing about the new value. Pure.
+//!
+//! The kubelet keeps only a container's last run, so the evidence fades with each crash. The first row that applies
+//! decides, and [`Onsets`] keeps the first result.
+//!
+//! | The pod | Was it failing? |
+//! |---|---|
+//! | works | no |
+//! | stopped being ready at least 30 s before the change | yes |
+//! | has a container that was restarted before, and whose last, short run ended before the change | yes, if it has had to wait for the next |
+//! | has a container that fails without becoming ready | only if the pod was not ready at the change |
+//! | has a container with more restarts than fit since the change, about one in 15 minutes of its last day | yes |
+//! | otherwise | no |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::progress::GRACE;
+use crate::consumers::pod::{Pod, Run};
+use crate::health::Exit;
+
+/// The kubelet's first and longest pause between two runs, in seconds.
+const BACK_OFF: (i64, i64) = (10, 300);
+/// The most seconds for each restart of a container that crashes all the time.
+const CYCLE: i64 = 900;
+const DAY: i64 = 86_400;
+
+/// The results for the pods of one workload, by UID and by the time of the change.
+#[derive(Default)]
+pub(super) struct Onsets {
+    earlier: BTreeMap<(String, i64), bool>,
+    present: BTreeMap<(String, i64), bool>,
+}
+
+impl Onsets {
+    pub(super) fn was_failing(&mut self, pod: &Pod, changed: i64, now: i64) -> bool {
+        let key = (pod.uid.clone(), changed);
+        let known = self.earlier.get(&key).copied();
+        *self.present.entry(key).or_insert_with(|| known.unwrap_or_else(|| was_failing(pod, changed, now)))
+    }
+
+    /// Keeps what this round has needed, if anything.
+    pub(super) fn into_next(self) -> Option<Self> {
+        (!self.present.is_empty()).then(|| Self { earlier: self.present, present: BTreeMap::new() })
+    }
+}
+
+fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
+    let unready = pod.readiness_changed.filter(|_| pod.health.is_unready());
+    let was_looping = |exit: &Exit| {
+        if exit.finished < changed {
+            return match pod.run(&exit.container) {
+                Some(Run::Running(started)) => exit.finished + GRACE <= started,
+                _ => 0 < exit.restarts,
+            };
+        }
+        if let Some(since) = unready.filter(|since| *since < exit.started) {
+            return since < changed && most_restarts(exit.started - changed) < exit.restarts;
+        }
+        let earlier = exit.restarts - most_restarts(now - changed);
+        1 < earlier && (changed - pod.created).min(DAY) < earlier.saturating_mul(CYCLE)
+    };
+    pod.health.trouble(now, Duration::ZERO).is_some()
+        && (unready.is_some_and(|since| since + GRACE <= changed)
+            || pod.health.exits.iter().filter(|it| it.is_short()).any(was_looping))
+}
+
+/// An upper bound for the restarts of one container within so many seconds.
+fn most_restarts(seconds: i64) -> i64 {
+    let (seconds, (first, longest)) = (seconds.max(0), BACK_OFF);
+    1 + i64::from((seconds.min(longest) / first + 1).ilog2()) + seconds / longest
+}

@@ -31,15 +31,15 @@ pub(super) fn of<'a>(
         }
         for pod in member.takers(input).filter(|pod| pod.health.has_images()) {
             let is_old = pod.created < change.changed;
+            // The start of a run would move with each crash.
+            let reached = if is_old { change.changed + 1 } else { pod.created };
             if (is_old && onsets.was_failing(pod, change.changed, member.now))
-                || member.last_read(pod, input) < change.changed
+                || member.last_read(pod, input) < reached
             {
                 continue;
             }
             if let Some((verdict, symptom)) = member.reservation(pod) {
                 inputs.insert(input.clone());
-                // The start of a run would move with each crash.
-                let reached = if is_old { change.changed + 1 } else { pod.created };
                 let known = troubled.entry(&pod.name).or_insert((pod, verdict, symptom, reached));
                 known.3 = reached.max(known.3);
             }

@@ -115,7 +115,8 @@ fn in_changes<'s>(
     seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();
     for input in used.into_iter().chain(member.changes.keys()) {
         let lane = Lane::Input(input);
-        seat.proven.extend(member.proven(input).map(|time| (lane, time)));
+        let proven = if attempt.is_some() { member.proven(input) } else { member.recovered(input) };
+        seat.proven.extend(proven.map(|time| (lane, time)));
         seat.renewed.extend(member.renewed(input).map(|time| (lane, time)));
         seat.ailing.extend(member.takers(input).any(|pod| member.reservation(pod).is_some()).then_some(lane));
     }

@@ -129,6 +129,11 @@ impl<'a> Member<'a> {
         current.filter_map(restarted).max().max(self.renewed(input))
     }
 
+    /// The last read of `input` by a pod that works. It answers for that pod's own trouble, even if it may be stale.
+    pub(super) fn recovered(&self, input: &Input) -> Option<i64> {
+        self.working(input).map(|pod| self.last_read(pod, input)).max()
+    }
+
     /// The last time at which the pod has read `input`, whether or not that run has lasted.
     pub(super) fn last_read(&self, pod: &Pod, input: &Input) -> i64 {
         let starts = self.readers(pod, input).filter_map(|(name, run)| match run {

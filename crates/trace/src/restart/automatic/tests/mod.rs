@@ -241,7 +241,11 @@ impl Run {
     }
 
     async fn round(&mut self) {
-        self.cluster.lock().tick(TICK);
+        self.round_after(TICK).await;
+    }
+
+    async fn round_after(&mut self, seconds: i64) {
+        self.cluster.lock().tick(seconds);
         let (inventory, mut changes) = self.observe();
         for controller in inventory.controllers.values() {
             changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));

@@ -137,3 +137,16 @@ async fn an_old_pod_that_fails_after_a_reverted_restart_halts_the_change() {
     run.rounds(20).await;
     run.check(!run.has_restarted("e") && run.has_halt(), "it halts nothing");
 }
+
+#[tokio::test]
+async fn one_crash_just_after_a_good_change_halts_nothing() {
+    let mut run = pair(Symptom::Crashes);
+    run.write("db", false);
+    // Both runs start so soon that they may have the old value.
+    for is_broken in [true, false] {
+        run.kill("e", 1);
+        run.cluster.lock().workloads.get_mut("e").unwrap().pods[0].is_broken = is_broken;
+        run.round_after(2).await;
+    }
+    run.settle(Run::is_finished, "the change did not go on").await;
+}

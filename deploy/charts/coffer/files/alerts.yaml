@@ -75,7 +75,10 @@ groups:
       - alert: CofferRotationUnfinished
         expr: >-
           max by (namespace, secret) (label_replace(
-          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state=~"stale|unknown"}[5m]),
+          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state=~"stale|unknown"}[5m])
+          or (max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="failing"}[5m])
+          and on (namespace, exported_namespace, secret)
+          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state=~"stale|unknown"}[1h])),
           "namespace", "$1", "exported_namespace", "(.+)")) > 0
         for: 1h
         labels: {severity: warning}

@@ -93,3 +93,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="CofferRestartHalted"}', value: 1}
           - {labels: '{alertname="CofferRestartWatchFailing", resource="secrets"}', value: 1}
+
+  - name: a stale pod that fails for a while, and a current one that fails
+    interval: 1m
+    input_series:
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", secret="db", state="stale"}', values: 1x30 stale _x20 1x20}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", secret="db", state="failing"}', values: _x31 1x20 stale}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", secret="api", state="failing"}', values: 1x70}
+    promql_expr_test:
+      - expr: count by (secret) (ALERTS{alertstate="firing", alertname="CofferRotationUnfinished"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{secret="db"}', value: 1}

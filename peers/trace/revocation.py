@@ -1,6 +1,7 @@
 """Old values that only a container still has. Run by `cargo xtask conformance trace`."""
 
 import tempfile
+import time
 from typing import Any
 
 from cluster import IMAGE, SYNC, coffer, items, kubectl, marked, until
@@ -50,8 +51,51 @@ def check(name: str) -> None:
     print(f"{name}: the wait lasts until the pod has gone")
 
 
+def start(name: str, secret: str, has_cat: bool = True) -> None:
+    variable = {"name": "A", "valueFrom": {"secretKeyRef": {"name": secret, "key": "a"}}}
+    variables = [variable] if has_cat else [variable, {"name": "PATH", "value": "/absent"}]
+    container = {"name": "c", "image": IMAGE, "command": ["/bin/sleep", "9999"], "env": variables}
+    # The API's times are whole seconds.
+    time.sleep(2)
+    apply("Pod", name, spec={"containers": [container], "terminationGracePeriodSeconds": 1})
+    until("the pods", lambda: all(it["status"]["phase"] == "Running" for it in items("pods", NAMESPACE)))
+    time.sleep(2)
+
+
+def cached() -> None:
+    name = "cached"
+    apply("Secret", name, stringData={"a": marked(name, "old")}, immutable=True)
+    start("first", name)
+    kubectl("delete", "-n", NAMESPACE, f"secret/{name}")
+    apply("Secret", name, stringData={"a": marked(name, "new")})
+    start("readable", name)
+    start("unreadable", name, has_cat=False)
+    kubectl("delete", "-n", NAMESPACE, "pod/first")
+    code, report = wait(name, 15)
+    assert code == 124 and any("immutable predecessor" in it for it in report["broken"]), report
+    kubectl("delete", "-n", NAMESPACE, "pod/readable")
+    assert marked(name, "old") in kubectl("exec", "-n", NAMESPACE, "unreadable", "--", "/bin/env")
+    code, report = wait(name, 15)
+    assert (code, [it["object"] for it in report["uncheckedHolders"]]) == (124, ["Pod/unreadable"]), report
+    kubectl("delete", "-n", NAMESPACE, "pod/unreadable")
+    print("cached: the wait does not pass a new pod with an immutable predecessor's value")
+
+
+def updated() -> None:
+    name = "updated"
+    for version in ["old", "new"]:
+        apply("Secret", name, stringData={"a": marked(name, version)})
+        time.sleep(2)
+    start("unreadable", name, has_cat=False)
+    code, report = wait(name, 30)
+    assert code == 0 and "the image has no cat" in report["consumers"][0]["message"], report
+    print("updated: the wait passes a new pod without cat")
+
+
 kubectl("create", "namespace", NAMESPACE)
 until("the service account", lambda: items("serviceaccounts", NAMESPACE))
 for case in PODS:
     check(case)
+cached()
+updated()
 kubectl("delete", "namespace", NAMESPACE)

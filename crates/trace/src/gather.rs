@@ -15,11 +15,11 @@ use serde::Deserialize;
 
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::{Evaluator, Holder};
-use crate::copies::containers::ContainerSearch;
+use crate::copies::candidates::Scope;
 use crate::copies::follow::{self, Followed, Follower};
 use crate::copies::scan::Scan;
 use crate::copies::values::{self, Needles};
-use crate::copies::{CopyKind, OtherCopy, manifests, remote};
+use crate::copies::{CopyKind, OtherCopy, containers, manifests, remote};
 use crate::facts::Facts;
 use crate::holders::literals::OldValues;
 use crate::holders::unchecked::{self, Acknowledged};
@@ -27,7 +27,7 @@ use crate::holders::{self, Match, Matches};
 use crate::judge::Judge;
 use crate::owner::OwnerStatus;
 use crate::restart::Planner;
-use crate::secret::{Secret, Timeline, is_unreadable};
+use crate::secret::{HistoryEnd, Secret, Timeline, is_unreadable};
 use crate::{
     AtRest, Evidence, Input, InputKind, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health,
     judge, source, text,
@@ -95,12 +95,13 @@ pub fn report<'a>(
             let key = ObjectKey::new(namespace, name);
             subjects.push(Subject::read_again(client, key, options.recent_reads.as_deref()).await?);
         }
+        let started = options.clock.monotonic();
         let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
         for subject in &subjects {
             subject.add_owner(client, &mut inventory).await;
         }
         let table = &*options.reference_table;
-        let (needles, scan) = match &options.value_search {
+        let (needles, mut scan) = match &options.value_search {
             Some(search) => {
                 let mut needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
                 for (index, subject) in subjects.iter().enumerate().filter(|(_, it)| it.is_absent()) {
@@ -113,11 +114,12 @@ pub fn report<'a>(
                         successors.filter_map(|(it, needles)| Some((&it.secret.as_ref()?.data, needles)));
                     needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
                 }
-                let scan = Scan::read(client, namespace, options, inventory.now.as_second(), &needles).await;
+                let scan = Scan::read(client, namespace, options, &needles).await;
                 (needles, scan)
             }
             None => Default::default(),
         };
+        let elapsed = options.clock.monotonic().saturating_sub(started);
         let mut copies = Vec::new();
         for (index, subject) in subjects.iter().enumerate() {
             copies.push(
@@ -129,6 +131,15 @@ pub fn report<'a>(
         }
         let followed =
             copies.iter().flatten().filter_map(|it| it.subject.as_ref()).filter(|_| options.follow_copies);
+        if options.follow_copies && options.value_search.is_some() {
+            let now = inventory.now.as_second();
+            // Both terms are rounded down.
+            let end = now.saturating_add_unsigned(elapsed.as_secs() + 2);
+            let maps = copied_config_maps(client, &copies).boxed().await;
+            let mut histories = Vec::from_iter(subjects.iter().chain(followed.clone()));
+            histories.extend(&maps);
+            scan.drift.conclude(&mut options.copies.ledger.lock(), &histories, &scan.searched, now..end);
+        }
         let wanted = subjects.iter().chain(followed).map(|it| it.key.clone()).collect();
         let values = subjects.iter().map(|it| &it.key).zip(&needles);
         let values = Vec::from_iter(values.map(|(key, needles)| OldValues {
@@ -144,6 +155,18 @@ pub fn report<'a>(
         }
         Ok(Traces::new(traces))
     })
+}
+
+/// Those that can be read, for their histories.
+async fn copied_config_maps(client: &Client, copies: &[Vec<Followed>]) -> Vec<Subject> {
+    let mut maps = Vec::new();
+    for Followed { copy, .. } in copies.iter().flatten() {
+        if copy.object.kind == CONFIG_MAPS.kind {
+            let key = ObjectKey::new(copy.namespace(), &copy.object.name);
+            maps.extend(Subject::read_as(client, InputKind::ConfigMap, key, None).await);
+        }
+    }
+    maps
 }
 
 /// Like [`report`] for Secrets and ConfigMaps. The reports on the Secrets come first.
@@ -254,11 +277,12 @@ impl Subject {
             Err(error) if is_unreadable(&error) => (None, true),
             other => (other?, false),
         };
-        let (earlier, is_cut_short) = match &secret {
+        let (earlier, end) = match &secret {
             Some(secret) => secret.history(client, recent).await,
-            None => (Vec::new(), false),
+            None => (Vec::new(), HistoryEnd::Limit),
         };
-        let timeline = secret.as_ref().map(|secret| Timeline::new(secret, &earlier));
+        let (is_complete, is_cut_short) = (end == HistoryEnd::Creation, end == HistoryEnd::Failure);
+        let timeline = secret.as_ref().map(|it| Timeline { is_complete, ..Timeline::new(it, &earlier) });
         Ok(Self { kind, key, secret, earlier, timeline, unreadable, is_cut_short })
     }
 
@@ -335,11 +359,16 @@ impl Tracer<'_> {
         if let Some(needles) = needles.filter(|_| options.follow_copies) {
             let is_ignored = |object: &ObjectRef| facts.acknowledged.ignores(object);
             let followed = Vec::from_iter(copies.iter().map(|it| &it.copy.object));
-            // A stale consumer blocks the wait already.
             let is_delivered = facts.holders.iter().all(|it| it.consumer.state != crate::State::Stale);
-            let search = ContainerSearch { client, options, scan, subject, needles };
-            let consumers = inventory.pods.iter().filter(|it| is_delivered && it.namespace == key.namespace);
-            let found = search.run(consumers.collect(), &followed, &is_ignored).boxed().await;
+            let scope = Scope {
+                own: ObjectRef::new(subject.kind.resource().kind, &key.namespace, &key.name),
+                is_delivered,
+                followed: &followed,
+                is_ignored: &is_ignored,
+                has_given_value: needles.has_given_value(),
+                verifies: options.verify && needles.knows_old_value(),
+            };
+            let found = containers::search(client, options, &scan.drift, &scope, needles).boxed().await;
             in_containers = found.stale;
             holders.extend(found.unverified);
             facts.not_checked.push("copies in other built-in kinds".to_owned());

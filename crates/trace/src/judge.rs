@@ -328,6 +328,14 @@ impl Judge<'_> {
                 State::Stale => {
                     let holds = if first.certain { "holds" } else { "may hold" };
                     let stale = format!("{who} {holds} an older value");
+                    if let Some(Holder { pod, .. }) = group.iter().find(|it| it.may_be_cached) {
+                        found.add(Problem, format!(
+                            "{stale}: {message}; node {} may cache an immutable predecessor, so stop all pods there \
+                             that use the {} before you start another",
+                            pod.node, self.subject.kind
+                        ));
+                        continue;
+                    }
                     let decision = decisions.get(workload).filter(|_| first.needs_restart);
                     match decision.map(|it| (it.action, it.obstacle, &it.fix)) {
                         Some((_, _, Some(fix))) => found.with_fix(Problem, stale, "restart it", fix),

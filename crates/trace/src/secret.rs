@@ -34,7 +34,7 @@ pub(crate) struct Secret {
     pub(crate) data: SecretMap,
     #[serde(default, rename = "type")]
     pub(crate) secret_type: String,
-    immutable: Option<bool>,
+    pub(crate) immutable: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -57,6 +57,16 @@ impl From<ConfigMap> for Secret {
         );
         Self { kind: InputKind::ConfigMap, metadata, data, secret_type: String::new(), immutable }
     }
+}
+
+/// Why a history has no more versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HistoryEnd {
+    Creation,
+    /// A compaction, a missing permission or the number of versions.
+    Limit,
+    /// Another attempt may not meet it.
+    Failure,
 }
 
 /// What a row needs to know about a Secret. It has no value and no digest.
@@ -134,9 +144,12 @@ impl Secret {
         }
     }
 
-    /// The preceding versions, newest first, as far as they are not compacted and the caller may list them. The flag
-    /// says that a failure has ended them which another attempt may not meet.
-    pub(crate) async fn history(&self, client: &Client, recent: Option<&RecentReads>) -> (Vec<Self>, bool) {
+    /// The preceding versions, newest first, as far as they are not compacted and the caller may list them.
+    pub(crate) async fn history(
+        &self,
+        client: &Client,
+        recent: Option<&RecentReads>,
+    ) -> (Vec<Self>, HistoryEnd) {
         let key = self.key();
         let mut earlier: Vec<Self> = Vec::new();
         while earlier.len() < MAX_HISTORY {
@@ -159,7 +172,10 @@ impl Secret {
                 recent.add_unreadable(path);
             }
             if listed.as_ref().is_err_and(is_transient) {
-                return (earlier, true);
+                return (earlier, HistoryEnd::Failure);
+            }
+            if listed.is_ok() && found.is_none() {
+                return (earlier, HistoryEnd::Creation);
             }
             let precedes = |old: &Self| {
                 old.metadata.uid == self.metadata.uid
@@ -168,7 +184,7 @@ impl Secret {
             let Some(previous) = listed.ok().and(found).filter(precedes) else { break };
             earlier.push(previous);
         }
-        (earlier, false)
+        (earlier, HistoryEnd::Limit)
     }
 
     /// Whether the history has the Secret at one of `revisions`, or cannot be read for another reason than a
@@ -301,6 +317,8 @@ pub(crate) struct Timeline {
     pub(crate) keys: BTreeSet<String>,
     /// Whether the data was not read, so that `keys` may be incomplete.
     pub(crate) metadata_only: bool,
+    /// Whether it comes from every version since the creation.
+    pub(crate) is_complete: bool,
     /// The periods of present and removed keys, newest first.
     pub(crate) periods: BTreeMap<String, Vec<Period>>,
     /// The keys that have changed since each earlier resource version.
@@ -327,6 +345,7 @@ impl Timeline {
             version: secret.version().to_owned(),
             keys: secret.data.keys().cloned().collect(),
             metadata_only: false,
+            is_complete: false,
             periods: names.iter().map(|key| ((*key).clone(), periods(key, &versions))).collect(),
             changed_since: earlier.iter().map(changed).collect(),
         }
@@ -442,7 +461,8 @@ mod tests {
             });
             let metadata = ObjectMeta { resource_version: Some("7".to_owned()), ..ObjectMeta::default() };
             let secret = Secret::of(metadata, SecretMap::default());
-            assert_eq!(secret.history(&Client::new(service, "n"), None).await.1, expected, "{reason}");
+            let end = secret.history(&Client::new(service, "n"), None).await.1;
+            assert_eq!(end, if expected { HistoryEnd::Failure } else { HistoryEnd::Limit }, "{reason}");
         }
     }
 

@@ -54,6 +54,8 @@ pub(crate) struct Inventory {
     pub(crate) failed_mounts: HashMap<(String, String), i64>,
     /// The time by which a Secret was deleted. Only a watch can know it.
     pub(crate) deletions: HashMap<ObjectKey, i64>,
+    /// The nodes on which pods have used a Secret ever since its immutable predecessor. Only a watch can know them.
+    pub(crate) frozen_nodes: HashMap<ObjectKey, BTreeSet<String>>,
     pub(crate) searched: Vec<Search>,
 }
 

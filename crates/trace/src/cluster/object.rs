@@ -1,4 +1,4 @@
-//! Objects of any kind, decoded without their `managedFields`.
+//! Objects of any kind, decoded with only the times of their `managedFields`.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +43,20 @@ pub(crate) struct Metadata {
     pub(crate) labels: Json,
     pub(crate) annotations: Json,
     owner_references: Json,
+    managed_fields: Option<Vec<Managed>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Managed {
+    time: Json,
+}
+
+impl Metadata {
+    /// The latest time in `managedFields`, in Unix seconds.
+    pub(crate) fn written(&self) -> Option<i64> {
+        self.managed_fields.iter().flatten().filter_map(|it| second(&it.time)).max()
+    }
 }
 
 impl From<DynamicObject> for Object {

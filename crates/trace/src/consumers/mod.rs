@@ -4,7 +4,7 @@ pub(crate) mod pod;
 pub(crate) mod starts;
 #[cfg(test)]
 mod tests;
-mod timing;
+pub(crate) mod timing;
 pub(crate) mod uses;
 pub(crate) mod verify;
 
@@ -34,6 +34,8 @@ pub(crate) struct Holder<'a> {
     pub(crate) kind: UseKind,
     pub(crate) input: Input,
     pub(crate) consumer: Consumer,
+    /// Whether the container was found to differ in the way that a cached immutable predecessor causes.
+    pub(crate) may_be_cached: bool,
 }
 
 /// A state with its evidence.
@@ -123,6 +125,7 @@ impl<'a, 's> Evaluator<'a, 's> {
                 .copied()
                 .filter(|pod| !pod.finished && predates(pod))
                 .map(|pod| pod.node.as_str())
+                .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
                 .collect(),
             uses: pods
                 .into_iter()
@@ -176,14 +179,20 @@ impl<'a, 's> Evaluator<'a, 's> {
                 None
             }
             (Some(secret), Some(Run::Running(_))) => {
-                let container = verify::Container { client, clock: &*self.options.clock, pod, usage };
-                Some(container.compare(secret, &self.keys).await)
+                let container =
+                    verify::Container { client, clock: &*self.options.clock, pod, name: &usage.container };
+                Some(container.compare(usage, secret, &self.keys).await)
             }
             (Some(_), Some(Run::Initialized(_))) if inferred.state != State::Current => {
                 Some(Err("the container has ended".to_owned()))
             }
             _ => None,
         };
+        let is_overdue = inferred.state == State::Current
+            && self.secret.is_some_and(|it| it.last_change() == Some(it.created));
+        let may_be_cached = matches!(&read, Some(Ok(it)) if it.state == State::Stale)
+            && pod.reported(usage).is_none()
+            && (is_overdue || self.secret.is_some() && self.frozen.contains(pod.node.as_str()));
         let finding = match read {
             // It may as well be a default from the image or a ConfigMap, which no restart removes.
             Some(Ok(finding)) if self.secret.is_none() && finding.verdict() == Verdict::Stale => {
@@ -203,7 +212,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             }
             None => inferred,
         };
-        self.holder(pod, usage, finding)
+        Holder { may_be_cached, ..self.holder(pod, usage, finding) }
     }
 
     /// Whether the pod was created after the last change of every key that it uses, which depends on no node's
@@ -237,7 +246,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             evidence: finding.evidence,
             message: finding.message,
         };
-        Holder { pod, kind: usage.kind, input: usage.input(), consumer }
+        Holder { pod, kind: usage.kind, input: usage.input(), consumer, may_be_cached: false }
     }
 
     fn used_keys(&self, usage: &Use) -> BTreeSet<String> {
@@ -303,7 +312,7 @@ impl<'a, 's> Evaluator<'a, 's> {
                 Finding::likely(State::Silent, Evidence::None, why)
             }
             _ if reported.is_none() && self.frozen.contains(pod.node.as_str()) => Finding::unknown(format!(
-                "the {kind} is immutable and newer than a pod on this node, which may cache its predecessor"
+                "its node may cache an immutable predecessor of the {kind}, until no pod there uses it"
             )),
             _ => finding,
         }

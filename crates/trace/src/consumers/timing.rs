@@ -15,7 +15,7 @@ use crate::text::span;
 use crate::{Evidence, InputKind, State};
 
 /// Seconds by which the kubelet's read of a variable may precede the container's start, including clock skew.
-pub(super) const START_MARGIN: i64 = 5;
+pub(crate) const START_MARGIN: i64 = 5;
 /// The smallest difference of two whole-second times that proves a second between them.
 const ROUNDING: i64 = 2;
 

@@ -158,8 +158,12 @@ impl Use {
 
     /// Whether it is an environment with `envFrom`.
     pub(crate) fn imports_all_keys(&self) -> bool {
-        self.kind == UseKind::Environment
-            && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
+        self.kind == UseKind::Environment && self.takes_any_key()
+    }
+
+    /// Whether it can have received a key that the pod spec does not name.
+    pub(crate) fn takes_any_key(&self) -> bool {
+        self.mounted_key().is_none() && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
     }
 
     /// The other objects whose keys can override this Secret's.

@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::Finding;
-use super::pod::{Pod, Run};
+use super::pod::Pod;
 use super::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::list;
 use crate::copies::values::Needles;
@@ -28,32 +28,65 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_OUTPUT: usize = 4 << 20;
 /// The runtime gives an exec the variables that the container was created with. Those of process 1 are less
 /// reliable: programs overwrite them, and with a shared PID namespace they are another container's.
-const ENVIRONMENT: &str = "/proc/self/environ";
+pub(crate) const ENVIRONMENT: &str = "/proc/self/environ";
 /// An entrypoint often reads a file, and passes its value to the program in these.
-const ENTRYPOINT: [&str; 2] = ["/proc/1/environ", "/proc/1/cmdline"];
+pub(crate) const ENTRYPOINT: [&str; 2] = ["/proc/1/environ", "/proc/1/cmdline"];
 
-/// The result of a search for an old value. Of two results, the later one counts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The result of a search for an old value, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Sighting {
     Absent,
-    /// The container has no `cat`, or the use leaves nothing to read.
+    /// The container has no `cat` or no such file, or has ended.
     Unreadable,
+    /// The file is there and `cat` may not read it, as if process 1 belongs to another user.
+    Denied,
     /// An exec failed, and the next one may find the value.
     Failed,
     Found,
+}
+
+/// Why a file of a container was not read.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum CatError {
+    #[error("the image has no cat")]
+    NoCat,
+    #[error("cat may not read the file")]
+    Denied,
+    #[error("exec took more than {} s", TIMEOUT.as_secs())]
+    TimedOut,
+    #[error("exec was interrupted")]
+    Interrupted,
+    #[error("the output exceeds {} MiB", MAX_OUTPUT >> 20)]
+    TooLarge,
+    #[error("{0}")]
+    Rejected(String),
+    /// Any cause that is not recognized.
+    #[error("cat failed")]
+    Failed,
+}
+
+impl From<CatError> for String {
+    fn from(error: CatError) -> Self {
+        error.to_string()
+    }
 }
 
 pub(crate) struct Container<'a> {
     pub(crate) client: &'a Client,
     pub(crate) clock: &'a dyn Clock,
     pub(crate) pod: &'a Pod,
-    pub(crate) usage: &'a Use,
+    pub(crate) name: &'a str,
 }
 
 impl Container<'_> {
     /// Compares what the container has for `keys` with `secret`. The error says why it could not be read.
-    pub(super) async fn compare(&self, secret: &Secret, keys: &[&str]) -> Result<Finding, String> {
-        let mut usage = self.usage.clone();
+    pub(super) async fn compare(
+        &self,
+        stated: &Use,
+        secret: &Secret,
+        keys: &[&str],
+    ) -> Result<Finding, String> {
+        let mut usage = stated.clone();
         let mut environment = SecretBytes::default();
         if usage.kind == UseKind::Environment || usage.is_expression {
             environment = self.read(ENVIRONMENT).await?.ok_or("the container has no /proc")?;
@@ -65,8 +98,8 @@ impl Container<'_> {
                     usage.sub_path.replace(&format!("$({name})"), &String::from_utf8_lossy(value));
             }
         }
-        let bindings = usage.bindings(keys, &self.other_keys().await?);
-        if bindings.is_empty() && self.usage.is_expression {
+        let bindings = usage.bindings(keys, &self.other_keys(stated).await?);
+        if bindings.is_empty() && stated.is_expression {
             return Err("subPathExpr selects none of the keys".to_owned());
         }
         let mut differing = BTreeSet::new();
@@ -86,41 +119,30 @@ impl Container<'_> {
         Ok(Finding::certain(State::Stale, Evidence::Exec, message))
     }
 
-    /// Searches the variables, the arguments of process 1 and the file of a subPath.
-    pub(crate) async fn search(&self, needles: &Needles) -> Sighting {
-        let Some(Run::Running(_)) = self.pod.run(&self.usage.container) else { return Sighting::Unreadable };
-        let search = async |path: &str| match self.read(path).await {
+    /// Searches the file at an absolute path.
+    pub(crate) async fn search(&self, path: &str, needles: &Needles) -> Sighting {
+        match self.read(path).await {
             Ok(Some(content)) => {
                 let values = variables(content.expose()).into_values().filter(|_| path.starts_with("/proc/"));
                 let is_found = values.chain([content.expose()]).any(|it| needles.finds_old(it));
                 if is_found { Sighting::Found } else { Sighting::Absent }
             }
-            Err(why) if why != NO_CAT => Sighting::Failed,
-            Ok(None) | Err(_) => Sighting::Unreadable,
-        };
-        let mut sighting = match self.usage.kind {
-            UseKind::Environment => search(ENVIRONMENT).await,
-            UseKind::SubPath => search(&format!("/{}", self.usage.mount_path.trim_start_matches('/'))).await,
-            _ => Sighting::Unreadable,
-        };
-        for path in ENTRYPOINT {
-            // Process 1 can belong to another user.
-            sighting = match search(path).await {
-                Sighting::Unreadable => sighting,
-                other => sighting.max(other),
-            };
+            // The mount option `hidepid` hides the processes of other users.
+            Ok(None) if ENTRYPOINT.contains(&path) => Sighting::Denied,
+            Ok(None) | Err(CatError::NoCat) => Sighting::Unreadable,
+            Err(CatError::Denied) => Sighting::Denied,
+            Err(_) => Sighting::Failed,
         }
-        sighting
     }
 
-    async fn other_keys(&self) -> Result<OtherKeys, String> {
+    async fn other_keys(&self, usage: &Use) -> Result<OtherKeys, String> {
         #[derive(Deserialize)]
         struct Keys {
             #[serde(default)]
             data: BTreeMap<String, IgnoredAny>,
         }
         let mut others = OtherKeys::new();
-        for (resource, name) in self.usage.overriders() {
+        for (resource, name) in usage.overriders() {
             let path = resource.path(&self.pod.namespace, &name, "");
             match list::get::<Keys>(self.client, &path).await.map_err(ApiError::from) {
                 Ok(keys) => others.extend([((resource.plural, name), keys.data.into_keys().collect())]),
@@ -132,54 +154,65 @@ impl Container<'_> {
     }
 
     /// The content of the file at an absolute path, or `None` if there is no such file.
-    async fn read(&self, path: &str) -> Result<Option<SecretBytes>, String> {
+    async fn read(&self, path: &str) -> Result<Option<SecretBytes>, CatError> {
         tokio::select! {
             content = self.cat(path) => content,
-            () = self.clock.sleep(TIMEOUT) => Err(format!("exec took more than {} s", TIMEOUT.as_secs())),
+            () = self.clock.sleep(TIMEOUT) => Err(CatError::TimedOut),
         }
     }
 
-    async fn cat(&self, path: &str) -> Result<Option<SecretBytes>, String> {
+    async fn cat(&self, path: &str) -> Result<Option<SecretBytes>, CatError> {
         let pods =
             Api::<k8s_openapi::api::core::v1::Pod>::namespaced(self.client.clone(), &self.pod.namespace);
-        let parameters = AttachParams::default().container(&self.usage.container);
+        let parameters = AttachParams::default().container(self.name);
         let command = vec!["cat".to_owned(), path.to_owned()];
-        let mut process =
-            pods.exec(&self.pod.name, command, &parameters).await.map_err(|error| match error {
+        let mut process = pods.exec(&self.pod.name, command, &parameters).await.map_err(|error| {
+            CatError::Rejected(match error {
                 Error::UpgradeConnection(_) => "the server did not accept a WebSocket".to_owned(),
                 other => ApiError::from(other).message,
-            })?;
-        let status = process.take_status().ok_or(INTERRUPTED)?;
+            })
+        })?;
+        let status = process.take_status().ok_or(CatError::Interrupted)?;
         let (output, errors) =
             futures::future::try_join(drain(process.stdout()), drain(process.stderr())).await?;
-        let errors = errors.expose().trim_ascii_end();
-        let absent = errors.ends_with(b"No such file or directory") || errors.ends_with(b"Is a directory");
-        let status = status.await.ok_or(INTERRUPTED)?;
-        // Runtimes report a missing program in the status, with the exit codes of a shell, or on standard error.
-        let lacks_cat = ["not found", "no such file", "code 126", "code 127", "code: 126", "code: 127"]
-            .iter()
-            .any(|it| status.message.as_deref().is_some_and(|message| message.contains(it)))
-            || memchr::memmem::find(errors, b"executable file").is_some();
-        match status.status.as_deref() {
-            Some("Success") => Ok(Some(output)),
-            _ if errors.starts_with(b"cat: ") && absent => Ok(None),
-            _ if errors.starts_with(b"cat: ") || lacks_cat => Err(NO_CAT.to_owned()),
-            _ => Err("cat failed".to_owned()),
+        let status = status.await.ok_or(CatError::Interrupted)?;
+        if status.status.as_deref() == Some("Success") {
+            return Ok(Some(output));
         }
+        failure(&status.message.unwrap_or_default(), output.expose(), errors.expose()).map_or(Ok(None), Err)
     }
 }
 
-const NO_CAT: &str = "the image has no cat, or cat may not read the file";
-const INTERRUPTED: &str = "exec was interrupted";
+/// Classifies an exec that did not succeed. `None` if `cat` ran and found no such file.
+fn failure(status: &str, output: &[u8], errors: &[u8]) -> Option<CatError> {
+    let errors = errors.trim_ascii_end();
+    if errors.starts_with(b"cat: ") {
+        let is = |causes: [&str; 2]| causes.iter().any(|it| errors.ends_with(it.as_bytes()));
+        return match is(["Permission denied", "Operation not permitted"]) {
+            true => Some(CatError::Denied),
+            false => (!is(["No such file or directory", "Is a directory"])).then_some(CatError::Failed),
+        };
+    }
+    // An exit code alone does not say it: Docker also exits with 126 for a container that has stopped.
+    let lacks_program = |text: &[u8]| {
+        let has = |part: &str| memchr::memmem::find(text, part.as_bytes()).is_some();
+        has("executable file") && has("not found") || has("error finding executable")
+    };
+    // Docker's own error is on standard output.
+    let is_from_runtime = output.starts_with(b"OCI runtime exec failed");
+    let lacks_cat =
+        lacks_program(status.as_bytes()) || lacks_program(errors) || is_from_runtime && lacks_program(output);
+    Some(if lacks_cat { CatError::NoCat } else { CatError::Failed })
+}
 
-async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, String> {
+async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, CatError> {
     let mut bytes = Vec::new();
-    let read = stream.ok_or(INTERRUPTED)?.take(MAX_OUTPUT as u64 + 1).read_to_end(&mut bytes).await;
+    let read = stream.ok_or(CatError::Interrupted)?.take(MAX_OUTPUT as u64 + 1).read_to_end(&mut bytes).await;
     let bytes = SecretBytes::new(bytes);
     match read {
         Ok(..=MAX_OUTPUT) => Ok(bytes),
-        Ok(_) => Err(format!("the output exceeds {} MiB", MAX_OUTPUT >> 20)),
-        Err(_) => Err(INTERRUPTED.to_owned()),
+        Ok(_) => Err(CatError::TooLarge),
+        Err(_) => Err(CatError::Interrupted),
     }
 }
 
@@ -189,4 +222,34 @@ fn variables(environment: &[u8]) -> BTreeMap<&str, &[u8]> {
         Some((str::from_utf8(&entry[..at]).ok()?, &entry[at + 1..]))
     });
     entries.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CatError::{Denied, Failed, NoCat};
+    use super::*;
+
+    #[test]
+    fn only_a_missing_program_counts_as_an_image_without_cat() {
+        const RUNC: &str = r#"OCI runtime exec failed: exec: "cat": executable file not found in $PATH"#;
+        const EXITED: &str = "command terminated with non-zero exit code: exit code 126";
+        // The status, standard output and standard error.
+        for (status, output, errors, expected) in [
+            (RUNC, "", "", Some(NoCat)),
+            (EXITED, RUNC, "", Some(NoCat)),
+            (EXITED, "", "executable file `cat` not found in $PATH: No such file or directory", Some(NoCat)),
+            (r#"error finding executable "cat" in PATH [/bin]"#, "", "", Some(NoCat)),
+            (r#"container not found ("c")"#, "", "", Some(Failed)),
+            ("failed to load task: no running task found: task 1 not found", "", "", Some(Failed)),
+            ("open /run/containerd/runc/state.json: no such file or directory", "", "", Some(Failed)),
+            (EXITED, "OCI runtime exec failed: cannot exec in a stopped container", "", Some(Failed)),
+            ("exit code 137", "HINT=executable file not found", "", Some(Failed)),
+            (EXITED, "", "cat: read error: Input/output error\n", Some(Failed)),
+            (EXITED, "", "cat: can't open '/proc/1/environ': Permission denied\n", Some(Denied)),
+            (EXITED, "", "cat: /v/a: No such file or directory\n", None),
+            (EXITED, "", "cat: read error: Is a directory\n", None),
+        ] {
+            assert_eq!(failure(status, output.as_bytes(), errors.as_bytes()), expected, "{status} {errors}");
+        }
+    }
 }

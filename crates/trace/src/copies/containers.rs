@@ -2,31 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::ObjectRef;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
 
 use super::OtherCopy;
-use super::drift::{Doubt, Suspicion, Write};
-use super::scan::Scan;
+use super::candidates::{self, Candidate, Check, Scope};
+use super::drift::{Doubt, Drift};
 use super::values::Needles;
 use crate::consumers::pod::Pod;
-use crate::consumers::uses::Use;
 use crate::consumers::verify::{Container, Sighting};
-use crate::gather::Subject;
 use crate::holders::{Confidence, Match};
 use crate::{Options, UseKind};
 
 /// The containers that are read at once.
 const CONCURRENT: usize = 8;
-
-pub(crate) struct ContainerSearch<'a> {
-    pub(crate) client: &'a Client,
-    pub(crate) options: &'a Options,
-    pub(crate) scan: &'a Scan,
-    pub(crate) subject: &'a Subject,
-    pub(crate) needles: &'a Needles,
-}
 
 #[derive(Default)]
 pub(crate) struct Found {
@@ -38,106 +27,102 @@ pub(crate) struct Found {
     pub(crate) gaps: Vec<&'static str>,
 }
 
-struct Candidate<'a> {
-    pod: &'a Pod,
-    usage: &'a Use,
-    source: String,
-    /// What it counts as whenever nothing shows that it lacks the value.
-    holder: Option<Match>,
-    /// Whether it uses the Secret or a followed copy, and so may have a value that has moved to another key.
-    is_traced: bool,
+pub(crate) async fn search(
+    client: &Client,
+    options: &Options,
+    drift: &Drift,
+    scope: &Scope<'_>,
+    needles: &Needles,
+) -> Found {
+    let (candidates, retired) = (candidates::choose(drift, scope, options), needles.retired());
+    let searches = candidates.iter().map(|it| {
+        let container = Container { client, clock: &*options.clock, pod: it.pod, name: it.container };
+        let paths = Vec::from_iter(it.paths().into_iter().filter(|_| scope.verifies));
+        read(container, paths, if it.is_traced { &retired } else { needles }).boxed()
+    });
+    let sightings: Vec<_> =
+        futures::stream::iter(Vec::from_iter(searches)).buffered(CONCURRENT).collect().await;
+    let (mut stale, mut found) = (BTreeMap::new(), Found::default());
+    for (Candidate { pod, checks, .. }, sightings) in candidates.iter().zip(sightings) {
+        let results = checks.iter().map(|it| (it, it.result(&sightings)));
+        let open = results.filter(|(it, result)| it.tolerated < *result).rev();
+        match open.max_by_key(|(it, result)| (*result == Sighting::Found, it.tolerated == Sighting::Absent)) {
+            Some((check, Sighting::Found)) => {
+                let message =
+                    format!("pod {} has an old value: {}{}", pod.name, cause(pod, check), remedy(check));
+                stale
+                    .entry(&pod.workload)
+                    .or_insert_with(|| OtherCopy::in_container(pod.workload.clone(), message));
+            }
+            Some((check, result)) => found.unverified.push(Match {
+                object: pod.workload.clone(),
+                usage: format!(
+                    "{}, and {}{}",
+                    cause(pod, check),
+                    obstacle(check, result, scope),
+                    remedy(check)
+                ),
+                confidence: Confidence::Possible,
+                holds: true,
+            }),
+            None => {}
+        }
+    }
+    found.gaps.push(match (scope.has_given_value, scope.verifies) {
+        (true, true) => "the sources of copies that were corrected before the wait",
+        _ => "the pods and sources of copies that were changed or deleted before the wait",
+    });
+    let has_files = drift
+        .uses()
+        .any(|(pod, usage)| usage.kind == UseKind::File && candidates::object(pod, usage) == scope.own);
+    found.gaps.extend(
+        ((has_files || scope.has_given_value) && !options.files_read_once)
+            .then_some("what programs have kept from their files (--files-read-once)"),
+    );
+    Found { stale: stale.into_values().collect(), ..found }
 }
 
-impl ContainerSearch<'_> {
-    /// Covers the subject's consumers among `pods`, and drifted pods. The consumers of the objects that are
-    /// `followed` have verdicts of their own, so they count here only if the value is found.
-    pub(crate) async fn run(
-        &self,
-        pods: Vec<&Pod>,
-        followed: &[&ObjectRef],
-        is_ignored: &(dyn Fn(&ObjectRef) -> bool + Sync),
-    ) -> Found {
-        let Self { client, options, scan, subject, needles } = *self;
-        let suspicion = Suspicion {
-            namespace: &subject.key.namespace,
-            rotation: subject.secret.as_ref().map(Write::of),
-            knows_old_value: needles.knows_old_value(),
-            has_given_value: needles.has_given_value(),
-        };
-        let mut candidates = Vec::new();
-        for pod in pods {
-            let uses = pod.uses_of(subject.kind, &subject.key.name);
-            candidates.extend(uses.into_iter().filter(|it| it.kind != UseKind::PullCredential).map(
-                |usage| Candidate {
-                    pod,
-                    usage,
-                    source: format!("{} {}", usage.from, usage.secret),
-                    holder: None,
-                    is_traced: true,
-                },
-            ));
+async fn read<'a>(
+    container: Container<'_>,
+    paths: Vec<&'a str>,
+    needles: &Needles,
+) -> BTreeMap<&'a str, Sighting> {
+    let mut sightings = BTreeMap::new();
+    for path in paths {
+        sightings.insert(path, container.search(path, needles).await);
+    }
+    sightings
+}
+
+fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
+    let object = format!("{} {}", usage.from, usage.secret);
+    match doubt {
+        None => format!("it runs with {object}"),
+        Some(Doubt::Deleted) => format!("it has the values of the deleted {object}"),
+        Some(Doubt::Absent) => format!("the absent {object} may have existed when it started"),
+        Some(Doubt::Changed) => format!("it may have earlier values of the changed {object}"),
+        Some(Doubt::Undated { .. }) => format!("{object} may have lost a key since it started"),
+        Some(Doubt::Cached(_)) => format!("node {} may cache an immutable predecessor of {object}", pod.node),
+    }
+}
+
+fn remedy(check: &Check<'_>) -> &'static str {
+    match check.doubt {
+        None | Some(Doubt::Deleted) => "",
+        Some(Doubt::Changed) => "; restart it",
+        Some(Doubt::Absent | Doubt::Undated { .. }) => "; restart it while a wait runs",
+        Some(Doubt::Cached(_)) => {
+            "; while a wait runs, stop all pods there that use it before you start another"
         }
-        let has_files = candidates.iter().any(|it| it.usage.kind == UseKind::File);
-        let own = ObjectRef::new(subject.kind.resource().kind, &subject.key.namespace, &subject.key.name);
-        let is_delivered = !candidates.is_empty();
-        for (it, doubt) in scan.drift.suspects(&suspicion, &scan.searched) {
-            let object = it.object();
-            let is_followed = followed.contains(&&object);
-            // The removal of a key leaves no trace in the Secret, so its own consumers may seem current.
-            let counts = match object == own {
-                true => is_delivered && doubt == Doubt::Strong && !it.sees_updates(options),
-                false => !is_ignored(&object),
-            };
-            candidates.extend(counts.then(|| Candidate {
-                pod: &it.pod,
-                usage: &it.usage,
-                source: it.source(),
-                holder: (doubt == Doubt::Strong && !is_followed).then(|| it.holder()),
-                is_traced: is_followed || object == own,
-            }));
-        }
-        let (verifies, retired) = (options.verify && needles.knows_old_value(), needles.retired());
-        let search = async |it: &Candidate<'_>| {
-            let container = Container { client, clock: &*options.clock, pod: it.pod, usage: it.usage };
-            if verifies {
-                container.search(if it.is_traced { &retired } else { needles }).await
-            } else {
-                Sighting::Unreadable
-            }
-        };
-        let checks = Vec::from_iter(candidates.iter().map(|it| search(it).boxed()));
-        let sightings: Vec<_> = futures::stream::iter(checks).buffered(CONCURRENT).collect().await;
-        let (mut stale, mut found) = (BTreeMap::new(), Found::default());
-        for (it, sighting) in candidates.into_iter().zip(sightings) {
-            let workload = &it.pod.workload;
-            match sighting {
-                Sighting::Found => {
-                    let message =
-                        format!("pod {} has an old value, and runs with {}", it.pod.name, it.source);
-                    stale
-                        .entry(workload)
-                        .or_insert_with(|| OtherCopy::in_container(workload.clone(), message));
-                }
-                Sighting::Absent => {}
-                Sighting::Failed if suspicion.rotation.is_none_or(|write| write.follows_start(it.pod)) => {
-                    found.unverified.push(it.holder.unwrap_or_else(|| Match {
-                        object: workload.clone(),
-                        usage: format!("it runs with {}, and exec failed", it.source),
-                        confidence: Confidence::Possible,
-                        holds: true,
-                    }));
-                }
-                Sighting::Failed | Sighting::Unreadable => found.unverified.extend(it.holder),
-            }
-        }
-        found.gaps.push(match (needles.has_given_value(), verifies) {
-            (true, true) => "the sources and unreadable pods of copies that were corrected before the wait",
-            _ => "the pods and sources of copies that were changed or deleted before the wait",
-        });
-        found.gaps.extend(
-            ((has_files || needles.has_given_value()) && !options.files_read_once)
-                .then_some("what programs have kept from their files (--files-read-once)"),
-        );
-        Found { stale: stale.into_values().collect(), ..found }
+    }
+}
+
+fn obstacle(check: &Check<'_>, result: Sighting, scope: &Scope<'_>) -> &'static str {
+    match result {
+        Sighting::Failed => "exec failed",
+        Sighting::Denied => "cat may not read process 1 or a file",
+        _ if check.best != Sighting::Absent => "no file shows what it has read",
+        _ if scope.verifies => "its container cannot be read",
+        _ => "its container is read only with --verify and a known old value",
     }
 }

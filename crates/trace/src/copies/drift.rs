@@ -1,176 +1,234 @@
-//! Finds the pods that keep the values of a Secret or ConfigMap that has been changed or deleted. Pure. Times are
-//! Unix seconds.
+//! Finds the uses that may have other values than their Secret or ConfigMap has now. Pure. Times are Unix seconds.
 //!
-//! No search finds an old value in such an object any more, but it may have been a copy.
+//! The search by value clears only an object's present content. So every use needs the proof that it has received
+//! that content, and has a [`Doubt`] for each part of the proof that is missing.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
-use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
 
+use super::ledger::{Cache, Content, Entry, Ledger, Name, Nodes};
 use crate::consumers::pod::{Pod, Run};
-use crate::consumers::uses::Use;
-use crate::holders::{Confidence, Match};
+use crate::consumers::timing::START_MARGIN;
+use crate::consumers::uses::{OtherKeys, Use};
+use crate::gather::Subject;
 use crate::secret::Secret;
-use crate::{InputKind, Options, Search, SearchResult, UseKind};
+use crate::{InputKind, Options, Search, SearchResult, UseKind, judge};
 
-/// How long before a rotation its copies in other namespaces are likely to have been corrected.
-const LEAD: i64 = 3600;
 /// Every pod mounts this ConfigMap, which has only the cluster's certificate.
 const ROOT_CA: &str = "kube-root-ca.crt";
+/// The seconds after a container's start in which its pod's status normally settles.
+const START_UP: i64 = 120;
 
-/// The last write of an object. One that only removes a key leaves no time.
-#[derive(Clone, Copy)]
-pub(crate) struct Write {
-    time: Option<i64>,
-    revision: Option<u64>,
+/// Why a use may have other values than its object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// The object is required, and does not exist.
+    Deleted,
+    /// The object is optional, and may have existed when it was read.
+    Absent,
+    /// The object was written after it was read.
+    Changed,
+    /// A key may have been removed after it was read. If `is_brief`, then only during the pod's start-up.
+    Undated { is_brief: bool },
+    /// The node may serve an immutable predecessor.
+    Cached(Cache),
 }
 
-impl Write {
-    pub(crate) fn of(object: &Secret) -> Self {
-        let created = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
-        Self { time: object.written().max(created), revision: object.version().parse().ok() }
-    }
-
-    pub(super) fn follows_start(self, pod: &Pod) -> bool {
-        self.follows(Some(pod.created), pod.revision)
-    }
-
-    fn follows(self, time: Option<i64>, revision: Option<u64>) -> bool {
-        time < self.time || revision.is_some_and(|it| Some(it) < self.revision)
-    }
-}
-
-/// Receives all Secrets and ConfigMaps, and then all pods.
+/// Receives all Secrets, ConfigMaps and pods, and is then concluded.
 #[derive(Default)]
 pub(crate) struct Drift {
-    writes: HashMap<(InputKind, ObjectKey), Write>,
-    found: Vec<Drifted>,
+    objects: HashMap<Name, Content>,
+    pods: Vec<Pod>,
+    /// By revision, once concluded.
+    writes: Vec<Write>,
+    ledger: Ledger,
+    searched: Vec<Search>,
+    now: i64,
 }
 
-/// One use that has outlasted its object's values.
-pub(crate) struct Drifted {
-    /// With the name under which it is reported.
-    pub(crate) pod: Pod,
-    pub(crate) usage: Use,
-    /// `None` if the object does not exist.
-    write: Option<Write>,
-}
-
-/// What follows if the container cannot be searched for the old value.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Doubt {
-    /// It blocks a wait.
-    Strong,
-    /// The report names the gap. Most optional objects have never existed, and most changes are unrelated.
-    Weak,
-}
-
-/// The objects that count as possible copies of one Secret.
-pub(crate) struct Suspicion<'a> {
-    pub(crate) namespace: &'a str,
-    /// `None` if the Secret does not exist.
-    pub(crate) rotation: Option<Write>,
-    /// Whether changed objects count, besides deleted ones.
-    pub(crate) knows_old_value: bool,
-    /// Whether a person is about to revoke a value. Other namespaces count then, and changed objects block a wait.
-    pub(crate) has_given_value: bool,
+/// The last write of an object.
+struct Write {
+    revision: u64,
+    /// Its earliest possible time.
+    time: i64,
+    /// Whether that is its time. Only a pod's is trusted, because a correction can remove keys from many objects.
+    is_exact: bool,
 }
 
 impl Drift {
     pub(super) fn add_object(&mut self, kind: InputKind, object: &Secret) {
-        self.writes.insert((kind, object.key()), Write::of(object));
+        let content = Content::of(object);
+        let time = object.written().unwrap_or(content.created);
+        self.writes.extend(content.revision.map(|revision| Write { revision, time, is_exact: false }));
+        self.objects.insert((kind, object.key()), content);
     }
 
-    pub(super) fn add_pod(&mut self, pod: &Pod, options: &Options, now: i64) {
-        if !pod.containers.iter().any(|(_, run)| matches!(run, Run::Running(_))) {
-            return;
+    /// `written` is the latest time in its `managedFields`.
+    pub(super) fn add_pod(&mut self, mut pod: Pod, written: Option<i64>) {
+        let (time, is_exact) = (written.unwrap_or(pod.created), written.is_some());
+        self.writes.extend(pod.revision.map(|revision| Write { revision, time, is_exact }));
+        pod.uses.retain(|it| !it.is_of(InputKind::ConfigMap, ROOT_CA));
+        self.pods.extend((!pod.uses.is_empty()).then_some(pod));
+    }
+
+    /// Joins it with the earlier attempts in `ledger`. The lists in `searched` were read within `period`.
+    pub(crate) fn conclude(
+        &mut self,
+        ledger: &mut Ledger,
+        histories: &[&Subject],
+        searched: &[Search],
+        period: Range<i64>,
+    ) {
+        self.writes.sort_by_key(|it| it.revision);
+        let mut latest = i64::MIN;
+        for write in &mut self.writes {
+            write.is_exact &= latest <= write.time;
+            latest = latest.max(write.time);
+            write.time = latest;
         }
+        let mut used = HashMap::<Name, Nodes>::new();
+        for (pod, usage) in self.pods.iter().flat_map(|pod| pod.uses.iter().map(move |it| (pod, it))) {
+            let name = name(pod, usage);
+            let is_older = self.objects.get(&name).is_some_and(|it| precedes(pod, usage, it.created));
+            let nodes = used.entry(name).or_default();
+            nodes.all.insert(pod.node.clone());
+            nodes.older.extend((is_older && usage.required().is_some()).then(|| pod.node.clone()));
+        }
+        self.ledger = ledger.clone();
+        self.ledger.update(std::mem::take(&mut self.objects), used, histories, period.end);
+        // What a failed list lacks has not gone.
+        if judge::failed(searched).next().is_none() {
+            ledger.clone_from(&self.ledger);
+        }
+        (self.searched, self.now) = (searched.to_vec(), period.start);
+    }
+
+    /// Every use through which a container or a storage driver can have received values.
+    pub(super) fn uses(&self) -> impl Iterator<Item = (&Pod, &Use)> {
+        let pods = self.pods.iter().filter(|pod| pod.containers.iter().any(|(_, run)| *run != Run::Stopped));
+        pods.flat_map(|pod| pod.uses.iter().map(move |it| (pod, it))).filter(|(_, usage)| match usage.kind {
+            UseKind::PullCredential => false,
+            UseKind::VolumeCredential => true,
+            _ => !usage.container.is_empty(),
+        })
+    }
+
+    pub(super) fn content(&self, name: &Name) -> Option<&Content> {
+        self.ledger.entries.get(name)?.content.as_ref()
+    }
+
+    pub(super) fn doubts(&self, pod: &Pod, usage: &Use, options: &Options) -> Vec<Doubt> {
+        let Some(entry) = self.ledger.entries.get(&name(pod, usage)) else { return Vec::new() };
+        let read = self.read(pod, usage, options);
+        let age = match &entry.content {
+            None if !self.has_listed(usage.from, &pod.namespace) => return Vec::new(),
+            None if usage.required().is_some() => Some(Doubt::Deleted),
+            None => read.filter(|read| *read < entry.since).map(|_| Doubt::Absent),
+            Some(content) => read.and_then(|read| self.age(pod, usage, read, content, entry, options)),
+        };
+        // Coffer's node gives a new pod the current values.
+        let cache = entry.caches.get(&pod.node).filter(|_| pod.reported(usage).is_none()).filter(|cache| {
+            **cache == Cache::Likely || entry.content.as_ref().is_some_and(Content::is_original)
+        });
+        age.into_iter().chain(cache.copied().map(Doubt::Cached)).collect()
+    }
+
+    /// A time such that the use has every earlier write. `None` if it has yet to read the object.
+    fn read(&self, pod: &Pod, usage: &Use, options: &Options) -> Option<i64> {
         let lag = i64::try_from(options.kubelet_sync_period.as_secs().saturating_mul(2)).unwrap_or(i64::MAX);
-        for usage in pod.uses.iter().filter(|it| it.kind != UseKind::PullCredential && it.secret != ROOT_CA) {
-            let write =
-                self.writes.get(&(usage.from, ObjectKey::new(&pod.namespace, &usage.secret))).copied();
-            let has_drifted = match (write, pod.run(&usage.container)) {
-                (None, _) => true,
-                (Some(write), Some(Run::Running(_)))
-                    if usage.kind == UseKind::File && !options.files_read_once =>
-                {
-                    write.follows(Some(pod.created.max(now.saturating_sub(lag))), None)
-                }
-                (Some(write), Some(Run::Running(started) | Run::Initialized(started))) => {
-                    // A restarted container gets its subPath from the pod's volume.
-                    let read = if usage.kind == UseKind::Environment {
-                        started
-                    } else {
-                        pod.created.max(started.saturating_sub(lag))
-                    };
-                    write.follows(Some(read), pod.revision)
-                }
-                (Some(_), Some(Run::Stopped) | None) => false,
-            };
-            self.found.extend(has_drifted.then(|| Drifted { pod: pod.clone(), usage: usage.clone(), write }));
-        }
+        let time = match (usage.kind, pod.run(&usage.container)) {
+            (UseKind::VolumeCredential, _) => pod.created,
+            (UseKind::Environment, Some(Run::Running(at) | Run::Initialized(at))) => at - START_MARGIN,
+            (UseKind::Environment, _) => return None,
+            // A restarted container gets its files from the pod's volume.
+            (_, Some(Run::Running(at) | Run::Initialized(at))) if !sees_updates(pod, usage, options) => {
+                at.saturating_sub(lag)
+            }
+            _ => self.now.saturating_sub(lag),
+        };
+        Some(time.max(pod.created))
     }
 
-    /// `searched` are the lists that it has received. An object that a failed one lacks may still exist.
-    pub(crate) fn suspects<'a>(
-        &'a self,
-        suspicion: &'a Suspicion<'_>,
-        searched: &'a [Search],
-    ) -> impl Iterator<Item = (&'a Drifted, Doubt)> {
-        self.found.iter().filter_map(move |it @ Drifted { pod, usage, write }| {
-            let is_home = suspicion.has_given_value && pod.namespace == suspicion.namespace;
-            let (is_suspect, is_strong) = match (write, suspicion.rotation) {
-                (None, _) => {
-                    let is_absent = searched.iter().any(|it| {
-                        it.resource == usage.from.resource().plural
-                            && it.result == SearchResult::Searched
-                            && ["", &pod.namespace].contains(&it.namespace.as_str())
-                    });
-                    let is_older = suspicion.rotation.is_none_or(|it| it.follows_start(pod));
-                    (is_absent, is_home && is_older || usage.required().is_some())
-                }
-                (Some(write), rotation) => {
-                    let is_near =
-                        rotation.is_none_or(|it| write.follows(it.time.map(|it| it - LEAD), it.revision));
-                    (suspicion.knows_old_value, is_home || suspicion.has_given_value && is_near)
-                }
-            };
-            (is_suspect && (suspicion.has_given_value || pod.namespace == suspicion.namespace))
-                .then_some((it, if is_strong { Doubt::Strong } else { Doubt::Weak }))
+    fn age(
+        &self,
+        pod: &Pod,
+        usage: &Use,
+        read: i64,
+        content: &Content,
+        entry: &Entry,
+        options: &Options,
+    ) -> Option<Doubt> {
+        // The kubelet waits for a required object.
+        let has_waited = usage.required().is_some() && !precedes(pod, usage, content.created);
+        let read = if has_waited { read.max(content.created) } else { read };
+        let follows_pod =
+            pod.revision.is_some_and(|it| Some(it) < content.revision) && !sees_updates(pod, usage, options);
+        // Within one second, only the revisions show the order.
+        let is_missed = |time: i64| {
+            read < time || read == time && follows_pod && content.created < time && time == content.written
+        };
+        let keys = Vec::from_iter(content.keys.keys().map(String::as_str));
+        let bound = usage.bindings(&keys, &OtherKeys::new());
+        let times = Vec::from_iter(bound.values().map(|key| content.keys.get(key).copied().flatten()));
+        if times.iter().flatten().any(|time| is_missed(*time))
+            || usage.required().is_some_and(|all| all.iter().any(|key| !content.keys.contains_key(key)))
+        {
+            return Some(Doubt::Changed);
+        }
+        if !usage.takes_any_key() && !times.contains(&None) {
+            return None;
+        }
+        // It may have received a key that is gone.
+        if content.is_dated {
+            return is_missed(content.written).then_some(Doubt::Changed);
+        }
+        let (earliest, latest) = content.revision.map(|it| self.bounds(it)).unwrap_or_default();
+        if follows_pod || read < content.written || Some(read) < earliest {
+            return Some(Doubt::Changed);
+        }
+        let latest = latest.unwrap_or(entry.since).min(entry.since);
+        let started = match pod.run(&usage.container) {
+            Some(Run::Running(at) | Run::Initialized(at)) => at.max(read),
+            _ => read,
+        };
+        (read < latest).then_some(Doubt::Undated { is_brief: latest <= started + START_UP })
+    }
+
+    /// The earliest and the latest time of a revision, from the writes before and after it.
+    fn bounds(&self, revision: u64) -> (Option<i64>, Option<i64>) {
+        let (before, after) = self.writes.split_at(self.writes.partition_point(|it| it.revision <= revision));
+        (before.last().map(|it| it.time), after.iter().find(|it| it.is_exact).map(|it| it.time))
+    }
+
+    /// An object that an incomplete list lacks may still exist.
+    fn has_listed(&self, kind: InputKind, namespace: &str) -> bool {
+        self.searched.iter().any(|it| {
+            it.resource == kind.resource().plural
+                && it.result == SearchResult::Searched
+                && ["", namespace].contains(&it.namespace.as_str())
         })
     }
 }
 
-impl Drifted {
-    /// Whether the kubelet brings it up to date without a restart.
-    pub(crate) fn sees_updates(&self, options: &Options) -> bool {
-        self.usage.kind == UseKind::File
-            && !options.files_read_once
-            && matches!(self.pod.run(&self.usage.container), Some(Run::Running(_)))
-    }
+pub(super) fn name(pod: &Pod, usage: &Use) -> Name {
+    (usage.from, ObjectKey::new(&pod.namespace, &usage.secret))
+}
 
-    pub(crate) fn object(&self) -> ObjectRef {
-        ObjectRef::new(self.usage.from.resource().kind, &self.pod.namespace, &self.usage.secret)
-    }
+/// Whether the kubelet brings the use up to date without a restart.
+pub(super) fn sees_updates(pod: &Pod, usage: &Use, options: &Options) -> bool {
+    usage.kind == UseKind::File
+        && !options.files_read_once
+        && matches!(pod.run(&usage.container), Some(Run::Running(_)))
+}
 
-    /// Names the object, with what has happened to it.
-    pub(crate) fn source(&self) -> String {
-        let event = match (self.write, self.usage.required()) {
-            (Some(_), _) => "changed",
-            (None, Some(_)) => "deleted",
-            (None, None) => "absent",
-        };
-        format!("the {event} {} {}", self.usage.from, self.usage.secret)
-    }
-
-    pub(crate) fn holder(&self) -> Match {
-        let earlier = if self.write.is_some() { "earlier " } else { "" };
-        Match {
-            object: self.pod.workload.clone(),
-            usage: format!("it has the {earlier}values of {}, which may include the old one", self.source()),
-            confidence: Confidence::Possible,
-            holds: true,
+/// Whether the kubelet may have read the object for this use before `time`.
+fn precedes(pod: &Pod, usage: &Use, time: i64) -> bool {
+    pod.created < time
+        && match (usage.kind, pod.run(&usage.container)) {
+            (UseKind::Environment, Some(Run::Running(at) | Run::Initialized(at))) => at < time,
+            (UseKind::Environment | UseKind::PullCredential, _) => false,
+            _ => pod.first_started < Some(time) && pod.containers.iter().any(|it| it.1 != Run::Stopped),
         }
-    }
 }

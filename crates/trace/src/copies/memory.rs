@@ -9,22 +9,26 @@ use parking_lot::Mutex;
 
 use super::CopyKind;
 use super::follow::Followed;
+use super::ledger::Ledger;
 
 /// Each object, with its values at the last time that it was a declared copy.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
 
-/// By traced Secret.
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<BTreeMap<ObjectKey, Earlier>>);
+pub(crate) struct Memory {
+    /// By traced Secret.
+    copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
+    pub(crate) ledger: Mutex<Ledger>,
+}
 
 impl Memory {
     pub(super) fn recall(&self, secret: &ObjectKey) -> Earlier {
-        self.0.lock().get(secret).cloned().unwrap_or_default()
+        self.copies.lock().get(secret).cloned().unwrap_or_default()
     }
 
     /// Also keeps the Secrets that are current, because their pods or their own sources can be behind.
     pub(super) fn remember(&self, secret: &ObjectKey, copies: &[Followed]) {
-        let mut all = self.0.lock();
+        let mut all = self.copies.lock();
         let earlier = all.entry(secret.clone()).or_default();
         for Followed { copy, subject } in copies {
             if copy.object.kind == SECRETS.kind || copy.kind == CopyKind::OldValue {

@@ -47,7 +47,7 @@ pub(super) async fn each(
         let texts = object.data.into_iter().flatten().map(|(key, text)| (key, SecretBytes::from(text)));
         let bytes = object.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0.into()));
         let data: SecretMap = texts.chain(bytes).collect();
-        visit(CONFIG_MAPS.kind, &Secret::of(object.metadata, data));
+        visit(CONFIG_MAPS.kind, &Secret { immutable: object.immutable, ..Secret::of(object.metadata, data) });
     };
     searched.extend(
         list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
@@ -155,7 +155,6 @@ impl Scan {
         client: &Client,
         namespace: &str,
         options: &Options,
-        now: i64,
         needles: &[Needles],
     ) -> Self {
         let (table, drift) = (&*options.reference_table, Mutex::new(Drift::default()));
@@ -191,7 +190,7 @@ impl Scan {
             if options.follow_copies {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
-                drift.lock().add_pod(&pod, options, now);
+                drift.lock().add_pod(pod, object.metadata.written());
             }
         };
         let searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;

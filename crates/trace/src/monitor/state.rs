@@ -39,10 +39,33 @@ struct Entry {
     secret: Option<Arc<Outline>>,
     /// A time by which it was deleted, while it stays absent. The next evaluation lowers it to the present.
     deleted: Option<i64>,
+    frozen: Frozen,
     status: Option<Box<Status>>,
     due: i64,
     /// The earliest time of its next evaluation.
     rested: i64,
+}
+
+/// The nodes that may cache an immutable predecessor of a Secret.
+#[derive(Default)]
+enum Frozen {
+    #[default]
+    None,
+    /// The predecessor has just gone, so all that have a pod which uses the Secret.
+    All,
+    Nodes(BTreeSet<String>),
+}
+
+impl Frozen {
+    /// A kubelet drops its copy with the last pod that uses the Secret.
+    fn among(self, inventory: &Inventory, key: &ObjectKey) -> BTreeSet<String> {
+        let users = || inventory.users(key).into_iter().filter(|pod| !pod.finished).map(|pod| &pod.node);
+        match self {
+            Self::None => BTreeSet::new(),
+            Self::All => users().cloned().collect(),
+            Self::Nodes(nodes) => users().filter(|node| nodes.contains(*node)).cloned().collect(),
+        }
+    }
 }
 
 impl State {
@@ -77,6 +100,12 @@ impl State {
     pub(super) fn replace_secret(&mut self, key: &ObjectKey, secret: Option<Arc<Outline>>) {
         self.touch(key);
         if let Some(entry) = self.entries.get_mut(key) {
+            let immutable = |it: &Option<Arc<Outline>>| {
+                it.as_ref().filter(|it| it.timeline.immutable).map(|it| it.timeline.created)
+            };
+            if immutable(&entry.secret).is_some_and(|created| immutable(&secret) != Some(created)) {
+                entry.frozen = Frozen::All;
+            }
             entry.deleted = secret.is_none().then_some(i64::MAX);
             entry.secret = secret;
         }
@@ -94,7 +123,14 @@ impl State {
         }
         let known = self.entries.get_key_value(key);
         let key = known.map_or_else(|| Arc::new(key.clone()), |(key, _)| key.clone());
-        let new = Entry { secret: None, deleted: None, status: None, due: AT_ONCE, rested: AT_ONCE };
+        let new = Entry {
+            secret: None,
+            deleted: None,
+            frozen: Frozen::None,
+            status: None,
+            due: AT_ONCE,
+            rested: AT_ONCE,
+        };
         let entry = self.entries.entry(key.clone()).or_insert(new);
         self.schedule.remove(&(entry.due, key.clone()));
         entry.due = entry.due.min(entry.rested);
@@ -112,8 +148,8 @@ impl State {
             self.caught_up = true;
             return false;
         };
-        let (secret, deleted) =
-            self.entries.remove(&key).map(|it| (it.secret, it.deleted)).unwrap_or_default();
+        let (secret, deleted, frozen) =
+            self.entries.remove(&key).map(|it| (it.secret, it.deleted, it.frozen)).unwrap_or_default();
         let deleted = deleted.map(|time| time.min(now));
         let objects = self.index.concerning(&key);
         let rested = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
@@ -122,11 +158,15 @@ impl State {
         };
         let mut inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
         inventory.deletions.extend(deleted.map(|time| (ObjectKey::clone(&key), time)));
+        let nodes = frozen.among(&inventory, &key);
+        let frozen = if nodes.is_empty() { Frozen::None } else { Frozen::Nodes(nodes.clone()) };
+        inventory.frozen_nodes.extend((!nodes.is_empty()).then(|| (ObjectKey::clone(&key), nodes)));
         self.evaluations += 1;
         if secret.is_some() || inventory.expected().contains(&*key) {
             let (status, due) = Status::forecast(inventory, options, &key, secret.as_deref(), now);
             self.schedule.insert((due, key.clone()));
-            self.entries.insert(key, Entry { secret, deleted, status: Some(Box::new(status)), due, rested });
+            self.entries
+                .insert(key, Entry { secret, deleted, frozen, status: Some(Box::new(status)), due, rested });
         }
         true
     }

@@ -253,6 +253,30 @@ fn pods_that_outlive_an_optional_secret_are_unknown() {
 }
 
 #[test]
+fn pods_are_unknown_while_their_node_may_cache_an_immutable_predecessor() {
+    for (immutable, expected) in [(true, "ns unknown=1"), (false, "ns current=1")] {
+        let (mut cluster, mut first, mut second) =
+            (Cluster::new(Settings::default()), secret(0), secret(500));
+        first["immutable"] = immutable.into();
+        second["metadata"]["creationTimestamp"] = time(500).into();
+        let mut new = with_file();
+        new["metadata"]["creationTimestamp"] = time(600).into();
+        cluster.put_secret("ns", "db", first);
+        cluster.put(&PODS, "old", with_file());
+        cluster.state.replace_secret(&ObjectKey::new("ns", "db"), None);
+        cluster.put_secret("ns", "db", second);
+        assert_eq!(cluster.series(NOW, "secrets"), [expected]);
+        cluster.put(&PODS, "new", new.clone());
+        cluster.delete(&PODS, "old");
+        assert_eq!(cluster.series(NOW, "secrets"), [expected], "a rolling update keeps the cache");
+        cluster.delete(&PODS, "new");
+        cluster.evaluate(NOW);
+        cluster.put(&PODS, "new", new);
+        assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"]);
+    }
+}
+
+#[test]
 fn nothing_is_current_or_newly_missing_while_a_watch_is_not() {
     for phase in [Phase::Listing, Phase::Forbidden, Phase::Failed] {
         let mut cluster = Cluster::new(Settings::default());

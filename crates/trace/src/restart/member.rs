@@ -189,7 +189,7 @@ impl<'a> Member<'a> {
     }
 
     /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.
-    pub(super) fn add(&mut self, Holder { pod, kind, input, consumer }: &Holder<'a>) {
+    pub(super) fn add(&mut self, Holder { pod, kind, input, consumer, .. }: &Holder<'a>) {
         let has_lost = consumer.state == State::Missing && *kind != UseKind::PullCredential;
         if !(consumer.needs_restart || has_lost) {
             return;

@@ -60,9 +60,23 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
     let optional = json!([{"configMapRef": {"name": "absent", "optional": true}}]);
     let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "app", "envFrom": optional}]});
     [&home, &far].iter().for_each(|ns| ns.pod(json!({"name": "optional"}), &spec));
-    assert_eq!(holders(&given), [""; 0], "these pods are newer than the rotation");
+    assert_eq!(holders(&given), ["far Pod/optional", "home Pod/optional"]);
+    assert_eq!(holders(&format!("{given} --ignore-copy *:ConfigMap/absent")), [""; 0]);
+    let waiting = home.wait(&format!("db {given}"), "restart it while a wait runs");
+    // The wait allows for the rounding of its times.
+    (0..3).for_each(|_| next_second());
+    for ns in [&home, &far] {
+        ns.kubectl("delete pod optional --force");
+    }
+    far.pod(json!({"name": "replacement"}), &spec);
+    waiting.passes();
+    far.kubectl("delete pod replacement --force");
+
+    let whole = json!({"name": "c", "image": "app", "envFrom": [{"secretRef": {"name": "db"}}]});
+    home.pod(json!({"name": "whole"}), &json!({"nodeName": "n", "containers": [whole]}));
+    next_second();
     home.kubectl("label secret db touched=yes");
-    assert_eq!(holders(&given), ["home Pod/optional"]);
+    assert_eq!(holders(&given), [""; 0], "the history shows that only a label has changed");
 
     let annotations =
         json!({"nginx.ingress.kubernetes.io/configuration-snippet": format!("set $token {OLD};")});

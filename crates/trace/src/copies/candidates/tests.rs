@@ -1,0 +1,338 @@
+//! The holders of a wait for the Secret `home/db`, from objects as the lists have them. Each write takes the next
+//! revision, so the steps of a test are in the order of their times.
+
+use std::sync::Arc;
+
+use coffer_runtime::clock::SystemClock;
+use serde_json::{Value as Json, json};
+
+use super::*;
+use crate::Search;
+use crate::cluster::object::Object;
+use crate::copies::ledger::Ledger;
+use crate::gather::Subject;
+use crate::secret::{Secret, Timeline};
+use crate::text::time;
+
+const DAY: i64 = 86_400;
+const NONE: [&str; 0] = [];
+
+#[derive(Default)]
+struct Cluster {
+    revision: u64,
+    /// The versions of each Secret, oldest first.
+    secrets: BTreeMap<&'static str, Vec<Json>>,
+    pods: BTreeMap<&'static str, Json>,
+    ledger: Ledger,
+    has_history: bool,
+    is_plain_wait: bool,
+    copies: Vec<ObjectRef>,
+}
+
+impl Cluster {
+    fn metadata(&mut self, name: &str, at: i64) -> Json {
+        self.revision += 1;
+        let (namespace, name) = name.split_once('/').unwrap_or(("home", name));
+        json!({"namespace": namespace, "name": name, "resourceVersion": self.revision.to_string(),
+            "creationTimestamp": time(at),
+            "managedFields": [{"time": time(at), "fieldsV1": {"f:data": {"f:a": {}, "f:b": {}}}}]})
+    }
+
+    fn create(&mut self, name: &'static str, at: i64) -> &mut Json {
+        let secret = json!({"metadata": self.metadata(name, at), "data": {"a": "b2xk", "b": "b2xk"}});
+        self.secrets.insert(name, vec![secret]);
+        &mut self.secrets.get_mut(name).unwrap()[0]
+    }
+
+    fn edit(&mut self, name: &str) -> &mut Json {
+        self.revision += 1;
+        let versions = self.secrets.get_mut(name).unwrap();
+        versions.push(versions.last().unwrap().clone());
+        let last = versions.last_mut().unwrap();
+        last["metadata"]["resourceVersion"] = self.revision.to_string().into();
+        last
+    }
+
+    fn rotate(&mut self, name: &str, at: i64) {
+        let secret = self.edit(name);
+        secret["data"]["a"] = "bmV3".into();
+        secret["metadata"]["managedFields"][0]["time"] = time(at).into();
+    }
+
+    fn label(&mut self, name: &str, at: i64) {
+        let entry = json!({"time": time(at), "fieldsV1": {"f:metadata": {}}});
+        self.edit(name)["metadata"]["managedFields"].as_array_mut().unwrap().push(entry);
+    }
+
+    fn remove_key(&mut self, name: &str) {
+        self.edit(name)["data"].as_object_mut().unwrap().remove("a");
+    }
+
+    /// `uses` are pairs of a kind of use and a Secret.
+    fn start(&mut self, name: &'static str, at: i64, uses: &[(&str, &str)]) -> &mut Json {
+        let (mut variables, mut imports, mut mounts, mut volumes) = (vec![], vec![], vec![], vec![]);
+        for (kind, secret) in uses {
+            match *kind {
+                "env" => variables.push(
+                    json!({"name": secret, "valueFrom": {"secretKeyRef": {"name": secret, "key": "a"}}}),
+                ),
+                "file" => {
+                    mounts.push(json!({"name": secret, "mountPath": format!("/{secret}")}));
+                    volumes.push(json!({"name": secret, "secret": {"secretName": secret}}));
+                }
+                _ => imports.push(json!({"secretRef": {"name": secret, "optional": *kind == "optional"}})),
+            }
+        }
+        let container = json!({"name": "c", "env": variables, "envFrom": imports, "volumeMounts": mounts});
+        let mut pod = json!({"metadata": self.metadata(name, at),
+            "spec": {"nodeName": "n", "containers": [container], "volumes": volumes},
+            "status": {"containerStatuses": [{"name": "c", "state": {"running": {"startedAt": time(at + 1)}}}]}});
+        pod["metadata"]["managedFields"][0]["time"] = time(at + 2).into();
+        self.pods.entry(name).insert_entry(pod).into_mut()
+    }
+
+    fn update_status(&mut self, name: &str, at: i64) {
+        self.revision += 1;
+        let metadata = &mut self.pods.get_mut(name).unwrap()["metadata"];
+        metadata["resourceVersion"] = self.revision.to_string().into();
+        metadata["managedFields"][0]["time"] = time(at).into();
+    }
+
+    /// One attempt with `--verify --files-read-once`.
+    fn attempt<T>(&mut self, now: i64, result: impl FnOnce(Vec<Candidate<'_>>) -> T) -> T {
+        let (mut drift, mut subject) = (Drift::default(), Subject::absent());
+        for (name, versions) in &self.secrets {
+            let mut earlier: Vec<Secret> = serde_json::from_value(json!(versions)).unwrap();
+            earlier.reverse();
+            let secret = earlier.remove(0);
+            drift.add_object(InputKind::Secret, &secret);
+            if *name == "db" && self.has_history {
+                let timeline = Some(Timeline { is_complete: true, ..Timeline::new(&secret, &earlier) });
+                subject = Subject { key: secret.key(), secret: Some(secret), earlier, timeline, ..subject };
+            }
+        }
+        for pod in self.pods.values() {
+            let object: Object = serde_json::from_value(pod.clone()).unwrap();
+            drift.add_pod(Pod::new(&object, &InputKind::ALL), object.metadata.written());
+        }
+        drift.conclude(&mut self.ledger, &[&subject], &[Search::new("secrets", "", Ok(()))], now..now + 2);
+        let scope = Scope {
+            own: ObjectRef::new("Secret", "home", "db"),
+            is_delivered: true,
+            followed: &Vec::from_iter(&self.copies),
+            is_ignored: &|it| it.name == "ignored",
+            has_given_value: !self.is_plain_wait,
+            verifies: true,
+        };
+        let options = Options { files_read_once: true, ..Options::new(Arc::new(SystemClock::new())) };
+        result(choose(&drift, &scope, &options))
+    }
+
+    /// The pods that block the wait if every file gives `sighting`, with their first doubt.
+    fn holders(&mut self, now: i64, sighting: Sighting) -> Vec<String> {
+        let holder = |it: &Candidate<'_>| {
+            let sightings = it.paths().into_iter().map(|path| (path, sighting)).collect();
+            let check = it.checks.iter().find(|check| check.tolerated < check.result(&sightings))?;
+            Some(check.doubt.map_or(it.pod.name.clone(), |doubt| format!("{} {doubt:?}", it.pod.name)))
+        };
+        self.attempt(now, |all| all.iter().filter_map(holder).collect())
+    }
+
+    fn unreadable(&mut self, now: i64) -> Vec<String> {
+        self.holders(now, Sighting::Unreadable)
+    }
+}
+
+#[test]
+fn a_copy_counts_wherever_and_whenever_it_was_corrected() {
+    let mut cluster = Cluster::default();
+    for name in ["db", "far/copy", "far/ignored"] {
+        cluster.create(name, 0);
+    }
+    cluster.start("far/before", 100, &[("env", "copy")]);
+    cluster.start("far/excused", 100, &[("env", "ignored")]);
+    cluster.rotate("far/copy", 200);
+    cluster.rotate("far/ignored", 200);
+    cluster.start("far/after", 300, &[("env", "copy")]);
+    cluster.rotate("db", DAY);
+    assert_eq!(cluster.unreadable(DAY), ["before Changed"]);
+    assert_eq!(cluster.holders(DAY, Sighting::Denied), ["before Changed"]);
+    assert_eq!(cluster.holders(DAY, Sighting::Absent), NONE);
+    cluster.is_plain_wait = true;
+    assert_eq!(cluster.unreadable(DAY), NONE);
+}
+
+#[test]
+fn only_a_start_during_the_wait_clears_an_absent_optional_object() {
+    let mut cluster = Cluster::default();
+    cluster.create("db", 0);
+    cluster.rotate("db", 100);
+    for name in ["far/a", "b"] {
+        cluster.start(name, 200, &[("optional", "gone")]);
+    }
+    assert_eq!(cluster.unreadable(300), ["a Absent", "b Absent"]);
+    cluster.start("b", 310, &[("optional", "gone")]);
+    cluster.start("c", 310, &[("optional", "unnamed-so-far")]);
+    assert_eq!(cluster.unreadable(320), ["a Absent"]);
+}
+
+#[test]
+fn a_removed_key_is_doubted_without_the_history() {
+    for name in ["db", "copy"] {
+        let mut cluster = Cluster::default();
+        for name in ["db", "copy"] {
+            cluster.create(name, 0);
+            cluster.rotate(name, 50);
+        }
+        cluster.start("p", 100, &[("envFrom", name)]);
+        cluster.remove_key(name);
+        assert_eq!(cluster.unreadable(DAY), ["p Changed"], "{name}");
+        cluster.update_status("p", 1000);
+        assert_eq!(cluster.unreadable(DAY), ["p Undated { is_brief: false }"], "{name}");
+        cluster.start("later", 2000, &[("envFrom", name)]);
+        assert_eq!(cluster.unreadable(DAY).len(), 1, "the write of another pod dates the removal");
+        cluster.pods.clear();
+        cluster.start("p", DAY + 10, &[("envFrom", name)]);
+        assert_eq!(cluster.unreadable(DAY + 20), NONE, "so does the wait");
+    }
+}
+
+#[test]
+fn the_write_of_another_object_shows_that_a_key_was_removed_during_the_start_up() {
+    for (has_witness, expected) in [(true, &["p Changed"][..]), (false, &[])] {
+        let mut cluster = Cluster::default();
+        cluster.create("copy", 0);
+        cluster.start("p", 100, &[("envFrom", "copy")]);
+        if has_witness {
+            cluster.create("other", 110);
+        }
+        cluster.remove_key("copy");
+        cluster.update_status("p", 130);
+        assert_eq!(cluster.unreadable(DAY), expected);
+        assert_eq!(cluster.holders(DAY, Sighting::Found).len(), 1, "it is read in any case");
+    }
+}
+
+#[test]
+fn a_write_that_changed_no_value_is_no_doubt_where_that_is_proven() {
+    for (has_history, expected) in [(true, &[][..]), (false, &["all Changed"])] {
+        let mut cluster = Cluster { has_history, ..Cluster::default() };
+        cluster.create("db", 0);
+        cluster.rotate("db", 100);
+        cluster.start("all", 200, &[("envFrom", "db")]);
+        cluster.start("one", 200, &[("env", "db")]);
+        cluster.label("db", 300);
+        assert_eq!(cluster.unreadable(400), expected);
+        cluster.has_history = false;
+        assert_eq!(cluster.unreadable(500), expected, "a compaction during the wait changes nothing");
+    }
+}
+
+#[test]
+fn the_hash_of_an_operator_dates_its_values() {
+    let mut cluster = Cluster::default();
+    let secret = cluster.create("synced", 0);
+    let data = serde_json::from_value::<Secret>(secret.clone()).unwrap().data;
+    let annotation = coffer_model::annotations::HASH_ANNOTATION;
+    secret["metadata"]["annotations"] = json!({annotation: coffer_model::hash::data_hash(&data)});
+    secret["metadata"]["managedFields"][0]["fieldsV1"]["f:metadata"] =
+        json!({"f:annotations": {format!("f:{annotation}"): {}}});
+    cluster.start("p", 100, &[("envFrom", "synced")]);
+    cluster.label("synced", 200);
+    assert_eq!(cluster.unreadable(300), NONE);
+    cluster.remove_key("synced");
+    assert_eq!(cluster.unreadable(400), ["p Changed"]);
+}
+
+#[test]
+fn a_cached_predecessor_outlasts_a_rolling_update() {
+    for name in ["db", "copy"] {
+        let mut cluster = Cluster::default();
+        cluster.start("old", 100, &[("file", name)]);
+        cluster.create(name, 200);
+        cluster.start("new", 300, &[("file", name)]);
+        cluster.start("elsewhere", 300, &[("env", "other")])["spec"]["nodeName"] = "m".into();
+        cluster.create("other", 300);
+        assert_eq!(cluster.unreadable(400), ["new Cached(Likely)", "old Changed"]);
+        cluster.pods.remove("old");
+        assert_eq!(cluster.unreadable(500), ["new Cached(Likely)"]);
+        assert_eq!(cluster.holders(500, Sighting::Absent), NONE, "its files show what it has");
+        cluster.pods.remove("new");
+        assert_eq!(cluster.unreadable(600), NONE);
+        cluster.start("new", 700, &[("file", name)]);
+        assert_eq!(cluster.unreadable(800), NONE);
+    }
+}
+
+#[test]
+fn the_secret_and_its_copies_may_have_had_a_predecessor_unless_they_were_updated() {
+    let mut cluster = Cluster { copies: vec![ObjectRef::new("Secret", "far", "copy")], ..Cluster::default() };
+    for name in ["db", "far/copy", "far/other"] {
+        cluster.create(name, 0);
+    }
+    cluster.start("own", 100, &[("env", "db")]);
+    cluster.start("far/copied", 100, &[("env", "copy")]);
+    cluster.start("far/unrelated", 100, &[("env", "other")]);
+    assert_eq!(cluster.unreadable(200), ["copied Cached(Possible)", "own Cached(Possible)"]);
+    cluster.rotate("db", 300);
+    cluster.start("own", 400, &[("env", "db")]);
+    assert_eq!(cluster.unreadable(500), ["copied Cached(Possible)"]);
+}
+
+#[test]
+fn a_deleted_immutable_object_reaches_new_pods() {
+    let mut cluster = Cluster::default();
+    cluster.create("copy", 0)["immutable"] = true.into();
+    cluster.start("p", 100, &[("optional", "copy")]);
+    assert_eq!(cluster.unreadable(200), NONE);
+    cluster.secrets.clear();
+    assert_eq!(cluster.unreadable(300), ["p Absent"]);
+    cluster.start("p", 400, &[("optional", "copy")]);
+    assert_eq!(cluster.unreadable(500), ["p Cached(Likely)"]);
+}
+
+#[test]
+fn a_pod_that_waited_for_its_object_has_no_doubt() {
+    let mut cluster = Cluster::default();
+    let pod = cluster.start("p", 100, &[("env", "late"), ("file", "late")]);
+    pod["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(201).into();
+    cluster.create("late", 200);
+    cluster.update_status("p", 202);
+    assert_eq!(cluster.unreadable(300), NONE);
+}
+
+#[test]
+fn an_init_container_counts_while_the_others_wait() {
+    let mut cluster = Cluster::default();
+    cluster.create("copy", 0);
+    let pod = cluster.start("p", 100, &[("env", "copy")]);
+    pod["spec"]["initContainers"] = pod["spec"]["containers"].take();
+    let ended = json!({"terminated": {"exitCode": 0, "startedAt": time(101)}});
+    pod["status"] = json!({"initContainerStatuses": [{"name": "c", "state": ended}]});
+    cluster.rotate("copy", 200);
+    assert_eq!(cluster.holders(300, Sighting::Absent), ["p Changed"]);
+}
+
+#[test]
+fn a_failure_blocks_a_consumer_that_is_older_than_the_rotation() {
+    let mut cluster = Cluster::default();
+    cluster.create("db", 0);
+    cluster.start("old", 100, &[("env", "db")])["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] =
+        time(300).into();
+    cluster.rotate("db", 200);
+    cluster.start("new", 300, &[("env", "db")]);
+    let all = [Sighting::Unreadable, Sighting::Denied, Sighting::Failed, Sighting::Found];
+    assert_eq!(all.map(|it| cluster.holders(400, it).join(" ")), ["", "old", "old", "new old"]);
+    cluster.is_plain_wait = true;
+    assert_eq!(all.map(|it| cluster.holders(400, it).join(" ")), ["", "", "old", "new old"]);
+}
+
+#[test]
+fn each_file_of_a_container_is_read_once() {
+    let mut cluster = Cluster::default();
+    cluster.create("db", 0);
+    cluster.start("p", 100, &[("env", "db"), ("file", "db"), ("envFrom", "deleted"), ("optional", "absent")]);
+    cluster.rotate("db", 200);
+    let paths = cluster.attempt(300, |all| json!(Vec::from_iter(all.iter().map(Candidate::paths))));
+    assert_eq!(paths, json!([["/proc/1/cmdline", "/proc/1/environ", "/proc/self/environ"]]));
+}

@@ -23,7 +23,10 @@ use crate::{
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
 const ACKNOWLEDGE: &str = "if it does not need the old value, add";
 /// A finished rotation and a wrong file look the same, so this does not affect the verdict.
-const UNFOUND: &str = "the given old value was found nowhere, not even in the Secret's history";
+const UNFOUND: &str = "the given old value was found nowhere";
+const UNFOUND_IN_HISTORY: &str = "the Secret's history has other earlier values, so the file may be wrong";
+const UNFOUND_LATER: &str =
+    "that is normal once the Secret's history has ended, so confirm the file by logging in with it";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
 pub(crate) const AT_REST: &str = "encryption at rest";
 
@@ -97,7 +100,10 @@ impl Judge<'_> {
         self.copies(facts, found.of(Part::Elsewhere));
         self.unchecked(facts, found.of(Part::Elsewhere));
         if facts.has_unfound_value {
-            found.add(Warning, UNFOUND.to_owned());
+            let Subject { secret, earlier, .. } = self.subject;
+            let has_changed = secret.as_ref().is_some_and(|now| earlier.iter().any(|it| it.data != now.data));
+            let meaning = if has_changed { UNFOUND_IN_HISTORY } else { UNFOUND_LATER };
+            found.add(Warning, format!("{UNFOUND}: {meaning}"));
         }
         let Findings { all: findings, mut not_checked, .. } = found;
         not_checked.extend(facts.not_checked.iter().cloned().chain(unsearched(&facts.searched)));
@@ -543,7 +549,7 @@ fn summarize_all<'a>(
 
 /// Keeps a wrong file from looking like a clean `result`.
 fn qualified<'a>(result: String, findings: impl IntoIterator<Item = &'a Finding>) -> String {
-    match findings.into_iter().any(|it| it.message == UNFOUND) {
+    match findings.into_iter().any(|it| it.message.starts_with(UNFOUND)) {
         true => format!("{result}, but {UNFOUND}. {CHECK_FILE}"),
         false => result,
     }

@@ -654,6 +654,7 @@ fn with_a_file_that_hides_the_value(hub: &Namespace<'_>) {
         let report = hub.expect(&format!("trace {names} --wait {flags}"), 0, &[]);
         let last = report.lines().last().expect("a line");
         assert_eq!(last.contains("the given old value was found nowhere"), !is_found, "{text}: {report}");
+        assert_eq!(report.contains("history has other earlier values"), !is_found, "{text}: {report}");
     }
 }
 

@@ -250,9 +250,8 @@ fn a_cached_predecessor_outlasts_a_rolling_update() {
         let mut cluster = Cluster::default();
         cluster.start("old", 100, &[("file", name)]);
         cluster.create(name, 200);
+        cluster.start("unrelated", 250, &[]);
         cluster.start("new", 300, &[("file", name)]);
-        cluster.start("elsewhere", 300, &[("env", "other")])["spec"]["nodeName"] = "m".into();
-        cluster.create("other", 300);
         assert_eq!(cluster.unreadable(400), ["new Cached(Likely)", "old Changed"]);
         cluster.pods.remove("old");
         assert_eq!(cluster.unreadable(500), ["new Cached(Likely)"]);

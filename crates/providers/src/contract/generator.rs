@@ -1,6 +1,7 @@
 //! Generators create values instead of reading them.
 
 use async_trait::async_trait;
+use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
@@ -19,7 +20,22 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     /// Creates new values.
     async fn create(spec: Self::Spec, context: &ProviderContext) -> Result<Generated>;
 
-    /// Releases what [`Generated::state`] describes. It may be called more than once.
+    /// Creates new values, and states how long they are valid. A backend whose credentials expire overrides this.
+    async fn grant(spec: Self::Spec, context: &ProviderContext) -> Result<Issued> {
+        Self::create(spec, context).await.map(Issued::from)
+    }
+
+    /// See [`Generator::renew`].
+    async fn extend(
+        _spec: Self::Spec,
+        _lease: &Json,
+        known: Lifetime,
+        _context: &ProviderContext,
+    ) -> Result<Option<Lifetime>> {
+        Ok(Some(Lifetime::until(known.expires)))
+    }
+
+    /// Releases what [`Generated::state`] or [`Issued::lease`] describes. It may be called more than once.
     async fn release(_spec: Self::Spec, _state: &Json, _context: &ProviderContext) -> Result<()> {
         Ok(())
     }
@@ -40,6 +56,65 @@ impl From<SecretMap> for Generated {
     }
 }
 
+/// New values with their lifetime.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Issued {
+    /// The values.
+    pub generated: Generated,
+    /// `None` if they do not expire, or the service does not say when.
+    pub lifetime: Option<Lifetime>,
+    /// Whether the spec sets the expiry, so that a successor would have the same.
+    pub has_fixed_expiry: bool,
+    /// What a renewal or a cleanup needs. Unlike a state, it is used only on request. It must not contain secrets.
+    pub lease: Option<Json>,
+}
+
+impl From<Generated> for Issued {
+    fn from(generated: Generated) -> Self {
+        Self { generated, ..Self::default() }
+    }
+}
+
+impl Issued {
+    /// Values that expire at `end`.
+    pub(crate) fn until(generated: Generated, end: Option<Timestamp>) -> Self {
+        Self { generated, lifetime: end.map(Lifetime::until), ..Self::default() }
+    }
+
+    /// Values whose `key` has their expiry, in Unix time or RFC 3339.
+    pub(crate) fn dated_by(generated: Generated, key: &str) -> Self {
+        let text = generated.data.get(key).and_then(|value| str::from_utf8(value.expose()).ok());
+        let end = text.and_then(|text| {
+            let seconds = text.split('.').next()?.parse().ok();
+            seconds.map_or_else(|| text.parse().ok(), |seconds| Timestamp::from_second(seconds).ok())
+        });
+        Self::until(generated, end)
+    }
+}
+
+/// How long a credential is valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lifetime {
+    /// The end, unless it is renewed.
+    pub expires: Timestamp,
+    /// The latest end that renewals can reach, if that is known.
+    pub limit: Option<Timestamp>,
+}
+
+impl Lifetime {
+    /// A `limit` before `expires` is raised to it.
+    pub fn new(expires: Timestamp, limit: Option<Timestamp>) -> Self {
+        Self { expires, limit: limit.map(|limit| limit.max(expires)) }
+    }
+
+    /// One that no renewal extends.
+    pub fn until(end: Timestamp) -> Self {
+        Self::new(end, Some(end))
+    }
+}
+
 /// A kind of generator, as the operator sees it.
 #[async_trait]
 pub trait Generator: Send + Sync {
@@ -48,6 +123,22 @@ pub trait Generator: Send + Sync {
 
     /// Creates new values from the resource's `spec`, which may be null.
     async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated>;
+
+    /// Like [`Self::generate`], with the lifetime of the values.
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued> {
+        self.generate(spec, context).await.map(Issued::from)
+    }
+
+    /// Extends an [`Issued::lease`] whose lifetime was last `known`. `None` if the service no longer has it.
+    async fn renew(
+        &self,
+        _spec: &Json,
+        _lease: &Json,
+        known: Lifetime,
+        _context: &ProviderContext,
+    ) -> Result<Option<Lifetime>> {
+        Ok(Some(Lifetime::until(known.expires)))
+    }
 
     /// Releases what an earlier run left behind.
     async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()>;
@@ -61,6 +152,20 @@ impl<B: GeneratorBackend> Generator for B {
 
     async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated> {
         B::create(parse_spec(spec)?, context).await
+    }
+
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued> {
+        B::grant(parse_spec(spec)?, context).await
+    }
+
+    async fn renew(
+        &self,
+        spec: &Json,
+        lease: &Json,
+        known: Lifetime,
+        context: &ProviderContext,
+    ) -> Result<Option<Lifetime>> {
+        B::extend(parse_spec(spec)?, lease, known, context).await
     }
 
     async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {

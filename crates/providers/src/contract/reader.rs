@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 
 use super::ProviderError;
 
@@ -91,6 +92,11 @@ impl Document {
 pub trait SecretsClient: Send + Sync {
     /// One remote read. What is made of it ([`SecretsClient::value`], [`SecretsClient::map`]) costs no other.
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError>;
+
+    /// Like [`SecretsClient::fetch`], with the time at which the values expire if the read has issued them.
+    async fn fetch_leased(&self, remote: &RemoteKey) -> Result<(Document, Option<Timestamp>), ProviderError> {
+        Ok((self.fetch(remote).await?, None))
+    }
 
     /// One value of what was read.
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError>;

@@ -1,13 +1,17 @@
 //! Registry credentials for Azure Container Registry.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::jwt;
 use crate::client::{HttpClient, Options, Request};
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
 use crate::credentials::azure::{
     Application, CLIENT_ANNOTATION, Proof, TENANT_ANNOTATION, managed_identity_token,
 };
@@ -88,6 +92,13 @@ struct WorkloadIdentity {
 impl GeneratorBackend for AcrAccessToken {
     const KIND: &'static str = "ACRAccessToken";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        let generated = Self::create(spec, context).await?;
+        let expiry = generated.data.get("password").and_then(|token| jwt::expiry(text(token).ok()?));
+        let end = expiry.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        Ok(Issued::until(generated, end.and_then(|end| Timestamp::UNIX_EPOCH.checked_add(end).ok())))
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let host = https_host(&format!("https://{}", spec.registry))

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::client::Method;
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
 use crate::https::segment;
 use crate::stores::beyondtrust_workload::{self, Client};
 use crate::stores::cloud::malformed;
@@ -42,6 +42,10 @@ struct Retry {
 impl GeneratorBackend for BeyondTrustDynamicSecret {
     const KIND: &'static str = "BeyondtrustWorkloadCredentialsDynamicSecret";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiration"))
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let path = spec.provider.folder_path.as_str();

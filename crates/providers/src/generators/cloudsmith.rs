@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::federation;
 use crate::client::{Options, Request};
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result};
 use crate::https::segment;
 use crate::references::ServiceAccountSelector;
 
@@ -33,6 +33,10 @@ pub struct Spec {
 impl GeneratorBackend for CloudsmithAccessToken {
     const KIND: &'static str = "CloudsmithAccessToken";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiry"))
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let base = if spec.api_url.is_empty() { "https://api.cloudsmith.io" } else { &spec.api_url };

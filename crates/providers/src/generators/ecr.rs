@@ -5,7 +5,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap};
+use crate::contract::{
+    Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap,
+};
 use crate::credentials::aws::{Api, Auth, Service, Session};
 use crate::stores::cloud::{binary, list, malformed, string};
 
@@ -32,6 +34,10 @@ pub struct Spec {
 impl GeneratorBackend for EcrAuthorizationToken {
     const KIND: &'static str = "ECRAuthorizationToken";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        Ok(Issued::dated_by(Self::create(spec, context).await?, "expires_at"))
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let session = Session::for_generator(context, spec.auth, spec.region, spec.role).await?;

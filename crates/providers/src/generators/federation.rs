@@ -1,9 +1,10 @@
 //! Exchanging a ServiceAccount token for the login of a registry.
 
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
+use super::jwt;
 use crate::client::Response;
 use crate::contract::{ProviderContext, Result, SecretMap};
 use crate::references::ServiceAccountSelector;
@@ -24,12 +25,8 @@ pub(super) async fn identity(
 pub(super) fn login(user: &str, response: &Response) -> Result<SecretMap> {
     let body: Json = response.json()?;
     let token = body["token"].as_str().unwrap_or_default();
-    let expiry = expiry(token).ok_or_else(|| response.malformed().context("no token with an exp claim"))?;
+    let expiry =
+        jwt::expiry(token).ok_or_else(|| response.malformed().context("no token with an exp claim"))?;
     let auth = BASE64_STANDARD.encode(SecretBytes::from(format!("{user}:{token}")));
     Ok(SecretMap::from([("auth".to_owned(), auth.into()), ("expiry".to_owned(), expiry.to_string().into())]))
-}
-
-fn expiry(token: &str) -> Option<f64> {
-    let [_, claims, _] = token.split('.').collect::<Vec<_>>()[..] else { return None };
-    serde_json::from_slice::<Json>(&BASE64_URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?["exp"].as_f64()
 }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::client::{Method, Options, Request, Response};
 use crate::contract::{
-    Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap, config, parse,
+    Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap, config, parse,
 };
 use crate::https::segment;
 use crate::references::SecretKeySelector;
@@ -100,6 +100,11 @@ struct Created {
 impl GeneratorBackend for GitlabDeployToken {
     const KIND: &'static str = "GitlabDeployToken";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        let end = spec.expires_at.as_ref().and_then(|time| time.parse().ok());
+        Ok(Issued { has_fixed_expiry: true, ..Issued::until(Self::create(spec, context).await?, end) })
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let mut body = json!({"name": spec.name, "scopes": spec.scopes});

@@ -1,6 +1,7 @@
 //! Tokens of a Grafana service account.
 
 use async_trait::async_trait;
+use coffer_types::time::SignedDuration;
 use coffer_types::{SecretBytes, random};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
 use crate::contract::{
-    Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap, config, parse,
+    Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap, config, parse,
 };
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::support::basic_auth;
@@ -77,11 +78,11 @@ impl From<LocalSecret> for SecretKeySelector {
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct State {
-    service_account: Issued,
+    service_account: AccountToken,
 }
 
 #[derive(Deserialize, Serialize)]
-struct Issued {
+struct AccountToken {
     id: u64,
     login: String,
     #[serde(rename = "tokenID")]
@@ -119,6 +120,13 @@ impl GeneratorBackend for Grafana {
     const KIND: &'static str = "Grafana";
     type Spec = Spec;
 
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        let lifetime = spec.service_account.seconds_to_live.filter(|seconds| 0 < *seconds);
+        let end =
+            lifetime.and_then(|it| context.clock().now().checked_add(SignedDuration::from_secs(it)).ok());
+        Ok(Issued::until(Self::create(spec, context).await?, end))
+    }
+
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let api = Api::new(&spec.url, spec.auth, context).await?;
         let AccountSpec { name, role, seconds_to_live } = spec.service_account;
@@ -140,12 +148,15 @@ impl GeneratorBackend for Grafana {
         };
         let data =
             SecretMap::from([("login".to_owned(), login.clone().into()), ("token".to_owned(), key.into())]);
-        Ok(Generated { data, state: Some(json!(State { service_account: Issued { id, login, token } })) })
+        Ok(Generated {
+            data,
+            state: Some(json!(State { service_account: AccountToken { id, login, token } })),
+        })
     }
 
     async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
         let state: Option<State> = parse(state, "error parsing generator state")?;
-        let Some(State { service_account: Issued { id, token, .. } }) = state else { return Ok(()) };
+        let Some(State { service_account: AccountToken { id, token, .. } }) = state else { return Ok(()) };
         Api::new(&spec.url, spec.auth, context).await?.delete_token(id, token).await
     }
 }

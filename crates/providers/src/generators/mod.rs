@@ -20,6 +20,8 @@ pub mod github_token;
 pub mod gitlab_deploy_token;
 #[cfg(feature = "grafana")]
 pub mod grafana;
+#[cfg(any(feature = "acr", feature = "cloudsmith", feature = "quay"))]
+mod jwt;
 #[cfg(feature = "mfa")]
 pub mod mfa;
 #[cfg(feature = "password")]

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::federation;
 use crate::client::{Options, Request};
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, config};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, config};
 use crate::references::ServiceAccountSelector;
 use crate::stores::support::basic_auth;
 
@@ -30,6 +30,10 @@ pub struct Spec {
 impl GeneratorBackend for QuayAccessToken {
     const KIND: &'static str = "QuayAccessToken";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiry"))
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let url = if spec.url.is_empty() { "quay.io" } else { &spec.url };

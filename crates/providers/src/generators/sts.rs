@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
 use crate::credentials::aws::{Auth, Session};
 
 /// The `STSSessionToken` generator.
@@ -42,6 +42,10 @@ struct Parameters {
 impl GeneratorBackend for StsSessionToken {
     const KIND: &'static str = "STSSessionToken";
     type Spec = Spec;
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiration"))
+    }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         if spec.auth.jwt.is_some() {

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::client::Method;
 use crate::contract::{
-    Generated, GeneratorBackend, ProviderContext, Result, RetrySettings, SecretMap, config,
+    Generated, GeneratorBackend, Issued, Lifetime, ProviderContext, Result, RetrySettings, SecretMap, config,
+    parse,
 };
 use crate::json::{self, Numbers};
+use crate::stores::vault::lease::{self, Lease};
 use crate::stores::vault::{self, Api, Leases, kv};
 
 /// The generator.
@@ -76,16 +79,19 @@ impl GeneratorBackend for VaultDynamicSecret {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        Ok(Self::grant(spec, context).await?.generated)
+    }
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
         let Retry { max_retries, retry_interval } = &spec.retry_settings;
         let context = context.with_retry_settings(RetrySettings {
             max_retries: max_retries.map(|count| count.try_into().unwrap_or(0)),
             interval: retry_interval.as_deref().map(crate::duration::parse).transpose().map_err(config)?,
         });
-        let api = Api::connect(vault::METRIC_LABEL, spec.provider.clone(), Leases::Possible, &context).await;
-        let api = api.map_err(|error| error.context("unable to setup Vault client"))?;
+        let (api, start) = (connect(&spec, Leases::Possible, &context).await?, context.clock().now());
         let result = match call(&api, &spec).await {
-            Ok(Some(body)) if !body.is_empty() => values(&body, spec.result_type),
-            Ok(_) if spec.allow_empty_response => Ok(SecretMap::new()),
+            Ok(Some(body)) if !body.is_empty() => issued(&api, &body, spec.result_type, start).await,
+            Ok(_) if spec.allow_empty_response => Ok(Issued::default()),
             Ok(_) => Err(config("unable to get dynamic secret: empty response from Vault")),
             Err(error) => Err(error),
         };
@@ -93,8 +99,58 @@ impl GeneratorBackend for VaultDynamicSecret {
         if result.is_err() {
             api.close().await;
         }
-        result.map(Generated::from)
+        result
     }
+
+    async fn extend(
+        spec: Spec,
+        lease: &Json,
+        known: Lifetime,
+        context: &ProviderContext,
+    ) -> Result<Option<Lifetime>> {
+        let lease = recorded(&spec, lease)?;
+        let api = connect(&spec, Leases::Impossible, context).await?;
+        let result = lease.renew(&api, known).await;
+        api.close().await;
+        result.map_err(|error| error.context("unable to renew the lease"))
+    }
+
+    async fn release(spec: Spec, lease: &Json, context: &ProviderContext) -> Result<()> {
+        // ESO records a GeneratorState without a lease.
+        if lease["leaseId"].is_null() {
+            return Ok(());
+        }
+        let lease = recorded(&spec, lease)?;
+        let api = connect(&spec, Leases::Impossible, context).await?;
+        let result = lease.revoke(&api).await;
+        api.close().await;
+        result.map_err(|error| error.context("unable to revoke the lease"))
+    }
+}
+
+async fn connect(spec: &Spec, leases: Leases, context: &ProviderContext) -> Result<Api> {
+    let api = Api::connect(vault::METRIC_LABEL, spec.provider.clone(), leases, context).await;
+    api.map_err(|error| error.context("unable to setup Vault client"))
+}
+
+fn recorded(spec: &Spec, lease: &Json) -> Result<Lease> {
+    let lease: Lease = parse(lease, "unable to parse the lease")?;
+    match lease.server == spec.provider.server {
+        true => Ok(lease),
+        false => Err(config("the lease is from another server than the generator's")),
+    }
+}
+
+async fn issued(api: &Api, body: &SecretBytes, result_type: ResultType, start: Timestamp) -> Result<Issued> {
+    let generated = values(body, result_type)?.into();
+    let (end, lease) = lease::examine(api, body, start).await;
+    let limit = end.filter(|_| !lease.as_ref().is_some_and(Lease::is_renewable));
+    Ok(Issued {
+        generated,
+        lifetime: end.map(|end| Lifetime::new(end, limit)),
+        has_fixed_expiry: false,
+        lease: lease.map(|lease| json!(lease)),
+    })
 }
 
 async fn call(api: &Api, spec: &Spec) -> Result<Option<SecretBytes>> {

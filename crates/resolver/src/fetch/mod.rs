@@ -12,6 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_model::secret::SecretMap;
 use coffer_providers::contract::ProviderError;
+use coffer_types::time::Timestamp;
 
 pub use self::entry::{EntryPath, FetchError};
 pub use self::read_stores::{PREFIX as STORES_PREFIX, ReadStores};
@@ -34,6 +35,8 @@ pub struct Fetched {
     pub stores: ReadStores,
     /// The version of each remote key.
     pub versions: SourceVersions,
+    /// The end of the first lease that a store has issued.
+    pub expires: Option<Timestamp>,
 }
 
 /// Runs the generators of one refresh. What they issue has to be recorded, which only the caller can do.
@@ -88,8 +91,9 @@ impl Resolver {
         for mut map in maps.into_iter().chain([values]) {
             data.append(&mut map);
         }
+        let expires = reader.expires();
         let (unmatched, stores, versions) = reader.finish();
-        Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions })
+        Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions, expires })
     }
 }
 

@@ -9,6 +9,7 @@ use coffer_providers::contract::{Document, ProviderError, RemoteRef, SecretMap, 
 use coffer_providers::strategies;
 use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 
 use super::entry::EntryPath;
@@ -31,6 +32,7 @@ pub(super) struct Reader<'a> {
     versions: Mutex<SourceVersions>,
     unmatched: Mutex<Unmatched>,
     stores: Mutex<ReadStores>,
+    expires: Mutex<Option<Timestamp>>,
 }
 
 impl<'a> Reader<'a> {
@@ -40,8 +42,23 @@ impl<'a> Reader<'a> {
         spec: &'a Spec,
         max_age: Duration,
     ) -> Self {
-        let (versions, unmatched, stores) = Default::default();
-        Self { resolver, owner, spec, max_age, budget: Budget::current(), versions, unmatched, stores }
+        let (versions, unmatched, stores, expires) = Default::default();
+        Self {
+            resolver,
+            owner,
+            spec,
+            max_age,
+            budget: Budget::current(),
+            versions,
+            unmatched,
+            stores,
+            expires,
+        }
+    }
+
+    /// The end of the first lease that was read.
+    pub(super) fn expires(&self) -> Option<Timestamp> {
+        *self.expires.lock()
     }
 
     pub(super) fn finish(self) -> (Unmatched, ReadStores, SourceVersions) {
@@ -143,10 +160,14 @@ impl<'a> Reader<'a> {
 
     async fn document(&self, connection: &Connection, remote: &RemoteRef) -> Result<Document, ProviderError> {
         let (client, key) = (connection.client.clone(), remote.remote.clone());
-        let read = || async move { client.fetch(&key).await.map(ReadResult::Document) };
+        let read = || async move {
+            client.fetch_leased(&key).await.map(|(document, expires)| ReadResult::Document(document, expires))
+        };
         let what = ReadKey::Key(remote.remote.clone());
         match self.resolver.reads.get(connection.number, what, self.max_age, read).await? {
-            ReadResult::Document(document) => {
+            ReadResult::Document(document, expires) => {
+                let first = &mut *self.expires.lock();
+                *first = expires.into_iter().chain(*first).min();
                 self.versions.lock().add(connection.number, &remote.remote, &document.version);
                 Ok(document)
             }

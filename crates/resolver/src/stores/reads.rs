@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use coffer_providers::contract::{Document, Find, ProviderError, RemoteKey, SecretMap};
 use coffer_runtime::queue::core::backoff;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -43,7 +43,8 @@ pub(crate) enum ReadKey {
 /// What a store returned.
 #[derive(Clone)]
 pub(crate) enum ReadResult {
-    Document(Document),
+    /// With the time at which its values expire.
+    Document(Document, Option<Timestamp>),
     Map(Arc<SecretMap>),
 }
 
@@ -79,7 +80,7 @@ impl Last {
     /// The size of a value that counts towards [`LARGE_TOTAL`], or zero.
     fn large_size(&self) -> usize {
         let size = match &self.result {
-            Ok(ReadResult::Document(document)) => document.content.len(),
+            Ok(ReadResult::Document(document, _)) => document.content.len(),
             Ok(ReadResult::Map(map)) => coffer_providers::budget::size(map),
             Err(_) => 0,
         };
@@ -240,7 +241,7 @@ mod tests {
             let read = || async move {
                 calls.fetch_add(1, Ordering::SeqCst);
                 tokio::task::yield_now().await;
-                let document = ReadResult::Document(Document::new(SecretBytes::from("x".to_owned())));
+                let document = ReadResult::Document(Document::new(SecretBytes::from("x".to_owned())), None);
                 if found { Ok(document) } else { Err(ProviderError::NotFound) }
             };
             self.reads.get(client, what, Duration::from_millis(max_age), read).await.is_ok()
@@ -313,7 +314,10 @@ mod tests {
             held.push(Arc::downgrade(&document.content));
             let what = ReadKey::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
             assert!(
-                reads.get(1, what, WINDOW, || async { Ok(ReadResult::Document(document)) }).await.is_ok()
+                reads
+                    .get(1, what, WINDOW, || async { Ok(ReadResult::Document(document, None)) })
+                    .await
+                    .is_ok()
             );
         }
         assert_eq!(held.iter().filter(|value| 0 < value.strong_count()).count(), 16 + 2);

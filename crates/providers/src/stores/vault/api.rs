@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 
 use super::auth::{Login, Plan};
 use super::token::{Grant, Leases, Revocable, Source, Token, Tokens};
-use super::{Spec, paths};
+use super::{Spec, lease, paths};
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, Validation, config};
 
@@ -18,6 +18,16 @@ const LOOKUP_SELF: &str = "auth/token/lookup-self";
 /// After a new token was denied too, a 403 causes no login for this long. A token without the
 /// `default` policy cannot look itself up, so it always appears to be invalid.
 const LOGIN_PAUSE: Duration = Duration::from_secs(60);
+
+/// What the server says about a lease that it no longer has.
+const GONE: [&str; 3] = ["lease not found", "lease expired", "invalid lease"];
+
+/// The Vault namespace of a request.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    Secrets,
+    Login,
+}
 
 /// One server and one identity.
 pub(crate) struct Api {
@@ -54,6 +64,21 @@ struct Dependents {
     lease_id: Option<String>,
     auth: Option<IgnoredAny>,
     wrap_info: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct LookupResponse {
+    data: Lookup,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Lookup {
+    accessor: String,
+    ttl: u64,
+    renewable: bool,
+    period: u64,
+    explicit_max_ttl: u64,
 }
 
 #[derive(Deserialize)]
@@ -127,6 +152,56 @@ impl Api {
     /// Returns the response body, which is empty for status 204.
     pub(crate) async fn write(&self, call: &'static str, request: Request) -> Result<SecretBytes> {
         body(self.authorized(call, request, self.leases).await?)
+    }
+
+    pub(super) fn server(&self) -> &str {
+        &self.spec.server
+    }
+
+    /// A request about a lease or token that another login created. `None` if the server no longer has that lease.
+    pub(super) async fn manage(
+        &self,
+        call: &'static str,
+        scope: Scope,
+        path: &str,
+        content: &serde_json::Value,
+    ) -> Result<Option<SecretBytes>> {
+        let request = match scope {
+            Scope::Secrets => self.request(Method::PUT, path)?,
+            Scope::Login => self.auth_request(Method::PUT, path)?,
+        };
+        let response = self.authorized(call, request.json(content).idempotent(true), Leases::Foreign).await?;
+        let errors = response.json::<Envelope>().unwrap_or_default().errors.unwrap_or_default();
+        if response.status == 400 && matches!(errors.as_slice(), [error] if GONE.contains(&error.as_str())) {
+            return Ok(None);
+        }
+        body(response).map(Some)
+    }
+
+    /// The token of the latest request. `None` if it does not expire, or nothing tells when.
+    pub(super) async fn describe_login(&self) -> Option<lease::Login> {
+        let (clock, token) = (self.context.clock(), self.tokens.lock().await.latest());
+        let (now, token) = (clock.now(), token.as_deref());
+        let stated = token.and_then(|token| token.ends).map(|ends| ends.saturating_sub(clock.monotonic()));
+        // A lookup would spend one of its uses, and the last one ends its leases.
+        let lookup = match token.is_some_and(|token| token.is_limited) {
+            true => None,
+            false => self.look_up(token).await.ok(),
+        };
+        let lookup = lookup.or(stated.map(|left| Lookup { ttl: left.as_secs(), ..Lookup::default() }))?;
+        (0 < lookup.ttl).then(|| lease::Login {
+            renews: lookup.renewable && token.is_some_and(|token| token.source == Source::Login),
+            periodic: 0 < lookup.period && lookup.explicit_max_ttl == 0,
+            seconds: lookup.ttl,
+            expires: lease::after(now, lookup.ttl).as_second(),
+            accessor: lookup.accessor,
+        })
+    }
+
+    async fn look_up(&self, token: Option<&Token>) -> Result<Lookup> {
+        let request = self.auth_request(Method::GET, LOOKUP_SELF)?;
+        let response = self.send("LookupSelf", request, token.map(|token| &token.secret)).await?;
+        Ok(response.success()?.json::<LookupResponse>()?.data)
     }
 
     /// Checks that the server accepts the credentials.

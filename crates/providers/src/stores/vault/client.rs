@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 use serde_json::json;
 
 use super::paths::Mount;
-use super::{Api, kv};
+use super::{Api, kv, lease};
 use crate::client::Method;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
@@ -39,6 +40,16 @@ impl SecretsClient for Client {
         }
         let metadata = self.metadata(&remote.key).await?;
         Ok(Document::new(kv::canonical(&json!(metadata).to_string())?.into()))
+    }
+
+    async fn fetch_leased(&self, remote: &RemoteKey) -> Result<(Document, Option<Timestamp>)> {
+        if self.mount.versioned || remote.metadata {
+            return Ok((self.fetch(remote).await?, None));
+        }
+        let start = self.api.context().clock().now();
+        let body = self.read(&self.mount.data(&remote.key)?, &remote.version).await?;
+        let body = body.ok_or(ProviderError::NotFound)?;
+        Ok((kv::data_document(&body, false)?, Box::pin(lease::examine(&self.api, &body, start)).await.0))
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {

@@ -5,6 +5,7 @@ mod auth;
 mod client;
 mod history;
 pub(crate) mod kv;
+pub(crate) mod lease;
 mod paths;
 mod push;
 pub(crate) mod spec;

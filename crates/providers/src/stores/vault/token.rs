@@ -20,6 +20,8 @@ const LEASING_FRACTION: u32 = 10;
 pub(crate) enum Leases {
     Possible,
     Impossible,
+    /// The response describes a lease of another token.
+    Foreign,
 }
 
 impl Leases {
@@ -35,6 +37,8 @@ pub(super) struct Token {
     pub(super) source: Source,
     /// Whether `token_num_uses` applies.
     pub(super) is_limited: bool,
+    /// The monotonic time at which it expires, if its login has said so.
+    pub(super) ends: Option<Duration>,
     /// The requests that created a lease, or may have.
     leases: AtomicUsize,
 }
@@ -113,9 +117,10 @@ impl Tokens {
         self.retire();
         let usable = lifetime.map_or(Duration::MAX, |lifetime| match leases {
             Leases::Possible => lifetime / LEASING_FRACTION,
-            Leases::Impossible => lifetime - EXPIRY_MARGIN.min(lifetime / 2),
+            Leases::Impossible | Leases::Foreign => lifetime - EXPIRY_MARGIN.min(lifetime / 2),
         });
-        let token = Token { secret, source, is_limited: uses.is_some(), leases: AtomicUsize::new(0) };
+        let ends = lifetime.map(|lifetime| now.saturating_add(lifetime));
+        let token = Token { secret, source, is_limited: uses.is_some(), ends, leases: AtomicUsize::new(0) };
         self.current = Some(Current { token: Arc::new(token), until: now.saturating_add(usable), uses });
     }
 
@@ -130,6 +135,11 @@ impl Tokens {
             }
         }
         Some(current.token.clone())
+    }
+
+    /// The token of the latest request.
+    pub(super) fn latest(&self) -> Option<Arc<Token>> {
+        self.current.as_ref().map(|current| current.token.clone())
     }
 
     /// Whether `token` is still the current one.

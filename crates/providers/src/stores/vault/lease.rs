@@ -1,0 +1,200 @@
+//! Leases: when they end, and their renewal and revocation by a later login.
+//!
+//! A lease also ends with the login that created it. That login is renewed through its accessor, so that its token
+//! never has to be stored.
+
+use std::time::Duration;
+
+use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::api::{Api, Scope};
+use super::kv;
+use crate::contract::{Lifetime, Result};
+
+/// An increment that any maximum lifetime shortens, so that the response shows that maximum.
+const FOREVER: u64 = 10 * 365 * 86_400;
+
+/// What is stored about a lease. It has no secret.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Lease {
+    /// Another server would report the revocation of this lease as a success.
+    pub(crate) server: String,
+    lease_id: String,
+    seconds: u64,
+    renewable: bool,
+    /// `None` if it does not expire.
+    login: Option<Login>,
+}
+
+/// The token that owns a lease.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Login {
+    pub(super) accessor: String,
+    /// Its lifetime when the lease was created.
+    pub(super) seconds: u64,
+    /// Its end at that time, in Unix time.
+    pub(super) expires: i64,
+    /// Whether it is renewable, and nobody else has it.
+    pub(super) renews: bool,
+    /// Whether renewals can extend it without end.
+    pub(super) periodic: bool,
+}
+
+/// The fields of a response that state a lifetime.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Grant {
+    lease_id: String,
+    lease_duration: u64,
+    renewable: bool,
+    auth: Option<Child>,
+    data: Option<Content>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Child {
+    lease_duration: u64,
+    orphan: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Content {
+    certificate: Option<serde::de::IgnoredAny>,
+    serial_number: Option<serde::de::IgnoredAny>,
+    expiration: Json,
+}
+
+/// The end of the lease, child token or certificate in the response to a request that began at `start`.
+pub(crate) async fn examine(
+    api: &Api,
+    body: &SecretBytes,
+    start: Timestamp,
+) -> (Option<Timestamp>, Option<Lease>) {
+    let grant: Grant = serde_json::from_slice(body.expose()).unwrap_or_default();
+    // KV v1 has a duration without a lease, as a hint for caches.
+    let lease = Some(grant.lease_duration).filter(|seconds| 0 < *seconds && !grant.lease_id.is_empty());
+    let child = grant.auth.filter(|child| 0 < child.lease_duration);
+    let has_parent = lease.is_some() || child.as_ref().is_some_and(|child| !child.orphan);
+    let login = if has_parent { api.describe_login().await } else { None };
+    // A KV secret can have fields of these names too, but only PKI has no duration.
+    let is_issued = lease.is_some() || grant.lease_duration == 0;
+    let certificate =
+        grant.data.filter(|it| is_issued && it.certificate.is_some() && it.serial_number.is_some());
+    let ends = [
+        lease.map(|seconds| after(start, seconds)),
+        child.map(|child| after(start, child.lease_duration)),
+        login.as_ref().map(Login::end),
+        certificate.and_then(|it| Timestamp::from_second(it.expiration.as_i64()?).ok()),
+    ];
+    let lease = lease.map(|seconds| Lease {
+        server: api.server().to_owned(),
+        lease_id: grant.lease_id,
+        seconds,
+        renewable: grant.renewable,
+        login,
+    });
+    (ends.into_iter().flatten().min(), lease)
+}
+
+impl Lease {
+    pub(crate) fn is_renewable(&self) -> bool {
+        self.renewable
+    }
+
+    /// Extends it by its first duration. `None` if the server no longer has it.
+    pub(crate) async fn renew(&self, api: &Api, known: Lifetime) -> Result<Option<Lifetime>> {
+        if !self.renewable {
+            return Ok(self.exists(api).await?.then(|| Lifetime::until(known.expires)));
+        }
+        let limit = known.limit.filter(|limit| known.expires < *limit);
+        let limit = match limit {
+            Some(limit) => Some(limit),
+            None => self.extend(api, FOREVER).await?,
+        };
+        let wanted = after(api.context().clock().now(), self.seconds.saturating_sub(1));
+        let (Some(limit), Some(end)) = (limit, self.extend(api, self.seconds).await?) else {
+            return Ok(None);
+        };
+        let limit = if end < wanted { end } else { limit };
+        let login = match &self.login {
+            Some(login) => login.renew(api, self.seconds, known).await,
+            None => Lifetime::new(end, None),
+        };
+        Ok(Some(Lifetime::new(end.min(login.expires), Some(login.limit.map_or(limit, |it| it.min(limit))))))
+    }
+
+    /// Revokes it, and waits until its engine has removed the credential.
+    pub(crate) async fn revoke(&self, api: &Api) -> Result<()> {
+        // With the ID in the path, a policy can allow this for one role's leases.
+        let path = format!("sys/leases/revoke/{}", self.lease_id);
+        match api.manage("RevokeLease", Scope::Secrets, &path, &json!({"sync": true})).await {
+            Err(error) if self.exists(api).await.unwrap_or(true) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn exists(&self, api: &Api) -> Result<bool> {
+        let body = json!({"lease_id": self.lease_id});
+        Ok(api.manage("LookupLease", Scope::Secrets, "sys/leases/lookup", &body).await?.is_some())
+    }
+
+    async fn extend(&self, api: &Api, seconds: u64) -> Result<Option<Timestamp>> {
+        let (start, body) =
+            (api.context().clock().now(), json!({"lease_id": self.lease_id, "increment": seconds}));
+        let response = api.manage("RenewLease", Scope::Secrets, "sys/leases/renew", &body).await?;
+        response.map(|body| Ok(after(start, parse(&body)?.lease_duration))).transpose()
+    }
+}
+
+impl Login {
+    fn end(&self) -> Timestamp {
+        Timestamp::from_second(self.expires).unwrap_or(Timestamp::MAX)
+    }
+
+    /// If it cannot be renewed, as under the `default` policy alone, it ends no earlier than was `known`.
+    async fn renew(&self, api: &Api, lease_seconds: u64, known: Lifetime) -> Lifetime {
+        let last = Lifetime::until(self.end().max(known.expires));
+        if !self.renews {
+            // Its owner may have renewed it.
+            let now = api
+                .describe_login()
+                .await
+                .filter(|it| !it.accessor.is_empty() && it.accessor == self.accessor);
+            return now.map_or(last, |it| Lifetime::until(it.end()));
+        }
+        let limit = match known.limit.filter(|limit| known.expires < *limit) {
+            _ if self.periodic => Ok(None),
+            Some(limit) => Ok(Some(limit)),
+            None => self.extend(api, FOREVER).await.map(Some),
+        };
+        let Ok(limit) = limit else { return last };
+        match self.extend(api, self.seconds.max(lease_seconds)).await {
+            Ok(end) => Lifetime::new(end, limit),
+            Err(_) => last,
+        }
+    }
+
+    async fn extend(&self, api: &Api, seconds: u64) -> Result<Timestamp> {
+        let (start, body) =
+            (api.context().clock().now(), json!({"accessor": self.accessor, "increment": seconds}));
+        let response = api.manage("RenewAccessor", Scope::Login, "auth/token/renew-accessor", &body).await;
+        let response =
+            response.inspect_err(|error| tracing::debug!(%error, "cannot renew the login of a lease"))?;
+        let child = parse(&response.ok_or_else(kv::unreadable)?)?.auth.ok_or_else(kv::unreadable)?;
+        Ok(after(start, child.lease_duration))
+    }
+}
+
+fn parse(body: &SecretBytes) -> Result<Grant> {
+    serde_json::from_slice(body.expose()).map_err(|_| kv::unreadable())
+}
+
+pub(super) fn after(start: Timestamp, seconds: u64) -> Timestamp {
+    start.checked_add(Duration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
+}

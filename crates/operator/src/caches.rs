@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::{MANAGED_LABEL, OWNER_LABEL, TAKEN_OVER};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::{Labels, Object};
@@ -44,6 +45,8 @@ pub(crate) struct SecretMeta {
     pub(crate) anchored: bool,
     /// Whether it has the annotation [`TAKEN_OVER`].
     pub(crate) taken_over: bool,
+    /// Whether it records credentials that expire or get revoked.
+    pub(crate) has_credentials: bool,
 }
 
 /// Whether `reference` is the second owner that the operator gives to a Secret that cannot be written again.
@@ -96,6 +99,7 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
         created_by: object.label(OWNER_LABEL).to_owned(),
         anchored: owners.iter().any(is_anchor),
         taken_over: object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(TAKEN_OVER)),
+        has_credentials: Credentials::all(&object.metadata).any(|record| record.expires().is_some()),
         controller: owners
             .into_iter()
             .find(|owner| owner.controller == Some(true))

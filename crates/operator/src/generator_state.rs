@@ -1,5 +1,6 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
+use coffer_model::annotations::credentials::Term;
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, StateSpec, VERSION};
 use coffer_model::{Object, eso, hash};
@@ -23,6 +24,8 @@ pub(crate) const NOTE: &str = "coffer.dev/credential";
 pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 /// Present if a store that no longer gets new values may still have the credential.
 pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
+/// The [`Term`] of a lease, which the operator renews.
+pub(crate) const TERM: &str = "coffer.dev/term";
 /// The API server shortens a `generateName` to this length too.
 const PREFIX_LENGTH: usize = 58;
 
@@ -62,9 +65,16 @@ pub(crate) struct Note {
     /// The Secrets that the generator logged in with.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) logins: Vec<String>,
+    /// Whether the credential is retired when nobody holds it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) traced: bool,
 }
 
 impl Note {
+    pub(crate) fn new(holder: Holder) -> Self {
+        Self { holder, uid: String::new(), issued: String::new(), logins: Vec::new(), traced: false }
+    }
+
     pub(crate) fn of(object: &Object) -> Option<Self> {
         serde_json::from_str(object.metadata.annotations.as_ref()?.get(NOTE)?).ok()
     }
@@ -79,6 +89,12 @@ pub(crate) struct State {
     pub(crate) deleting: bool,
     pub(crate) holder: Option<Holder>,
     pub(crate) deadline: Option<Timestamp>,
+    /// The name and UID of its owner.
+    pub(crate) owner: Option<(String, String)>,
+    pub(crate) term: Option<Term>,
+    pub(crate) is_traced: bool,
+    /// Whether it was copied or restored.
+    pub(crate) is_copy: bool,
 }
 
 impl State {
@@ -87,7 +103,15 @@ impl State {
         let spec: StateSpec = eso::decode_partly(&object.spec);
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
         let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
+        let term = metadata.annotations.as_ref().and_then(|all| serde_json::from_str(all.get(TERM)?).ok());
+        let owner = metadata.owner_references.iter().flatten().next();
         Self {
+            term,
+            owner: owner.map(|owner| (owner.name.clone(), owner.uid.clone())),
+            is_traced: note.as_ref().is_some_and(|note| note.traced),
+            is_copy: note
+                .as_ref()
+                .is_some_and(|note| !note.uid.is_empty() && Some(&note.uid) != metadata.uid.as_ref()),
             left: has(LEFT),
             deleting: metadata.deletion_timestamp.is_some(),
             owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
@@ -129,6 +153,12 @@ pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
         },
         "spec": spec,
     })
+}
+
+/// Makes `state`, a manifest or a patch, that of a lease with this term.
+pub(crate) fn with_term(mut state: Json, term: Term) -> Json {
+    state["metadata"]["annotations"][TERM] = json!(term).to_string().into();
+    state
 }
 
 /// The patch that has a credential revoked at `time`.

@@ -18,10 +18,12 @@ mod cascade;
 pub mod certs;
 mod cluster;
 pub mod crd;
+mod expiry;
 mod external_secret;
 mod field_warnings;
 mod generator;
 mod generator_state;
+pub mod holders;
 mod kinds;
 mod lookup;
 mod metrics;
@@ -196,7 +198,7 @@ fn controllers(
         let plural = format!("{}s", controller.name());
         tasks.spawn(watches.task(&plural, controller.clone().watch(watches.clone())));
     }
-    watches.spawn_generator_states(tasks, states_queue.clone());
+    watches.spawn_generator_states(tasks, states_queue.clone(), secrets.clone());
 
     move |stop: CancellationToken| {
         let states = shared.clone();

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use coffer_model::eso::Condition;
 use coffer_providers::contract::Calls;
+use coffer_runtime::api::ObjectKey;
 use coffer_runtime::metrics::{Family, Registry};
+
+use crate::external_secret::rotation::metrics::Gauges;
 
 const OBJECT: &[&str] = &["name", "namespace"];
 const CONDITION: &[&str] = &["name", "namespace", "condition", "status"];
@@ -22,6 +25,7 @@ pub(crate) struct Metrics {
     pub(crate) secret_store: KindMetrics,
     pub(crate) cluster_secret_store: KindMetrics,
     pub(crate) notifications: NotificationMetrics,
+    pub(crate) rotations: Gauges,
     sync_calls: Arc<Family>,
     sync_errors: Arc<Family>,
     provider_calls: Arc<Family>,
@@ -38,6 +42,7 @@ impl Metrics {
                 "clustersecretstore_reconcile_duration",
             ),
             notifications: NotificationMetrics::new(registry),
+            rotations: Gauges::new(registry),
             sync_calls: registry.counter(
                 "externalsecret_sync_calls_total",
                 "Total number of sync calls",
@@ -69,6 +74,7 @@ impl Metrics {
         self.sync_calls.remove_starting_with(&[name, namespace]);
         self.sync_errors.remove_starting_with(&[name, namespace]);
         self.external_secret.forget(name, namespace);
+        self.rotations.set(&ObjectKey::new(namespace, name), None, None);
     }
 }
 

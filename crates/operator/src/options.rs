@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::caches::Caches;
+use crate::holders::Rotations;
 use crate::kinds::Kinds;
 use crate::store;
 use crate::unknown_fields::UnknownFields;
@@ -125,6 +126,8 @@ pub struct Options {
     pub health: Option<Arc<Health>>,
     /// Whether the built-in controllers idle while the ConfigMap `kube-public/etcd-sync` exists.
     pub idle_on_standby: bool,
+    /// With `None`, an ExternalSecret that asks for `coffer.dev/retire` has nothing restarted or retired.
+    pub rotations: Option<Rotations>,
 }
 
 impl Default for Options {
@@ -147,6 +150,7 @@ impl Default for Options {
             rate_limit: None,
             health: None,
             idle_on_standby: false,
+            rotations: None,
         }
     }
 }
@@ -179,6 +183,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         record_key_changes: options.record_key_changes,
         ambient: options.ambient.clone(),
         generators: options.generators.clone(),
+        rotations: options.rotations.clone(),
         generator_state: options.generator_state,
         generator_gc_grace_period: options.generator_gc_grace_period,
     };

@@ -12,6 +12,7 @@ use coffer_runtime::api::Api;
 use coffer_types::time::Clock;
 
 use crate::caches::Caches;
+use crate::holders::Rotations;
 use crate::kinds::Kinds;
 use crate::unknown_fields::UnknownFields;
 
@@ -44,6 +45,7 @@ pub(crate) struct Settings {
     pub(crate) record_key_changes: bool,
     pub(crate) ambient: Option<Ambient>,
     pub(crate) generators: Vec<Arc<dyn Generator>>,
+    pub(crate) rotations: Option<Rotations>,
     pub(crate) generator_state: bool,
     pub(crate) generator_gc_grace_period: Duration,
 }

@@ -112,14 +112,18 @@ impl Watches {
         &self,
         tasks: &mut JoinSet<()>,
         queue: Arc<WorkQueue<ObjectKey, u64>>,
+        secrets: Arc<external_secret::controller::Controller>,
     ) {
-        let changed = move |change: Change<'_, State>| match change.new {
-            Some(_) => queue.add(
-                change.key.clone(),
-                coffer_model::hash::digest(&change.key.namespace),
-                Urgency::Fresh,
-            ),
-            None => queue.forget(change.key),
+        let changed = move |change: Change<'_, State>| {
+            secrets.state_changed(&change);
+            match change.new {
+                Some(_) => queue.add(
+                    change.key.clone(),
+                    coffer_model::hash::digest(&change.key.namespace),
+                    Urgency::Fresh,
+                ),
+                None => queue.forget(change.key),
+            }
         };
         if self.shared.settings.generator_state {
             tasks.spawn(self.feed(

@@ -1,8 +1,11 @@
 //! The labels and annotations that one part of Coffer writes and another reads.
 
+pub mod credentials;
 pub mod key_changes;
 pub mod refresh;
 pub mod report;
+pub mod rotation;
+mod time;
 
 /// The label of every target of an ExternalSecret. Its value is "true".
 pub const MANAGED_LABEL: &str = "reconcile.external-secrets.io/managed";

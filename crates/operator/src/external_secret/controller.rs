@@ -14,9 +14,11 @@ use coffer_runtime::queue::{Outcome, Remark, Urgency, Work, WorkQueue};
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
+use tokio::sync::Semaphore;
 
 use super::provenance::{self, Provenance};
 use super::release::Release;
+use super::rotation::Visit;
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
 use super::{status, takeover};
@@ -40,6 +42,8 @@ pub(crate) struct Controller {
     pub(super) queue: Arc<Queue>,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
+    /// The searches for holders that may run at once.
+    pub(super) searches: Arc<Semaphore>,
 }
 
 /// What is known of an ExternalSecret beyond its object: saves reads and writes, never needed to be right.
@@ -68,6 +72,10 @@ pub(super) struct Memory {
     pub(super) refreshed: Option<Timestamp>,
     /// Its Secret is being written: the watch may tell of that before the answer comes.
     pub(super) writing: Option<Writing>,
+    /// Whether its Secret may have credentials that the cache does not show yet.
+    pub(super) has_credentials: bool,
+    /// The restarts and searches of its rotation.
+    pub(super) visit: Option<Box<Visit>>,
 }
 
 /// The version of the Secret that was last read or written.
@@ -123,6 +131,7 @@ impl Controller {
             queue,
             memory: Mutex::default(),
             indexes: Mutex::default(),
+            searches: Arc::new(Semaphore::new(2)),
         })
     }
 
@@ -184,6 +193,7 @@ impl Controller {
 
     async fn maintain(&self, object: &ExternalSecret, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {
         if !self.shared.manages(object) {
+            self.remember(object, |memory| memory.visit = None);
             return Ok(self.ignore(object));
         }
         if self.awaits_release(object) {
@@ -195,8 +205,17 @@ impl Controller {
             self.patch_metadata(object, None).await?;
         }
         let released = Box::pin(self.release(object)).await;
-        let outcome = self.refresh(object, &work.cancelled).await?;
+        let mut standing = Box::pin(self.standing(object)).await?;
+        let (outcome, has_refreshed) = self.refresh(object, &standing, &work.cancelled).await?;
         released?;
+        if let Some(object) = self.alive(object).filter(|_| has_refreshed && !work.cancelled.is_cancelled()) {
+            standing = Box::pin(self.standing(&object)).await?;
+        }
+        let outcome = match (outcome, standing.next_look(self.shared.clock.now())) {
+            (Outcome::Done, Some(wait)) => Outcome::After(wait),
+            (Outcome::After(other), Some(wait)) => Outcome::After(wait.min(other)),
+            (outcome, _) => outcome,
+        };
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
             Box::pin(self.anchor(object)).await?;
@@ -276,6 +295,7 @@ impl Controller {
 
     /// Deletes the target if the policy says so, then removes the finalizer. No store is called.
     async fn finalize(&self, object: &ExternalSecret) -> Result<Outcome, ApiError> {
+        self.remember(object, |memory| memory.visit = None);
         self.discard_undelivered(object).await;
         let left: Vec<&String> =
             object.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).collect();
@@ -308,7 +328,7 @@ impl Controller {
     }
 
     /// Has the credentials revoked that were issued for `object` and never delivered.
-    async fn discard_undelivered(&self, object: &ExternalSecret) {
+    pub(super) async fn discard_undelivered(&self, object: &ExternalSecret) {
         if let Some(undelivered) = self.remember(object, |memory| memory.undelivered.take()) {
             Run::new(&self.shared, object.reference(), Holder::target_of(object)).give_up(*undelivered).await;
         }

@@ -18,6 +18,7 @@ pub(crate) const SYNCED: &str = "SecretSynced";
 pub(crate) const SYNC_ERROR: &str = "SecretSyncedError";
 pub(crate) const DELETED: &str = "SecretDeleted";
 pub(crate) const MISSING: &str = "SecretMissing";
+const EXPIRED: &str = "CredentialExpired";
 /// Ends the message of a refresh that succeeded without some entries.
 pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
 
@@ -73,6 +74,8 @@ pub(crate) enum Why {
     Due,
     /// The Secret is not what was written.
     Drifted,
+    /// A credential is about to expire. The other generated values stay.
+    Expiring,
 }
 
 /// Whether the store is asked, from the ExternalSecret alone; `None` when only drift could be a reason.
@@ -221,6 +224,10 @@ pub(crate) enum Ending {
     GenericDisabled,
     /// The generic target cannot be read.
     TargetUnreadable,
+    /// A credential in the Secret has expired, and no refresh replaces it.
+    Expired,
+    /// A rotation does not allow new values yet.
+    Held,
     /// Somebody else wrote at the same time.
     Conflict,
 }
@@ -342,6 +349,10 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
         Ending::WriteFailed | Ending::TemplateFailed => {
             row(false, SYNC_ERROR, "could not update secret", false, Next::BackOff)
         }
+        Ending::Expired => {
+            row(false, EXPIRED, "a credential in the secret has expired", false, Next::AtInterval)
+        }
+        Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::BackOff),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }
 }

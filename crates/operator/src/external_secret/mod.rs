@@ -18,6 +18,8 @@ mod refresh;
 mod release;
 pub(crate) mod restored;
 mod resume;
+pub(crate) mod rotation;
+mod standing;
 pub(crate) mod status;
 pub(crate) mod takeover;
 pub(crate) mod target;

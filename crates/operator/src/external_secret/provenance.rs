@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::refresh::{Generated, Record};
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
@@ -41,6 +42,8 @@ pub(crate) struct Refresh<'a> {
     /// The entries whose values were recovered from a Secret.
     pub(crate) kept: Vec<&'a str>,
     pub(crate) revocable: &'a BTreeSet<String>,
+    /// `None` if there is nothing to record, or it is not known.
+    pub(crate) credentials: Option<Credentials>,
 }
 
 impl Refresh<'_> {
@@ -108,7 +111,8 @@ impl Provenance {
         let Some(time) = owner.status.refresh_time else { return false };
         let data = secret.data.iter().filter(|(key, _)| keys.contains(*key));
         let data: SecretMap = data.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let refresh = Refresh { time, generated: BTreeMap::new(), kept: Vec::new(), revocable };
+        let refresh =
+            Refresh { time, generated: BTreeMap::new(), kept: Vec::new(), revocable, credentials: None };
         let Self(mut record) = Self::new(owner, spec, &refresh, (&data, &SecretMap::new()));
         if never_refreshes(spec) {
             record.once = data.into_keys().collect();
@@ -293,6 +297,23 @@ impl Provenance {
         Self(record).annotate(owner, secret);
     }
 
+    /// Makes the record of `owner` in `secret` that of a refresh at `time`, in place of the one in `replaced`.
+    pub(crate) fn restate(
+        owner: &ExternalSecret,
+        spec: &Spec,
+        replaced: &Secret,
+        time: Timestamp,
+        secret: &mut Secret,
+    ) {
+        let Some(Self(mut record)) = Self::of(secret, owner) else { return };
+        // An edit of the spec that has not been synced stays due.
+        let is_synced = Self::of(replaced, owner).is_some_and(|it| it.has_spec(spec));
+        record.version = if is_synced { owner.current() } else { owner.status.synced.clone() };
+        record.inputs = inputs(owner, spec).filter(|_| is_synced);
+        (record.uid, record.time) = (owner.uid.clone(), time.to_string());
+        Self(record).annotate(owner, secret);
+    }
+
     fn annotate(&self, owner: &ExternalSecret, secret: &mut Secret) {
         let text = serde_json::to_string(self).unwrap_or_default();
         secret.metadata.annotations.get_or_insert_default().insert(annotation(owner), text);
@@ -414,7 +435,13 @@ impl Provenance {
         let recovered = spec.generators().filter_map(|(index, reference)| {
             let entry = self.entry(spec, index, reference)?;
             let revocable = self.revocable.contains(&entry.generator);
-            Some(Recovered { key: index.to_string(), values: extract(entry, &secret.data)?, revocable })
+            let earlier_key = self.generated.iter().find(|(_, it)| std::ptr::eq(*it, entry))?.0.clone();
+            Some(Recovered {
+                key: index.to_string(),
+                earlier_key,
+                values: extract(entry, &secret.data)?,
+                revocable,
+            })
         });
         recovered.collect()
     }
@@ -431,6 +458,8 @@ impl Provenance {
 /// The values of the generator entry `key`.
 pub(crate) struct Recovered {
     pub(crate) key: String,
+    /// Its key when the values were written.
+    pub(crate) earlier_key: String,
     pub(crate) values: SecretMap,
     pub(crate) revocable: bool,
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
@@ -24,6 +25,7 @@ use super::generic::build::Inputs;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot, Why};
 use super::provenance::Refresh;
 use super::resume::Cleared;
+use super::standing::Standing;
 use super::write::Fetched;
 use super::{generic, status, takeover, target};
 use crate::generator::{self, Delivery, Issuer, Run};
@@ -85,53 +87,77 @@ enum Decision {
 }
 
 impl Controller {
-    /// Refreshes `object` if that is due. `cancelled` ends the wait for a store, but not the writes.
+    /// Refreshes `object` if that is due, and returns whether it tried. `cancelled` ends the wait for a store, but
+    /// not the writes.
     pub(super) async fn refresh(
         &self,
         object: &ExternalSecret,
+        standing: &Standing,
         cancelled: &CancellationToken,
-    ) -> Result<Outcome, ApiError> {
+    ) -> Result<(Outcome, bool), ApiError> {
         let (now, mut waiting) = (self.shared.clock.now(), None);
         let end = match &object.spec {
             Err(why) => End { message: why.to_string(), ..failed(Ending::SpecRefused, why.to_string()) },
+            Ok(_) if let Some(why) = &standing.invalid => failed(Ending::SpecRefused, why).saying(why),
             Ok(spec) if spec.target.manifest.is_some() && !self.shared.settings.generic_targets => {
                 failed(Ending::GenericDisabled, generic::DISABLED)
             }
             Ok(spec) => {
                 self.put_back(object, spec).boxed().await?;
-                let why = match self.decide(object, spec, now).await? {
+                let why = match self.decide(object, spec, standing, now).await? {
                     Decision::Refresh(why) => why,
                     Decision::Wait(time) => {
                         self.export_conditions(object, &object.status);
-                        self.correct_condition(object, spec).boxed().await?;
-                        return Ok(time.map_or(Outcome::Done, Outcome::After));
+                        match standing.expires.is_some_and(|expires| expires <= now) {
+                            true => self.report_expiry(object).boxed().await?,
+                            false => self.correct_condition(object, spec).boxed().await?,
+                        }
+                        return Ok((time.map_or(Outcome::Done, Outcome::After), false));
                     }
                 };
+                let hold = standing
+                    .hold
+                    .as_ref()
+                    .filter(|_| why != Why::Drifted && standing.expiring(now).is_empty());
                 let evidence = self.evidence(object, spec, why).boxed().await?;
                 let end = match (evidence.completed, evidence.check(object, spec)) {
                     (_, Err(end)) => Some(*end),
                     (since @ Some(_), Ok(cleared)) => {
                         Some(End { since, ..self.complete(object, spec, cleared).boxed().await })
                     }
+                    (None, Ok(_)) if let Some(why) = hold => {
+                        Some(failed(Ending::Held, why).saying(format!(": {why}")))
+                    }
                     (None, Ok(cleared)) if matches!(why, Why::Changed | Why::Drifted) => {
-                        let sync = self.sync(object, spec, why, cleared, cancelled).boxed();
+                        let sync = self.sync(object, spec, (why, standing), cleared, cancelled).boxed();
                         let end;
                         (end, waiting) = self.pending(object, sync).boxed().await;
                         end
                     }
-                    (None, Ok(cleared)) => self.sync(object, spec, why, cleared, cancelled).boxed().await,
+                    (None, Ok(cleared)) => {
+                        self.sync(object, spec, (why, standing), cleared, cancelled).boxed().await
+                    }
                 };
-                let Some(end) = end else { return Ok(Outcome::Done) };
+                let Some(end) = end else { return Ok((Outcome::Done, false)) };
                 end
             }
         };
-        self.end(waiting.as_deref().unwrap_or(object), end, now).await
+        Ok((self.end(waiting.as_deref().unwrap_or(object), end, now).await?, true))
+    }
+
+    /// An earlier failure may say more, so it stays.
+    async fn report_expiry(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        if object.status.ready() == "False" {
+            return Ok(());
+        }
+        self.write_status(object, &self.status_after(object, &Ending::Expired.into())).await
     }
 
     async fn decide(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
+        standing: &Standing,
         now: Timestamp,
     ) -> Result<Decision, ApiError> {
         let current = object.current();
@@ -140,12 +166,19 @@ impl Controller {
         if exact.map(Timestamp::as_second) == snapshot.refresh_time.map(Timestamp::as_second) {
             snapshot.refresh_time = exact;
         }
-        let wait = match machine::observe(&snapshot) {
+        // An early refresh that has failed is repeated, even if a renewal has made it less urgent since.
+        let has_recovered = spec.is_periodic()
+            && standing.expires.is_some_and(|expires| now < expires)
+            && [Ending::FetchFailed, Ending::Expired].into_iter().any(|it| machine::says(&object.status, it));
+        let expiring = (has_recovered || !standing.expiring(now).is_empty()).then_some(Why::Expiring);
+        let wait = match machine::observe(&snapshot).or(expiring) {
             None => machine::next_look(&snapshot),
-            Some(Why::Due) => match spec.windows.as_ref().and_then(|windows| windows.blocked_for(now)) {
-                None => return Ok(Decision::Refresh(Why::Due)),
-                blocked => blocked,
-            },
+            Some(why @ (Why::Due | Why::Expiring)) => {
+                match spec.windows.as_ref().and_then(|windows| windows.blocked_for(now)) {
+                    None => return Ok(Decision::Refresh(why)),
+                    blocked => blocked,
+                }
+            }
             Some(why) => return Ok(Decision::Refresh(why)),
         };
         let intact = match &spec.target.manifest {
@@ -214,7 +247,7 @@ impl Controller {
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-        why: Why,
+        (why, standing): (Why, &Standing),
         cleared: Cleared,
         cancelled: &CancellationToken,
     ) -> Option<End> {
@@ -225,7 +258,7 @@ impl Controller {
             .is_some_and(|last| last != attempt);
         let max_age = match why {
             // Somebody changed it and expects what is there now.
-            Why::Changed => Duration::ZERO,
+            Why::Changed | Why::Expiring => Duration::ZERO,
             Why::NeverSynced | Why::Drifted if edited => Duration::ZERO,
             // No later refresh would correct a value from before a rotation. Retries share their failures.
             Why::NeverSynced | Why::Drifted if !spec.is_periodic() && object.status.ready() != "False" => {
@@ -239,6 +272,9 @@ impl Controller {
         if spec.target.manifest.is_none() && !spec.target.creation.keeps_foreign_keys() {
             run.replace_all();
         }
+        if standing.is_traced {
+            run.trace();
+        }
         let earlier = self.remember(object, |memory| memory.undelivered.take());
         run.resume(
             earlier.map(|earlier| *earlier).unwrap_or_default(),
@@ -246,7 +282,7 @@ impl Controller {
             spec.is_periodic().then_some(spec.interval),
         )
         .await;
-        cleared.keep_values(object, spec, &mut run);
+        cleared.keep_values(object, spec, &standing.expiring(self.shared.clock.now()), &mut run);
         drop(cleared);
         let interruption = run.interruption(cancelled);
         let mut issuer = Issuer { generators, run: &mut run };
@@ -257,7 +293,8 @@ impl Controller {
         };
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
             Some(Ok(fetched)) => {
-                let deliver = self.deliver(object, spec, fetched, &run).boxed();
+                let credentials = standing.credentials(&run, fetched.expires, self.shared.clock.now());
+                let deliver = self.deliver(object, spec, fetched, (&run, credentials)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;
                 end.map(|end| End { since: run.oldest(), ..end })
             }
@@ -274,7 +311,13 @@ impl Controller {
         end
     }
 
-    async fn deliver(&self, object: &ExternalSecret, spec: &Spec, fetched: fetch::Fetched, run: &Run) -> End {
+    async fn deliver(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        fetched: fetch::Fetched,
+        run: (&Run, Option<Credentials>),
+    ) -> End {
         let fetch::Fetched { data, absent, unmatched, stores, versions, .. } = fetched;
         for entry in &absent {
             self.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
@@ -301,7 +344,7 @@ impl Controller {
         data: SecretMap,
         absent: &[EntryPath],
         (unmatched, stores): (Unmatched, &ReadStores),
-        run: &Run,
+        (run, credentials): (&Run, Option<Credentials>),
     ) -> End {
         let sources = match self.load_sources(object, spec).await {
             Ok(sources) => sources,
@@ -329,6 +372,7 @@ impl Controller {
             generated: run.values(),
             kept: run.kept(),
             revocable: run.revocable(),
+            credentials,
         };
         self.sync_secret(
             object,

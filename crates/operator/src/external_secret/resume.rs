@@ -1,6 +1,9 @@
 //! Refreshes that already happened. A target can be ahead of the status after a crash, a failed status write or
 //! a restore, and repeating the refresh would replace values that cannot be read again.
 
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
@@ -118,7 +121,8 @@ impl Controller {
             let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
             return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });
         };
-        Ok(Evidence::of_record(object, spec, why, now, secret, record))
+        let evidence = Evidence::of_record(object, spec, why, now, secret, record);
+        Ok(Evidence { completed: evidence.completed.filter(|_| why != Why::Expiring), ..evidence })
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
@@ -248,14 +252,24 @@ impl Evidence {
 }
 
 impl Cleared {
-    /// Makes `run` use the generated values that the Secret still has.
-    pub(super) fn keep_values(&self, object: &ExternalSecret, spec: &Spec, run: &mut Run) {
+    /// Makes `run` use the generated values that the Secret still has, except those that are `expiring`.
+    pub(super) fn keep_values(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        expiring: &BTreeSet<&str>,
+        run: &mut Run,
+    ) {
         let Self(evidence) = self;
         if let Some(secret) = evidence.secret.as_ref().filter(|_| evidence.keeps_values)
             && let Some(record) = &evidence.record
             && let Some(time) = record.time()
         {
-            for Recovered { key, values, revocable } in record.recover(spec, secret) {
+            let mut credentials =
+                Credentials::of(&secret.metadata, &object.key.name).unwrap_or_default().entries;
+            let recovered =
+                record.recover(spec, secret).into_iter().filter(|it| !expiring.contains(&*it.earlier_key));
+            for Recovered { key, earlier_key, values, revocable } in recovered {
                 // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret,
                 // and the record of a credential names the Secret that it was delivered to.
                 if !revocable
@@ -263,6 +277,9 @@ impl Cleared {
                         && !evidence.renamed
                         && !record.is_superseded(object, spec, secret))
                 {
+                    if let Some(credential) = credentials.remove(&earlier_key) {
+                        run.keep_credential(key.clone(), credential);
+                    }
                     run.keep(key, time, values, revocable);
                 }
             }

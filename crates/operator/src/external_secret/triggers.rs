@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use coffer_model::annotations::MANAGED_LABEL;
+use coffer_model::annotations::rotation::RETIRE;
 use coffer_model::{Object, hash};
 use coffer_resolver::render::source_resource;
 use coffer_resolver::spec::ExternalSecret;
@@ -13,8 +14,9 @@ use coffer_runtime::informer::Change;
 use coffer_runtime::queue::Urgency;
 
 use super::controller::{Controller, FINALIZER};
-use super::{anchor, machine};
+use super::{anchor, machine, rotation};
 use crate::caches::SecretMeta;
+use crate::generator_state::{Holder, State};
 use crate::wire;
 
 /// What the watch told of a Secret while it was being written.
@@ -32,6 +34,8 @@ pub(super) enum Link<'a> {
     GenericTarget(&'a str, &'a str),
     /// From a kind and name to the ExternalSecrets that read templates from it.
     TemplateSource(&'a str, &'a str),
+    /// From a Secret's name to the ExternalSecret whose companion it is.
+    Companion(&'a str),
     /// From an owner label to the Secrets that have it.
     OwnerLabel(&'a str),
 }
@@ -66,6 +70,9 @@ impl Indexes {
         let generic =
             spec.target.manifest.as_ref().map(|manifest| Link::GenericTarget(&manifest.kind, &name));
         self.set(&generic.unwrap_or(Link::Secret(&name)), &object.key, present);
+        if object.annotations.contains_key(RETIRE) {
+            self.set(&Link::Companion(&rotation::companion_key(object).name), &object.key, present);
+        }
         for (kind, name) in spec.target.template.iter().flat_map(|template| template.sources()) {
             self.set(&Link::TemplateSource(source_resource(kind).kind, name), &object.key, present);
         }
@@ -134,7 +141,29 @@ impl Controller {
             is_concerned && !self.is_own_echo(&object.key, change)
                 || change.new.as_ref().is_some_and(|meta| anchor::may_be_wrong(object, change.key, meta))
         });
+        self.wake(change.key, &Link::Companion(&change.key.name), &|_| true);
         self.related_changed(SECRETS.kind, change.key, managed);
+    }
+
+    /// A lease was renewed, or a credential that a rotation tracks has gone.
+    pub(crate) fn state_changed(&self, Change { key, old, new }: &Change<'_, State>) {
+        let Some(state) = new.as_ref().or(old.as_ref()) else { return };
+        let writers = match &state.holder {
+            Some(Holder::Secret(name)) => self.indexes.lock().get(&key.namespace, &Link::Secret(name)),
+            _ => Vec::new(),
+        };
+        let owner = state.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
+        let is_news = match (old, new) {
+            (Some(old), Some(new)) => old.term != new.term,
+            _ => true,
+        };
+        for key in writers.into_iter().chain(owner).filter(|_| is_news) {
+            if let Some(object) = self.shared.caches.external_secrets.get(&key)
+                && (state.is_traced || object.annotations.contains_key(RETIRE))
+            {
+                self.queue.add(key, object.lane(), Urgency::Fresh);
+            }
+        }
     }
 
     /// Starts to watch a kind of generic target or template source, unless it is watched already.

@@ -1,5 +1,6 @@
 //! Reads and writes of the target Secret.
 
+use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::{self, HASH_ANNOTATION, key_changes};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
@@ -222,6 +223,7 @@ impl Controller {
                     &unmatched,
                     stores.record(),
                     &templates,
+                    refresh.credentials.as_ref().map(|it| serde_json::to_string(it).ok()),
                 ),
                 &content.data,
             )
@@ -295,6 +297,7 @@ impl Controller {
         }
         if takes_values {
             unmatched.write(object, &mut wanted.secret);
+            self.record_credentials(object, refresh.credentials.as_ref(), &mut wanted.secret);
             record_templates(object, templates.clone(), current.as_ref(), &mut wanted.secret);
         }
         record_stores(object, stores, &mut wanted.secret);
@@ -337,6 +340,18 @@ impl Controller {
             self.event(object, Severity::Warning, "Regenerated", text);
         }
         Ok((end, delivery))
+    }
+
+    fn record_credentials(&self, object: &ExternalSecret, record: Option<&Credentials>, wanted: &mut Secret) {
+        wanted
+            .metadata
+            .annotations
+            .get_or_insert_default()
+            .remove(&credentials::annotation(&object.key.name));
+        if let Some(record) = record {
+            record.write(&mut wanted.metadata, &object.key.name);
+            self.remember(object, |memory| memory.has_credentials |= record.expires().is_some());
+        }
     }
 
     fn build<'a>(
@@ -467,7 +482,7 @@ pub(super) fn delivery_after(error: &ApiError) -> Delivery {
 
 /// Cuts a validation message where the API server starts to quote a label, annotation or key, because a template
 /// may have rendered it from a secret value.
-fn without_rendered_text(message: &str) -> String {
+pub(super) fn without_rendered_text(message: &str) -> String {
     let labels = ["metadata.labels: Invalid value", "metadata.annotations: Invalid value"];
     let labels = labels.into_iter().filter_map(|text| Some((message.find(text)?, text)));
     let rules = ["a valid config key", "no more than 253", "must not be '.", "must not start with '..'"];

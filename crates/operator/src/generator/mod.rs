@@ -7,13 +7,16 @@ pub(crate) mod state;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
+use coffer_model::annotations::credentials::{Credential, Term};
 use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION};
 use coffer_model::{Object, eso};
 use coffer_providers::contract::Generator;
 use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_runtime::events::Reference;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
+use crate::generator_state::{self, Holder, Note, UNCONFIRMED};
 use crate::view::View;
 
 pub(crate) use self::entries::{Issuer, resolve_all};
@@ -35,6 +38,22 @@ impl Resolved {
     pub(crate) fn is_ours(&self, view: &View) -> bool {
         let class = self.resource["spec"]["controller"].as_str().unwrap_or_default();
         view.resolver.accepts_class(class)
+    }
+
+    /// The GeneratorState for a delivered lease that was issued without one.
+    pub(crate) fn adoption(
+        &self,
+        owner: &Reference,
+        holder: Holder,
+        key: &str,
+        credential: &Credential,
+    ) -> Option<Json> {
+        let note = Note { issued: credential.since.to_string(), traced: true, ..Note::new(holder) };
+        let mut state =
+            generator_state::manifest(owner, key, &note, &self.resource, credential.lease.as_ref()?);
+        state["metadata"]["name"] = credential.state.as_str().into();
+        state["metadata"]["annotations"].as_object_mut()?.remove(UNCONFIRMED);
+        Some(generator_state::with_term(state, Term::new(credential.term?.expires, None, None)))
     }
 }
 

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::Object;
-use coffer_providers::contract::SecretMap;
+use coffer_model::annotations::credentials::{Credential, Term};
+use coffer_providers::contract::{self, SecretMap};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
 use coffer_types::time::Timestamp;
@@ -21,6 +22,7 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::Resolved;
+use crate::expiry::{self, Share};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
 use crate::schedule;
 use crate::shared::{FIELD_MANAGER, Shared};
@@ -46,10 +48,19 @@ pub(crate) struct Undelivered {
     issued: BTreeMap<String, Issued>,
 }
 
+impl Undelivered {
+    /// The names of their GeneratorStates.
+    pub(crate) fn states(&self) -> Vec<String> {
+        self.issued.values().map(|issued| issued.credential.state.clone()).collect()
+    }
+}
+
 struct Issued {
     by: Resolved,
     data: SecretMap,
     at: Timestamp,
+    /// What the destination records about it.
+    credential: Credential,
     /// The GeneratorState, if the credential has to be revoked.
     state: Option<Json>,
     recorded: bool,
@@ -67,6 +78,10 @@ pub(crate) struct Run {
     undelivered: Undelivered,
     /// Values that the destination already has, with the time of their issue.
     kept: BTreeMap<String, (Timestamp, SecretMap)>,
+    /// What the destination has recorded about them.
+    kept_credentials: BTreeMap<String, Credential>,
+    /// Whether a rotation retires the older credentials, and leases are recorded.
+    is_traced: bool,
     /// The keys whose values are credentials that get revoked.
     revocable: BTreeSet<String>,
     /// The keys whose older credentials a complete delivery retires.
@@ -85,6 +100,8 @@ impl Run {
             holder,
             undelivered: Undelivered::default(),
             kept: BTreeMap::new(),
+            kept_credentials: BTreeMap::new(),
+            is_traced: false,
             revocable: BTreeSet::new(),
             superseded: Vec::new(),
             replaces_all: false,
@@ -99,7 +116,14 @@ impl Run {
         // The owner's own schedule decides, or a value could be delivered and then replaced at once.
         let is_due = |issued: &Issued| {
             let period = interval.map(|interval| schedule::period(&owner, interval, issued.at));
-            period.is_some_and(|period| issued.at.checked_add(period).is_ok_and(|due| due <= now))
+            let credential = &issued.credential;
+            let expiring =
+                credential.term.and_then(|term| expiry::replacement(credential, term, Share::default()));
+            period
+                .and_then(|period| issued.at.checked_add(period).ok())
+                .into_iter()
+                .chain(expiring)
+                .any(|due| due <= now)
         };
         let version = format!("{} {version}", self.owner.uid);
         self.undelivered = earlier;
@@ -113,6 +137,28 @@ impl Run {
     pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap, revocable: bool) {
         self.revocable.extend(revocable.then(|| key.clone()));
         self.kept.insert(key, (issued, data));
+    }
+
+    /// Makes [`Run::credentials`] return `credential` for a value that is kept.
+    pub(crate) fn keep_credential(&mut self, key: String, credential: Credential) {
+        self.kept_credentials.insert(key, credential);
+    }
+
+    /// Records leases, and leaves the retirement of older credentials to a rotation.
+    pub(crate) fn trace(&mut self) {
+        self.is_traced = true;
+    }
+
+    /// The values that expire or get revoked, by key. `None` if the GeneratorState of a kept one is not known.
+    pub(crate) fn credentials(&self) -> Option<BTreeMap<String, Credential>> {
+        let is_named =
+            |key: &String| !self.revocable.contains(key) || self.kept_credentials.contains_key(key);
+        let mut all = self.kept_credentials.clone();
+        all.extend(
+            self.undelivered.issued.iter().map(|(key, issued)| (key.clone(), issued.credential.clone())),
+        );
+        all.retain(|_, credential| credential.term.is_some() || !credential.state.is_empty());
+        self.kept.keys().all(is_named).then_some(all)
     }
 
     /// Makes the credentials that deleted owners left in the holder retire like older ones of this owner.
@@ -169,7 +215,7 @@ impl Run {
 
     /// Makes a complete delivery retire the older credentials of `key`.
     pub(crate) fn supersede(&mut self, key: &str) {
-        if !self.shared.caches.generator_states.is_empty() {
+        if !self.is_traced && !self.shared.caches.generator_states.is_empty() {
             self.superseded.push(key.to_owned());
         }
     }
@@ -272,17 +318,35 @@ impl Run {
     async fn issue(&self, resolved: &Resolved, key: &str) -> Result<Issued, String> {
         let at = self.shared.clock.now();
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
-        let generated = resolved.generator.generate(&resolved.resource["spec"], &context).await;
-        let generated = generated.map_err(|error| error.to_string())?;
+        let issued = resolved.generator.issue(&resolved.resource["spec"], &context).await;
+        let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } =
+            issued.map_err(|error| error.to_string())?;
         let logins = recording.secrets().into_iter().map(|secret| secret.name).collect();
-        let note = Note { holder: self.holder.clone(), uid: String::new(), issued: at.to_string(), logins };
-        let state = generated
-            .state
-            .map(|state| generator_state::manifest(&self.owner, key, &note, &resolved.resource, &state));
+        let note =
+            Note { issued: at.to_string(), logins, traced: self.is_traced, ..Note::new(self.holder.clone()) };
+        let manifest =
+            |state: &Json| generator_state::manifest(&self.owner, key, &note, &resolved.resource, state);
+        // A service whose clock is so far behind says nothing about the lifetime.
+        let lifetime = lifetime.filter(|lifetime| at < lifetime.expires);
+        let mut credential = Credential::new(at, lifetime.map(|it| Term::until(it.expires)));
+        let mut state = generated.state.as_ref().map(manifest);
+        let name = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let records = self.shared.settings.generator_state;
+        match lease.zip(lifetime).filter(|_| state.is_none() && records) {
+            Some((lease, lifetime)) if self.is_traced => {
+                let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
+                state = Some(generator_state::with_term(manifest(&lease), term));
+            }
+            Some((lease, _)) => (credential.state, credential.lease) = (name(&manifest(&lease)), Some(lease)),
+            None => {}
+        }
+        credential.fixed = has_fixed_expiry;
+        credential.state = state.as_ref().filter(|_| records).map_or(credential.state, name);
         Ok(Issued {
             by: resolved.clone(),
             data: generated.data,
             at,
+            credential,
             state,
             recorded: false,
             exposed: false,
@@ -340,7 +404,11 @@ impl Run {
             keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
         let mut earlier: Vec<_> = earlier.map(|((version, state), name)| (state, name, version)).collect();
         earlier.retain(|(state, ..)| {
-            state.deadline.is_none() && !state.left && state.holder.as_ref().is_none_or(is_replaced)
+            // Only a rotation retires a lease.
+            state.deadline.is_none()
+                && !state.left
+                && state.term.is_none()
+                && state.holder.as_ref().is_none_or(is_replaced)
         });
         let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
         let last = confirmed.filter_map(|(state, ..)| state.issued).max();

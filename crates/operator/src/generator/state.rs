@@ -7,15 +7,18 @@
 //! | none or ahead | being deleted | gone, and no ExternalSecret will create it | revoked |
 //! | none or ahead | being deleted | there or unknown | kept, with a condition |
 //!
+//! A lease is renewed for as long as its state is kept.
 //! A copy of a state revokes nothing, because its original may still be in use in another namespace or cluster.
 //! A namespace that is being deleted is not held up by a credential that can never be revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::credentials::Term;
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{StateSpec, StateStatus};
 use coffer_model::{Object, eso};
+use coffer_providers::contract::Lifetime;
 use coffer_resolver::spec::{CreationPolicy, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::queue::{Outcome, Work};
@@ -23,8 +26,9 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::{Resolved, implementation};
+use crate::expiry;
 use crate::external_secret::status::set_condition;
-use crate::generator_state::{FINALIZER, GENERATOR_STATES, Holder, NOTE, Note, State};
+use crate::generator_state::{self, FINALIZER, GENERATOR_STATES, Holder, NOTE, Note, State};
 use crate::push_secret::PUSH_SECRETS;
 use crate::shared::{FIELD_MANAGER, Shared};
 
@@ -35,6 +39,13 @@ const HOLDER_POLL: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 
 /// Proof that no destination needs a credential.
 struct Unused(());
+
+enum Renewal {
+    /// The state was changed, and its event continues the work.
+    Written,
+    /// With the time until the next attempt, if it is a lease.
+    Wait(Option<Duration>),
+}
 
 pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Outcome {
     let result = work.cancelled.run_until_cancelled(step(&shared, &work.key)).await;
@@ -74,39 +85,80 @@ impl Case<'_> {
             return Ok(Outcome::Done);
         }
         // Once the owner is gone, nothing else says where it delivered the credential.
-        let derived = || {
-            Some(Note {
-                holder: self.holder_by_owner()?,
-                uid: String::new(),
-                issued: String::new(),
-                logins: Vec::new(),
-            })
-        };
+        let derived = || self.holder_by_owner().map(Note::new);
         let Some(mut note) = Note::of(self.object).or_else(derived) else {
             return Ok(left.map_or(Outcome::Done, Outcome::After));
         };
         if note.uid.is_empty() {
             note.uid = self.object.metadata.uid.clone().unwrap_or_default();
-            self.patch(json!({"metadata": {"annotations": {NOTE: json!(note).to_string()}}})).await?;
+            self.remember_logins(&note).await;
+            // Its event brings the state back with the new version.
+            let patch = json!({"metadata": {"annotations": {NOTE: json!(note).to_string()}}});
+            return self.patch(patch).await.map(|()| Outcome::Done);
         }
         self.remember_logins(&note).await;
         let refresh = (!note.logins.is_empty()).then_some(LOGIN_REFRESH);
-        Ok(left.into_iter().chain(refresh).min().map_or(Outcome::Done, Outcome::After))
+        let Renewal::Wait(renewal) = self.renew().await? else { return Ok(Outcome::Done) };
+        Ok(left.into_iter().chain(refresh).chain(renewal).min().map_or(Outcome::Done, Outcome::After))
+    }
+
+    fn generator(&self) -> Option<Resolved> {
+        let generator = implementation(self.shared, self.spec.resource["kind"].as_str()?)?;
+        Some(Resolved { generator, resource: self.spec.resource.clone() })
+    }
+
+    /// Renews a lease if that is due. Only its service can say that it has ended, because a clock may be wrong.
+    async fn renew(&self) -> Result<Renewal, ApiError> {
+        let resolved = self.generator().filter(|it| it.is_ours(self.shared));
+        let Some((term, resolved)) = State::of(self.object).term.zip(resolved) else {
+            return Ok(Renewal::Wait(None));
+        };
+        let now = self.shared.clock.now();
+        let wait = expiry::renewal(term, now);
+        if !wait.is_zero() {
+            return Ok(Renewal::Wait(Some(wait)));
+        }
+        let (_, context) = self.shared.resolver.connections.generator_context(&self.key.namespace);
+        let known = Lifetime::new(term.expires, term.limit);
+        let new = match resolved
+            .generator
+            .renew(&resolved.resource["spec"], &self.spec.state, known, &context)
+            .await
+        {
+            Ok(Some(lifetime)) => Term::new(lifetime.expires, lifetime.limit, Some(now)),
+            // A replica that lags does not know a new lease either, so nothing is revoked, and it is asked twice.
+            Ok(None) if now < term.expires => Term::new(now, Some(now), Some(now)),
+            Ok(None) => return self.forget().await.map(|()| Renewal::Written),
+            Err(error) => {
+                tracing::warn!(state = %self.key, %error, "cannot renew a lease");
+                return Ok(Renewal::Wait(Some(expiry::retry(term, now))));
+            }
+        };
+        self.patch(generator_state::with_term(json!({}), new)).await.map(|()| Renewal::Written)
+    }
+
+    /// Deletes the record of a lease that has ended.
+    async fn forget(&self) -> Result<(), ApiError> {
+        self.set_finalizer(false).await?;
+        let uid = self.object.metadata.uid.as_deref().unwrap_or_default();
+        self.shared
+            .api
+            .delete(&GENERATOR_STATES, self.key, Preconditions { uid, resource_version: "" })
+            .await
+            .map(drop)
     }
 
     async fn finalize(&self) -> Result<Outcome, ApiError> {
-        let resource = self.spec.resource.clone();
-        let kind = resource["kind"].as_str().unwrap_or_default().to_owned();
-        let Some(generator) = implementation(self.shared, &kind) else {
+        let Some(resolved) = self.generator() else {
+            let kind = self.spec.resource["kind"].as_str().unwrap_or_default();
             return self.failed(&format!("could not get generator: unknown kind {kind:?}")).await;
         };
-        let resolved = Resolved { generator, resource };
         if !resolved.is_ours(self.shared) {
             return Ok(Outcome::Done);
         }
         let note = Note::of(self.object);
         if let Some(note) = &note {
-            if !note.uid.is_empty() && Some(&note.uid) != self.object.metadata.uid.as_ref() {
+            if State::of(self.object).is_copy {
                 return self.abandon("this state is a copy, and its original may still need it").await;
             }
             self.remember_logins(note).await;
@@ -168,6 +220,7 @@ impl Case<'_> {
     }
 
     async fn wait_for(&self, holder: Option<&Holder>) -> Result<Outcome, ApiError> {
+        let Renewal::Wait(renewal) = self.renew().await? else { return Ok(Outcome::Done) };
         let holds = match holder {
             Some(holder) if self.is_wanted(holder).await => {
                 "an ExternalSecret still writes the target, whose readers may hold the credential".to_owned()
@@ -188,7 +241,7 @@ impl Case<'_> {
         let deleted = self.object.metadata.deletion_timestamp.as_ref().map_or(now, |time| time.0);
         let waited = Duration::try_from(now.duration_since(deleted)).unwrap_or_default();
         let wait = waited.clamp(HOLDER_POLL.0, HOLDER_POLL.1);
-        Ok(Outcome::After(self.time_left().map_or(wait, |left| left.min(wait))))
+        Ok(Outcome::After(self.time_left().into_iter().chain(renewal).fold(wait, Duration::min)))
     }
 
     /// Whether the namespace is going, and no PushSecret is left that could still remove the credential.

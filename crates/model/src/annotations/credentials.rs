@@ -1,0 +1,125 @@
+//! What a target records about its credentials that expire or get revoked. It is written together with the values.
+
+use std::collections::BTreeMap;
+
+use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::time;
+
+/// The start of the name of every [`annotation`].
+pub const PREFIX: &str = "coffer.dev/credentials-";
+/// The entry for all leases that were read from stores.
+pub const STORES: &str = "stores";
+
+/// The annotation with the record of the ExternalSecret `name`.
+pub fn annotation(name: &str) -> String {
+    format!("{PREFIX}{}", &crate::hash::text_hash(name)[..12])
+}
+
+/// The credentials that one ExternalSecret has put into a Secret.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Credentials {
+    /// The name of the companion Secret, or "". Only the companion knows of renewals.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub companion: String,
+    /// By the index of the generator entry, or [`STORES`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub entries: BTreeMap<String, Credential>,
+}
+
+/// One credential.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Credential {
+    /// The time of its issue, or of the undo that restored it.
+    #[serde(with = "time")]
+    pub since: Timestamp,
+    /// As of its issue. `None` if it does not expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub term: Option<Term>,
+    /// Whether a successor would expire at the same time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fixed: bool,
+    /// The name of its GeneratorState, or "".
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub state: String,
+    /// The lease, if that GeneratorState was not created. It has no secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Json>,
+}
+
+/// How long a credential is valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Term {
+    /// The end, unless it is renewed.
+    #[serde(with = "time")]
+    pub expires: Timestamp,
+    /// The latest end that renewals can reach, if that is known.
+    #[serde(default, with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Timestamp>,
+    /// The time of the last renewal.
+    #[serde(default, with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub renewed: Option<Timestamp>,
+}
+
+impl Credentials {
+    /// The record of the ExternalSecret `name`, unless it is absent or damaged.
+    pub fn of(metadata: &ObjectMeta, name: &str) -> Option<Self> {
+        serde_json::from_str(metadata.annotations.as_ref()?.get(&annotation(name))?).ok()
+    }
+
+    /// The records of all ExternalSecrets that write the Secret.
+    pub fn all(metadata: &ObjectMeta) -> impl Iterator<Item = Self> {
+        let records = metadata.annotations.iter().flatten().filter(|(name, _)| name.starts_with(PREFIX));
+        records.filter_map(|(_, text)| serde_json::from_str(text).ok())
+    }
+
+    /// Makes this the record of the ExternalSecret `name`.
+    pub fn write(&self, metadata: &mut ObjectMeta, name: &str) {
+        let text = serde_json::to_string(self).unwrap_or_default();
+        metadata.annotations.get_or_insert_default().insert(annotation(name), text);
+    }
+
+    /// The first expiry, without renewals.
+    pub fn expires(&self) -> Option<Timestamp> {
+        self.entries.values().filter_map(|credential| Some(credential.term?.expires)).min()
+    }
+
+    /// The names of the GeneratorStates.
+    pub fn states(&self) -> impl Iterator<Item = &str> {
+        self.entries.values().map(|credential| credential.state.as_str()).filter(|name| !name.is_empty())
+    }
+}
+
+impl Credential {
+    /// One without a GeneratorState.
+    pub fn new(since: Timestamp, term: Option<Term>) -> Self {
+        Self { since: time::whole(since), term, fixed: false, state: String::new(), lease: None }
+    }
+}
+
+impl Term {
+    /// Its times are rounded down to seconds.
+    pub fn new(expires: Timestamp, limit: Option<Timestamp>, renewed: Option<Timestamp>) -> Self {
+        Self {
+            expires: time::whole(expires),
+            limit: limit.map(time::whole),
+            renewed: renewed.map(time::whole),
+        }
+    }
+
+    /// One that no renewal extends.
+    pub fn until(end: Timestamp) -> Self {
+        Self::new(end, Some(end), None)
+    }
+
+    /// Whether no renewal extends it.
+    pub fn is_final(&self) -> bool {
+        self.limit.is_some_and(|limit| limit <= self.expires)
+    }
+}

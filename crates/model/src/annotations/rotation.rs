@@ -1,0 +1,239 @@
+//! The settings of a rotation, and the companion Secret that has its progress and its values.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+
+use super::time;
+use crate::secret::SecretMap;
+
+/// On an ExternalSecret, with the value [`WHEN_UNUSED`]: each new value is a rotation.
+pub const RETIRE: &str = "coffer.dev/retire";
+/// The value of [`RETIRE`].
+pub const WHEN_UNUSED: &str = "when-unused";
+/// On an ExternalSecret: the share of a credential's lifetime after which it is replaced, such as `67%`.
+pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
+/// On an ExternalSecret, with the value "true": every program reads its mounted files again.
+pub const FILES_REREAD: &str = "coffer.dev/files-reread";
+/// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
+pub const REVOKE: &str = "coffer.dev/revoke";
+/// On a companion: the number of the generation to restore. The operator removes it.
+pub const UNDO: &str = "coffer.dev/undo";
+/// On a companion: its [`Rotation`].
+pub const RECORD: &str = "coffer.dev/rotation";
+/// The type of a companion.
+pub const COMPANION_TYPE: &str = "coffer.dev/previous-values";
+
+const SUFFIX: &str = ".previous";
+const MAX_NAME: usize = 253;
+
+/// The name of the companion of the ExternalSecret `name`.
+pub fn companion(name: &str) -> String {
+    match name.len() + SUFFIX.len() <= MAX_NAME {
+        true => format!("{name}{SUFFIX}"),
+        false => format!("{}{SUFFIX}", crate::hash::text_hash(name)),
+    }
+}
+
+/// The first stage of a rotation that has not ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Stage {
+    /// The new credential is being requested.
+    #[default]
+    Issuing,
+    /// The target does not have it yet.
+    Delivering,
+    /// The stale workloads are restarting.
+    Rolling,
+    /// There is no proof yet that nobody holds an earlier value.
+    Verifying,
+    /// The earlier credentials are being revoked.
+    Retiring,
+    /// Nobody holds an earlier value, and those that can be revoked are.
+    Finished,
+}
+
+impl Stage {
+    /// In their order.
+    pub const ALL: [Self; 6] =
+        [Self::Issuing, Self::Delivering, Self::Rolling, Self::Verifying, Self::Retiring, Self::Finished];
+
+    /// As in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Issuing => "issuing",
+            Self::Delivering => "delivering",
+            Self::Rolling => "rolling",
+            Self::Verifying => "verifying",
+            Self::Retiring => "retiring",
+            Self::Finished => "finished",
+        }
+    }
+}
+
+impl fmt::Display for Stage {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(self.name())
+    }
+}
+
+/// What has become of a generation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Fate {
+    /// The target has it.
+    #[default]
+    Current,
+    /// It was replaced, and somebody may still hold it.
+    Kept,
+    /// Its revocation has been ordered.
+    Retiring,
+    /// It was revoked, or its lease has ended.
+    Revoked,
+    /// Nobody holds it, and the operator cannot revoke it.
+    Unused,
+}
+
+impl Fate {
+    /// As in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::Kept => "kept",
+            Self::Retiring => "retiring",
+            Self::Revoked => "revoked",
+            Self::Unused => "unused",
+        }
+    }
+}
+
+/// One set of values that the target has had.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Generation {
+    /// It counts from 1.
+    pub number: u64,
+    /// What has become of it.
+    pub fate: Fate,
+    /// When the operator first saw it in the target.
+    #[serde(with = "time")]
+    pub delivered: Timestamp,
+    /// The first expiry of its credentials.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Timestamp>,
+    /// The latest expiry that renewals can reach.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Timestamp>,
+    /// The GeneratorStates of its credentials.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub states: Vec<String>,
+    /// Whether a workload has failed with it, or it was undone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failed: bool,
+    /// The earlier generation that had the same values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
+    /// The operator's records in the target, which an undo puts back.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+}
+
+impl Generation {
+    /// The current generation.
+    pub fn new(number: u64, delivered: Timestamp) -> Self {
+        Self { number, delivered: time::whole(delivered), ..Self::default() }
+    }
+
+    /// The start of the keys under which the companion has its values.
+    pub fn prefix(&self) -> String {
+        format!("generation-{}.", self.number)
+    }
+
+    /// Its values among the `data` of the companion.
+    pub fn values(&self, data: &SecretMap) -> SecretMap {
+        let prefix = self.prefix();
+        let own = data.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
+        own.map(|(key, value)| (key.to_owned(), value.clone())).collect()
+    }
+
+    /// Whether an undo may put it back.
+    pub fn is_restorable(&self, now: Timestamp) -> bool {
+        self.fate == Fate::Kept && !self.failed && self.expires.is_none_or(|expires| now < expires)
+    }
+}
+
+/// The progress of the latest rotation of one ExternalSecret. It has no value.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Rotation {
+    /// The name of the target.
+    pub target: String,
+    /// The ExternalSecret's `syncedResourceVersion` that this record reflects.
+    pub synced: String,
+    /// The first stage that has not ended.
+    pub stage: Stage,
+    /// What that stage waits for, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub obstacle: String,
+    /// Why the operator restarts nothing more for the current generation, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub halt: String,
+    /// Whether the rotation cannot end until a person acts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
+    /// The objects that may hold an earlier value.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holders: Vec<String>,
+    /// The last generation that was proven to be the only one in use, or 0.
+    pub verified: u64,
+    /// The oldest comes first, and the current one last.
+    pub generations: Vec<Generation>,
+}
+
+impl Rotation {
+    /// The record of a companion, unless it is absent or damaged.
+    pub fn of(metadata: &ObjectMeta) -> Option<Self> {
+        serde_json::from_str(metadata.annotations.as_ref()?.get(RECORD)?).ok()
+    }
+
+    /// Without the operator's records, which have hashes of values. A report shows only this form.
+    #[must_use]
+    pub fn without_digests(mut self) -> Self {
+        self.generations.iter_mut().for_each(|generation| generation.annotations.clear());
+        self
+    }
+
+    /// The generation that the target has.
+    pub fn current(&self) -> Option<&Generation> {
+        self.generations.last()
+    }
+
+    /// The other generations.
+    pub fn previous(&self) -> &[Generation] {
+        self.generations.split_last().map_or(&[], |(_, previous)| previous)
+    }
+
+    /// Whether nobody holds another generation than the current one.
+    pub fn is_verified(&self) -> bool {
+        self.current().is_some_and(|current| current.number == self.verified)
+    }
+
+    /// When the first generation that is not verified was delivered.
+    pub fn started(&self) -> Option<Timestamp> {
+        let first = self.generations.iter().skip(1).find(|it| self.verified < it.number);
+        first.or(self.current()).map(|it| it.delivered)
+    }
+
+    /// The generation that an undo restores.
+    pub fn undoable(&self, now: Timestamp) -> Option<&Generation> {
+        self.previous().iter().rfind(|it| it.is_restorable(now))
+    }
+}

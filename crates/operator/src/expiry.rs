@@ -1,0 +1,127 @@
+//! When a credential is renewed, and when it is replaced. Pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::{Credential, Term};
+use coffer_model::annotations::rotation::REFRESH_AT;
+use coffer_types::time::Timestamp;
+
+/// The shortest and longest time between two renewals of a lease.
+const RENEWAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3600));
+/// A credential that ends early is replaced no sooner than this after its issue.
+const SHORTEST_USE: Duration = Duration::from_secs(10);
+
+/// A percentage of a lifetime.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Share(u32);
+
+impl Default for Share {
+    fn default() -> Self {
+        Self(67)
+    }
+}
+
+impl Share {
+    /// From the annotations of an ExternalSecret.
+    pub(crate) fn of(annotations: &BTreeMap<String, String>) -> Result<Self, String> {
+        let Some(text) = annotations.get(REFRESH_AT) else { return Ok(Self::default()) };
+        let percent = text.strip_suffix('%').and_then(|number| number.parse().ok());
+        let percent = percent.filter(|percent| (10..=90).contains(percent));
+        percent
+            .map(Self)
+            .ok_or_else(|| format!("the annotation {REFRESH_AT} must be from 10% to 90%, such as 67%"))
+    }
+
+    /// The time at which this share of the span from `start` to `end` has passed.
+    pub(crate) fn between(self, start: Timestamp, end: Timestamp) -> Timestamp {
+        start.checked_add(span(start, end) / 100 * self.0).unwrap_or(end)
+    }
+}
+
+/// Zero if `end` is not after `start`.
+pub(crate) fn span(start: Timestamp, end: Timestamp) -> Duration {
+    Duration::try_from(end.duration_since(start)).unwrap_or_default()
+}
+
+/// The term of `credential`. `recorded` is that of its GeneratorState.
+pub(crate) fn term(credential: &Credential, recorded: Option<Term>) -> Option<Term> {
+    let first = credential.term?;
+    // A lease loses its GeneratorState only when it ends.
+    Some(recorded.unwrap_or(if first.is_final() { first } else { Term::until(credential.since) }))
+}
+
+/// When `credential` has to be replaced: after the `share` of its longest lifetime, or earlier if renewals fail.
+pub(crate) fn replacement(credential: &Credential, term: Term, share: Share) -> Option<Timestamp> {
+    let (since, first) = (credential.since, credential.term.filter(|_| !credential.fixed)?);
+    let unrenewed = Share::default().between(term.renewed.unwrap_or(since).max(since), term.expires);
+    let by_limit = term.limit.map(|limit| share.between(since, limit));
+    let due = by_limit.into_iter().chain((!term.is_final()).then_some(unrenewed)).min()?;
+    let shortest =
+        span(since, share.between(since, first.expires)).clamp(Duration::from_secs(1), SHORTEST_USE);
+    Some(due.max(since.checked_add(shortest).ok()?))
+}
+
+/// The time until the next renewal, which is due after a third of what the last one granted.
+pub(crate) fn renewal(term: Term, now: Timestamp) -> Duration {
+    let Some(last) = term.renewed.filter(|last| *last <= now) else { return Duration::ZERO };
+    (span(last, term.expires) / 3).clamp(RENEWAL.0, RENEWAL.1).saturating_sub(span(last, now))
+}
+
+/// The time until a failed renewal is tried again.
+pub(crate) fn retry(term: Term, now: Timestamp) -> Duration {
+    (span(now, term.expires).max(span(term.expires, now)) / 10).clamp(RENEWAL.0, Duration::from_secs(60))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    fn lease(expires: i64, limit: Option<i64>, renewed: Option<i64>) -> Term {
+        Term::new(at(expires), limit.map(at), renewed.map(at))
+    }
+
+    #[test]
+    fn a_credential_is_replaced_by_its_longest_lifetime_unless_renewals_stop() {
+        let credential = Credential::new(at(0), Some(lease(100, None, None)));
+        for (name, term, expected) in [
+            ("not renewed yet", lease(100, None, None), 67),
+            ("not renewable", lease(100, Some(100), None), 50),
+            ("the next renewal comes first", lease(400, Some(1000), Some(300)), 367),
+            ("the limit comes first", lease(590, Some(1000), Some(490)), 500),
+            ("it has ended at once", lease(0, Some(0), None), 10),
+        ] {
+            assert_eq!(replacement(&credential, term, Share(50)), Some(at(expected)), "{name}");
+        }
+        let mut fixed = credential;
+        fixed.fixed = true;
+        assert_eq!(replacement(&fixed, lease(100, Some(100), None), Share(50)), None);
+    }
+
+    #[test]
+    fn a_renewable_lease_without_its_state_has_ended() {
+        let [renewable, other] =
+            [None, Some(100)].map(|limit| Credential::new(at(5), Some(lease(100, limit, None))));
+        assert_eq!([&renewable, &other].map(|it| term(it, None).unwrap().expires), [at(5), at(100)]);
+    }
+
+    #[test]
+    fn a_renewal_is_due_after_a_third_and_at_once_if_the_clock_went_back() {
+        for (renewed, now, expected) in
+            [(None, 0, 0), (Some(10), 20, 20), (Some(10), 50, 0), (Some(10), 5, 0)]
+        {
+            assert_eq!(renewal(lease(100, None, renewed), at(now)).as_secs(), expected);
+        }
+    }
+
+    #[test]
+    fn a_share_is_a_percentage_within_limits() {
+        let parse = |text: &str| Share::of(&[(REFRESH_AT.to_owned(), text.to_owned())].into()).ok();
+        assert_eq!(["10%", "90%"].map(parse), [Some(Share(10)), Some(Share(90))]);
+        assert_eq!(["9%", "91%", "67", "0.5", "", "-20%"].map(parse), [None; 6]);
+    }
+}

@@ -1,0 +1,123 @@
+//! The content of a companion Secret: the record of a rotation, and the values of each generation. Pure.
+//!
+//! It has the current values too, so that they are still known after the target was overwritten or deleted.
+
+use std::collections::BTreeMap;
+
+use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation};
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_providers::budget;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+
+use crate::external_secret::target::controller_reference;
+
+/// The API server's limit for the data of a Secret.
+const MAX_BYTES: usize = 1 << 20;
+/// Beyond this, the oldest generations without a credential to revoke are forgotten.
+const MAX_GENERATIONS: usize = 8;
+
+pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
+    ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
+}
+
+/// What the target has now.
+pub(super) struct Delivered {
+    pub(super) values: SecretMap,
+    pub(super) states: Vec<String>,
+    pub(super) annotations: BTreeMap<String, String>,
+}
+
+#[derive(Default)]
+pub(super) struct Companion {
+    pub(super) record: Rotation,
+    /// By the number of their generation.
+    values: BTreeMap<u64, SecretMap>,
+}
+
+impl Companion {
+    /// Fails for a Secret that must not be overwritten.
+    pub(super) fn read(secret: &Secret) -> Result<Self, &'static str> {
+        if secret.secret_type.as_deref() != Some(COMPANION_TYPE) {
+            return Err("it belongs to somebody else; rename it, or the ExternalSecret");
+        }
+        let record =
+            Rotation::of(&secret.metadata).or_else(|| secret.data.is_empty().then(Rotation::default));
+        let record =
+            record.ok_or("it has lost its annotation coffer.dev/rotation; restore that, or delete it")?;
+        let values = record.generations.iter().map(|it| (it.number, it.values(&secret.data))).collect();
+        Ok(Self { record, values })
+    }
+
+    pub(super) fn values(&self, generation: &Generation) -> Option<&SecretMap> {
+        self.values.get(&generation.number)
+    }
+
+    /// Makes what the target has the current generation.
+    pub(super) fn follow(&mut self, Delivered { values, states, annotations }: Delivered, now: Timestamp) {
+        let (verified, Self { record, values: all }) = (self.record.verified, self);
+        let is_same = |it: &Generation| it.states == states && all.get(&it.number) == Some(&values);
+        if let Some(current) = record.generations.last_mut().filter(|it| is_same(it)) {
+            current.annotations = annotations;
+            return;
+        }
+        let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
+        new.restores =
+            record.generations.iter().rfind(|it| it.fate == Fate::Kept && is_same(it)).map(|it| it.number);
+        if let Some(replaced) = record.generations.last_mut() {
+            replaced.fate = Fate::Kept;
+            replaced.failed |= new.restores.is_some();
+        }
+        record.generations.retain(|it| !is_settled(it, verified) && Some(it.number) != new.restores);
+        (new.states, new.annotations) = (states, annotations);
+        all.insert(new.number, values);
+        record.generations.push(new);
+        record.halt.clear();
+    }
+
+    /// `existing`, or a new Secret, with this content.
+    pub(super) fn write(
+        &mut self,
+        owner: &ExternalSecret,
+        existing: Option<&Secret>,
+    ) -> Result<Secret, &'static str> {
+        let mut data = self.data();
+        while MAX_BYTES < budget::size(&data) || MAX_GENERATIONS < self.record.generations.len() {
+            let is_dispensable = |it: &Generation| it.states.is_empty() || it.fate == Fate::Revoked;
+            // The latest predecessor is the one that somebody is about to revoke.
+            let older = self.record.previous().split_last().map_or(&[][..], |(_, older)| older);
+            match older.iter().position(is_dispensable) {
+                Some(index) => drop(self.record.generations.remove(index)),
+                None if MAX_BYTES < budget::size(&data) => return Err("its values would exceed 1 MiB"),
+                None => break,
+            }
+            data = self.data();
+        }
+        let key = key(owner);
+        let mut secret = existing.cloned().unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
+        (secret.data, secret.secret_type) = (data, Some(COMPANION_TYPE.to_owned()));
+        secret.metadata.owner_references = Some(vec![controller_reference(owner)]);
+        let record = serde_json::to_string(&self.record).unwrap_or_default();
+        secret.metadata.annotations.get_or_insert_default().insert(RECORD.to_owned(), record);
+        Ok(secret)
+    }
+
+    /// The values of the latest predecessor also have their own keys, for programs that accept two passwords.
+    fn data(&self) -> SecretMap {
+        let held = self.record.generations.iter().filter(|it| !is_settled(it, self.record.verified));
+        let held = Vec::from_iter(held.filter_map(|it| Some((it, self.values(it)?))));
+        let previous = held.iter().rfind(|(it, _)| it.fate == Fate::Kept);
+        let mut data = previous.map(|(_, values)| SecretMap::clone(values)).unwrap_or_default();
+        data.retain(|key, _| !key.starts_with("generation-"));
+        for (generation, values) in held {
+            data.extend(values.iter().map(|(key, value)| (generation.prefix() + key, value.clone())));
+        }
+        data
+    }
+}
+
+/// Whether nobody holds it, and nothing is left to revoke.
+fn is_settled(generation: &Generation, verified: u64) -> bool {
+    matches!(generation.fate, Fate::Revoked | Fate::Unused) && generation.number < verified
+}

@@ -1,0 +1,172 @@
+//! Decides the stage of a rotation, and which credentials are revoked. Pure.
+//!
+//! | A credential that is | is revoked |
+//! |---|---|
+//! | in the target, or waits for its delivery | never |
+//! | any, while the target is not what was written or does not name its credentials | no |
+//! | named by an emergency | at once |
+//! | of a kept generation, or was never delivered | with a proof for the current generation |
+//! | delivered, and the companion lacks its values | no, because its copies cannot be found |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::annotations::credentials::{self, Credentials, Term};
+use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
+
+use super::visit::Report;
+use crate::expiry;
+
+/// The generations with a valid credential at which a refresh waits.
+pub(super) const MAX_LIVE: usize = 4;
+
+/// A GeneratorState of the ExternalSecret.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Recorded {
+    pub(super) term: Option<Term>,
+    /// Whether its revocation has been ordered.
+    pub(super) is_doomed: bool,
+    /// Whether it was copied or restored, so that it revokes nothing.
+    pub(super) is_copy: bool,
+    /// Whether it was delivered with the promise that its copies are searched for.
+    pub(super) needs_values: bool,
+}
+
+pub(super) struct Facts<'a> {
+    pub(super) states: &'a BTreeMap<String, Recorded>,
+    /// Whether the target has the values of the last generation.
+    pub(super) is_delivered: bool,
+    /// The states that may be in the target now or later. `None` if the target does not name them.
+    pub(super) in_use: Option<BTreeSet<&'a str>>,
+    pub(super) emergency: BTreeSet<&'a str>,
+    /// What the search for holders has found for the last generation, or why there is none.
+    pub(super) report: Result<&'a Report, &'a str>,
+}
+
+/// The proof that the GeneratorState of this name may be revoked. Only [`advance`] constructs it.
+pub(super) struct Retirable(String);
+
+impl Retirable {
+    pub(super) fn name(&self) -> &str {
+        &self.0
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Orders {
+    /// To be carried out after the record is stored, which rules out their undo.
+    pub(super) retire: Vec<Retirable>,
+    /// Whether holders have to be restarted and searched for.
+    pub(super) search: bool,
+}
+
+/// Brings `record` up to date.
+pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
+    record.generations.iter_mut().for_each(|generation| update_expiry(generation, facts.states));
+    (record.stuck, record.obstacle, record.holders) = Default::default();
+    if record.generations.is_empty() || !facts.is_delivered {
+        record.stage = Stage::Delivering;
+        record.obstacle = format!("Secret {} does not have the values of the last refresh", record.target);
+        return Orders::default();
+    }
+    let is_free = |name: &str| facts.in_use.as_ref().is_some_and(|in_use| !in_use.contains(name));
+    let is_listed = |name: &String| record.generations.iter().any(|it| it.states.contains(name));
+    let strays = Vec::from_iter(facts.states.iter().filter(|(name, _)| is_free(name) && !is_listed(name)));
+    let undecided = strays.iter().filter(|(_, state)| !state.is_doomed);
+    let (unknown, unused): (Vec<_>, Vec<_>) = undecided.partition(|(_, state)| state.needs_values);
+    let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept);
+    let needs_proof = !record.is_verified() || has_kept || !unused.is_empty();
+    let is_proven = needs_proof && judge(record, facts);
+    let (verified, mut retire) = (record.verified, BTreeSet::new());
+    let previous = record.generations.len() - 1;
+    for generation in &mut record.generations[..previous] {
+        generation
+            .states
+            .retain(|name| !(is_free(name) && facts.states.get(name).is_some_and(|it| it.is_copy)));
+        let own = Vec::from_iter(generation.states.iter().filter(|name| is_free(name)));
+        let is_requested = own.iter().any(|name| facts.emergency.contains(name.as_str()));
+        let is_gone = own.iter().all(|name| !facts.states.contains_key(*name));
+        generation.fate = match generation.fate {
+            Fate::Kept | Fate::Retiring if is_gone && !own.is_empty() => Fate::Revoked,
+            Fate::Kept | Fate::Retiring if is_gone && generation.number < verified => Fate::Unused,
+            Fate::Kept if is_requested || is_proven => Fate::Retiring,
+            fate => fate,
+        };
+        if generation.fate == Fate::Retiring {
+            retire.extend(own.into_iter().cloned());
+        }
+    }
+    retire.extend(unused.iter().filter(|_| is_proven).map(|(name, _)| name.to_string()));
+    retire.extend(facts.emergency.iter().filter(|name| is_free(name)).map(|name| (*name).to_owned()));
+    retire.retain(|name| facts.states.contains_key(name));
+    let search = needs_proof && !is_proven;
+    let doomed = strays.iter().filter(|(_, state)| state.is_doomed).map(|(name, _)| *name);
+    match (retire.iter().chain(doomed).next(), unknown.first()) {
+        _ if search => {}
+        (Some(name), _) => {
+            record.stage = Stage::Retiring;
+            record.obstacle = format!("GeneratorState {name} is not revoked yet; its condition says why");
+        }
+        (None, Some((name, _))) => {
+            (record.stage, record.stuck) = (Stage::Verifying, true);
+            record.obstacle = format!(
+                "the companion lacks the values of GeneratorState {name}, so their copies cannot be found. To \
+                 revoke it anyway, set its spec.garbageCollectionDeadline to a past time"
+            );
+        }
+        (None, None) => record.stage = Stage::Finished,
+    }
+    retire.retain(|name| facts.states.get(name).is_some_and(|state| !state.is_doomed));
+    Orders { retire: retire.into_iter().map(Retirable).collect(), search: search && facts.report.is_ok() }
+}
+
+/// Notes what the search has found. Returns whether it proves that nobody holds an earlier value.
+fn judge(record: &mut Rotation, facts: &Facts<'_>) -> bool {
+    let Some(current) = record.generations.last_mut() else { return false };
+    let report = match facts.report {
+        Ok(report) => report,
+        Err(why) => {
+            (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, why.to_owned());
+            return false;
+        }
+    };
+    if let Some(halt) = &report.halt {
+        (record.halt, current.failed) = (halt.clone(), true);
+    }
+    record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
+    (record.obstacle, record.holders) = (report.obstacle.clone(), report.holders.clone());
+    let is_halted = !record.halt.is_empty();
+    match &report.proof {
+        // Somebody has stopped the failing workload, and may want to undo the rotation.
+        Some(proof) if is_halted && !proof.is_in_use => {}
+        Some(_) if facts.in_use.is_none() && !facts.states.is_empty() => {
+            record.stuck = true;
+            record.obstacle = format!("Secret {} does not name its credentials; refresh it", record.target);
+            return false;
+        }
+        Some(_) => {
+            (record.verified, current.failed) = (current.number, false);
+            (record.halt, record.obstacle) = Default::default();
+            return true;
+        }
+        None if is_halted && !report.is_clear => {}
+        None => return false,
+    }
+    (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, record.halt.clone());
+    false
+}
+
+fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded>) {
+    let text = generation.annotations.iter().find(|(name, _)| name.starts_with(credentials::PREFIX));
+    let record: Credentials = text.and_then(|(_, text)| serde_json::from_str(text).ok()).unwrap_or_default();
+    let terms = record.entries.values().filter(|_| generation.fate != Fate::Revoked);
+    let terms = terms.filter_map(|it| expiry::term(it, states.get(&it.state).and_then(|state| state.term)));
+    let terms = Vec::from_iter(terms);
+    generation.expires = terms.iter().map(|term| term.expires).min();
+    generation.limit = terms.iter().filter_map(|term| term.limit).min();
+}
+
+/// Whether one more credential would exceed [`MAX_LIVE`].
+pub(super) fn is_full(record: &Rotation) -> bool {
+    let live = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+    MAX_LIVE <= BTreeSet::from_iter(live.map(|it| &it.states).filter(|it| !it.is_empty())).len()
+}

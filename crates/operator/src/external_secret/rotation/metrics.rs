@@ -1,0 +1,65 @@
+//! The gauges of expiry and of rotations.
+
+use std::sync::Arc;
+
+use coffer_model::annotations::rotation::{Fate, Rotation, Stage};
+use coffer_runtime::api::ObjectKey;
+use coffer_runtime::metrics::{Family, Registry};
+use coffer_types::time::Timestamp;
+
+const OBJECT: &[&str] = &["name", "namespace"];
+
+pub(crate) struct Gauges {
+    expiry: Arc<Family>,
+    stage: Arc<Family>,
+    started: Arc<Family>,
+    stuck: Arc<Family>,
+    deadline: Arc<Family>,
+}
+
+impl Gauges {
+    pub(crate) fn new(registry: &Registry) -> Self {
+        let gauge = |name, help| registry.gauge(name, help, OBJECT);
+        Self {
+            expiry: gauge(
+                "coffer_credential_expiry_timestamp_seconds",
+                "When the first credential in the target of an ExternalSecret expires, unless it is renewed.",
+            ),
+            stage: registry.gauge(
+                "coffer_rotation_stage",
+                "1 for the first stage of an ExternalSecret's rotation that has not ended.",
+                &["name", "namespace", "stage"],
+            ),
+            started: gauge("coffer_rotation_start_timestamp_seconds", "When an unfinished rotation began."),
+            stuck: gauge("coffer_rotation_stuck", "1 while a rotation cannot end until a person acts."),
+            deadline: gauge(
+                "coffer_rotation_deadline_timestamp_seconds",
+                "When a replaced credential that somebody may still hold reaches its maximum lifetime.",
+            ),
+        }
+    }
+
+    /// `None` removes a series.
+    pub(crate) fn set(&self, key: &ObjectKey, expires: Option<Timestamp>, record: Option<&Rotation>) {
+        let labels = [key.name.as_str(), &key.namespace];
+        let open = record.filter(|it| it.stage != Stage::Finished);
+        let held = open.filter(|it| !it.is_verified()).into_iter().flat_map(Rotation::previous);
+        let deadline = held.filter(|it| it.fate == Fate::Kept).filter_map(|it| it.limit.or(it.expires)).min();
+        let seconds = |time: Timestamp| time.as_duration().as_secs_f64();
+        for (family, value) in [
+            (&self.expiry, expires.map(seconds)),
+            (&self.started, open.and_then(Rotation::started).map(seconds)),
+            (&self.stuck, record.map(|it| f64::from(it.stuck))),
+            (&self.deadline, deadline.map(seconds)),
+        ] {
+            match value {
+                Some(value) => family.set(&labels, value),
+                None => family.remove_starting_with(&labels),
+            }
+        }
+        let Some(record) = record else { return self.stage.remove_starting_with(&labels) };
+        for stage in Stage::ALL.into_iter().filter(|stage| *stage != Stage::Issuing) {
+            self.stage.set(&[labels[0], labels[1], stage.name()], f64::from(stage == record.stage));
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! Retires the earlier credentials of an ExternalSecret once nobody holds them.
+//!
+//! A step runs inside the ExternalSecret's reconcile, so no refresh or undo comes between its reads and its writes.
+//! `companion` keeps the values, `visit` gathers the evidence, and `machine` decides.
+
+mod companion;
+mod machine;
+pub(crate) mod metrics;
+mod undo;
+mod visit;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::{self, Credential, Credentials, Term};
+use coffer_model::annotations::key_changes;
+use coffer_model::annotations::rotation::{FILES_REREAD, Fate, RETIRE, REVOKE, Rotation, Stage, UNDO};
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_resolver::managed;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::events::Severity;
+use coffer_runtime::queue::Urgency;
+use coffer_types::time::Timestamp;
+use serde::de::IgnoredAny;
+
+pub(super) use self::companion::key as companion_key;
+use self::companion::{Companion, Delivered};
+use self::machine::{Facts, Recorded, Retirable};
+pub(super) use self::visit::Visit;
+use self::visit::{Report, Visitor};
+use super::controller::Controller;
+use super::provenance::{self, Provenance};
+use super::target;
+use crate::generator;
+use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
+use crate::holders::{Inquiry, Rotations};
+use crate::shared::FIELD_MANAGER;
+
+/// The result of one step.
+#[derive(Default)]
+pub(super) struct Step {
+    /// Those of the target.
+    pub(super) credentials: Credentials,
+    /// By the name of the GeneratorState.
+    pub(super) terms: BTreeMap<String, Term>,
+    pub(super) record: Option<Rotation>,
+    /// Why the values must not be replaced now.
+    pub(super) hold: Option<String>,
+}
+
+type States = BTreeMap<String, Recorded>;
+
+impl Controller {
+    /// Only reads the terms.
+    pub(super) async fn without_rotation(
+        &self,
+        object: &ExternalSecret,
+        target: Option<Secret>,
+    ) -> Result<Step, ApiError> {
+        self.remember(object, |memory| memory.visit = None);
+        let credentials =
+            target.and_then(|it| Credentials::of(&it.metadata, &object.key.name)).unwrap_or_default();
+        let renewed = credentials.entries.values().filter(|it| it.term.is_some_and(|term| !term.is_final()));
+        let mut states = States::new();
+        self.add_states(object, renewed.map(|it| it.state.clone()).collect(), &mut states).await?;
+        Ok(Step { terms: terms(&states), credentials, ..Step::default() })
+    }
+
+    /// Without `is_traced`, it only keeps the record true until the last traced credential has ended.
+    pub(super) async fn rotate(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        target: Option<Secret>,
+        is_traced: bool,
+    ) -> Result<Step, ApiError> {
+        let key = companion_key(object);
+        let existing = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
+        let result = match existing.as_ref().map(Companion::read).transpose() {
+            Ok(None) if !is_traced || !object.is_bound() => {
+                return self.without_rotation(object, target).await;
+            }
+            Ok(companion) => {
+                let case = Case { controller: self, object, spec, existing: existing.as_ref(), is_traced };
+                case.step(companion.unwrap_or_default(), target.clone()).await
+            }
+            Err(why) => Err(Failure::Lasting(why.to_owned())),
+        };
+        match result {
+            Ok(step) => Ok(step),
+            Err(Failure::Passing(error)) => Err(error),
+            Err(Failure::Lasting(why)) => {
+                let hold = format!("the present values cannot be kept in Secret {}: {why}", key.name);
+                self.event(object, Severity::Warning, "RotationBlocked", &hold);
+                Ok(Step { hold: Some(hold), ..self.without_rotation(object, target).await? })
+            }
+        }
+    }
+
+    /// Reads the states that the cache lacks, because an absent one counts as ended.
+    async fn add_states(
+        &self,
+        object: &ExternalSecret,
+        names: BTreeSet<String>,
+        states: &mut States,
+    ) -> Result<(), ApiError> {
+        for name in names {
+            let key = ObjectKey::new(&object.key.namespace, &name);
+            let state = match self.shared.caches.generator_states.get(&key) {
+                Some(state) => Some(recorded(&state)),
+                None if name.is_empty() => None,
+                None => {
+                    let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?;
+                    state.map(|it| recorded(&State::of(&it)))
+                }
+            };
+            states.extend(state.map(|state| (name, state)));
+        }
+        Ok(())
+    }
+}
+
+fn recorded(state: &State) -> Recorded {
+    Recorded {
+        term: state.term,
+        is_doomed: state.deadline.is_some(),
+        is_copy: state.is_copy,
+        needs_values: state.is_traced && state.confirmed && !state.deleting && !state.is_copy,
+    }
+}
+
+fn terms(states: &States) -> BTreeMap<String, Term> {
+    states.iter().filter_map(|(name, state)| Some((name.clone(), state.term?))).collect()
+}
+
+enum Failure {
+    /// The next attempt may succeed.
+    Passing(ApiError),
+    Lasting(String),
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        match error.code {
+            400 | 403 | 413 | 422 => Self::Lasting(super::write::without_rendered_text(&error.message)),
+            _ => Self::Passing(error),
+        }
+    }
+}
+
+struct Case<'a> {
+    controller: &'a Controller,
+    object: &'a ExternalSecret,
+    spec: &'a Spec,
+    /// The companion.
+    existing: Option<&'a Secret>,
+    is_traced: bool,
+}
+
+impl Case<'_> {
+    async fn step(&self, mut companion: Companion, mut target: Option<Secret>) -> Result<Step, Failure> {
+        let Self { controller, object, spec, .. } = *self;
+        let (before, is_missing) = (companion.record.clone(), target.is_none());
+        let own = controller.remember(object, |memory| memory.own.clone());
+        let is_delivered = object.is_bound()
+            && target.as_ref().is_some_and(|it| target::is_intact(object, spec, it, own.as_ref()));
+        let mut request = self.existing.and_then(|it| it.annotation(UNDO));
+        if let Some(target) = target.as_mut().filter(|_| is_delivered) {
+            self.follow(&mut companion, target).await?;
+            // The values that an undo replaces have to be stored first.
+            let is_stored =
+                companion.record.current().map(|it| it.number) == before.current().map(|it| it.number);
+            if let Some(request) = request.take_if(|_| is_stored)
+                && let Some(restored) = controller.undo(object, spec, (&companion, request), target).await?
+            {
+                *target = restored;
+                self.follow(&mut companion, target).await?;
+            }
+        }
+        let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
+        let states = self.states(&companion.record, credentials.as_ref()).await?;
+        if !self.is_traced && !states.values().any(|state| state.needs_values || state.term.is_some()) {
+            return self.end(credentials.unwrap_or_default()).await;
+        }
+        let record = &mut companion.record;
+        (record.target, record.synced) = (object.target().name, object.status.synced.clone());
+        let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
+        let (waiting, report) = (waiting.unwrap_or_default(), self.report(record));
+        let in_use =
+            credentials.as_ref().map(|it| it.states().chain(waiting.iter().map(String::as_str)).collect());
+        let facts = Facts {
+            states: &states,
+            is_delivered,
+            in_use,
+            emergency: self.emergency(),
+            report: report.as_ref().map_err(String::as_str),
+        };
+        let orders = machine::advance(record, &facts);
+        self.store(&mut companion, request).await?;
+        self.announce(&before, &companion.record);
+        for proof in orders.retire {
+            self.retire(proof).await.map_err(Failure::Passing)?;
+        }
+        self.visit(Some(&companion.record).filter(|_| orders.search));
+        let hold = (machine::is_full(&companion.record) && !is_missing).then(|| {
+            format!("{} credentials are valid already, and {}", machine::MAX_LIVE, companion.record.obstacle)
+        });
+        Ok(Step {
+            credentials: credentials.unwrap_or_default(),
+            terms: terms(&states),
+            record: Some(companion.record),
+            hold,
+        })
+    }
+
+    fn emergency(&self) -> BTreeSet<&str> {
+        let names = self.object.annotations.get(REVOKE).filter(|_| self.is_traced);
+        names.into_iter().flat_map(|names| names.split(',')).map(str::trim).collect()
+    }
+
+    /// Records the values of `target` in `companion`, and makes the target name its credentials and its companion.
+    async fn follow(&self, companion: &mut Companion, target: &mut Secret) -> Result<(), Failure> {
+        let (shared, name) = (&self.controller.shared, &self.object.key.name);
+        let provenance = Provenance::of(target, self.object).filter(|it| it.is_in(target));
+        let keys = provenance.map(|it| it.keys().iter().cloned().collect());
+        let keys = keys.unwrap_or_else(|| managed::own_keys(self.object, self.spec, target));
+        let values = target.data.iter().filter(|(key, _)| keys.contains(*key));
+        let values: SecretMap = values.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let current = companion.record.current().filter(|it| companion.values(it) == Some(&values));
+        let remembered = current
+            .and_then(|it| serde_json::from_str(it.annotations.get(&credentials::annotation(name))?).ok());
+        let found = Credentials::of(&target.metadata, name);
+        let mut states = Vec::new();
+        if let Some(mut record) = found.clone().or(remembered) {
+            record.companion = companion_key(self.object).name;
+            if found.as_ref() != Some(&record) {
+                let mut wanted = target.clone();
+                record.write(&mut wanted.metadata, name);
+                if shared.settings.record_key_changes {
+                    key_changes::record(target, &mut wanted, shared.clock.now());
+                }
+                let manager = managed::field_manager(self.object, Some(target));
+                *target = shared.api.update(&SECRETS, &self.object.target(), &wanted, &manager).await?;
+            }
+            for (key, credential) in record.entries.iter().filter(|(_, it)| !it.state.is_empty()) {
+                let is_known =
+                    companion.record.generations.iter().any(|it| it.states.contains(&credential.state));
+                if credential.lease.is_none() || is_known || self.adopt(key, credential).await? {
+                    states.push(credential.state.clone());
+                }
+            }
+        }
+        let names = [provenance::annotation(self.object), credentials::annotation(name)];
+        let annotations =
+            names.into_iter().filter_map(|name| Some((target.annotation(&name)?.to_owned(), name)));
+        let annotations = annotations.map(|(text, name)| (name, text)).collect();
+        companion.follow(Delivered { values, states, annotations }, shared.clock.now());
+        Ok(())
+    }
+
+    /// Creates the GeneratorState of a lease that was issued before the annotation. Returns whether it has one now.
+    async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
+        let (shared, object) = (&self.controller.shared, self.object);
+        let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
+        let Some((_, reference)) = reference.filter(|_| self.is_traced && shared.settings.generator_state)
+        else {
+            return Ok(false);
+        };
+        let resolved = generator::resolve(shared, &object.key.namespace, reference).await;
+        let resolved = resolved.map_err(|error| Failure::Lasting(error.to_string()))?;
+        let Some(state) = resolved.adoption(&object.reference(), Holder::target_of(object), key, credential)
+        else {
+            return Ok(false);
+        };
+        match shared.api.create::<IgnoredAny>(&GENERATOR_STATES, &object.key, "", &state, FIELD_MANAGER).await
+        {
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) if !error.is_already_exists() => Err(error.into()),
+            _ => Ok(true),
+        }
+    }
+
+    /// The states of the ExternalSecret, and those that a deleted predecessor has left in a target that is now its own.
+    async fn states(&self, record: &Rotation, credentials: Option<&Credentials>) -> Result<States, ApiError> {
+        let (object, holder) = (self.object, Holder::target_of(self.object));
+        let inherits = !self.spec.target.creation.keeps_foreign_keys();
+        let cached =
+            self.controller.shared.caches.generator_states.select(&object.key.namespace, |key, state| {
+                let is_own = state.owner.as_ref().is_some_and(|(_, uid)| *uid == object.uid);
+                let is_inherited = inherits && state.deleting && state.holder.as_ref() == Some(&holder);
+                (is_own || is_inherited).then(|| (key.name.clone(), recorded(state)))
+            });
+        let live = record.generations.iter().filter(|it| !matches!(it.fate, Fate::Revoked | Fate::Unused));
+        let mut names = BTreeSet::from_iter(live.flat_map(|it| it.states.clone()));
+        names.extend(credentials.into_iter().flat_map(Credentials::states).map(str::to_owned));
+        let mut states = States::from_iter(cached);
+        self.controller.add_states(object, names, &mut states).await?;
+        Ok(states)
+    }
+
+    fn rotations(&self) -> Result<&Rotations, String> {
+        let rotations = self.controller.shared.settings.rotations.as_ref();
+        match rotations.filter(|it| it.covers(&self.object.key.namespace)) {
+            _ if !self.is_traced => Err(format!("the annotation {RETIRE} was removed")),
+            Some(rotations) => Ok(rotations),
+            None => Err("the operator's --rotation-namespaces does not include this namespace".to_owned()),
+        }
+    }
+
+    fn subject(&self, record: &Rotation) -> Option<(u64, Inquiry)> {
+        let (current, emergency) = (record.current()?, self.emergency());
+        let inquiry = Inquiry {
+            secret: self.object.target(),
+            since: current.delivered,
+            rereads_files: self.object.annotations.get(FILES_REREAD).is_some_and(|value| value == "true"),
+            is_urgent: record
+                .previous()
+                .iter()
+                .flat_map(|it| &it.states)
+                .any(|it| emergency.contains(it.as_str())),
+        };
+        Some((current.number, inquiry))
+    }
+
+    /// The findings about the current generation. A task for another one is ended.
+    fn report(&self, record: &Rotation) -> Result<Report, String> {
+        self.rotations()?;
+        let (subject, now) = (self.subject(record), self.controller.shared.clock.monotonic());
+        Ok(self.controller.remember(self.object, |memory| {
+            let visit = memory.visit.as_ref().filter(|it| Some(&it.subject) == subject.as_ref());
+            visit.and_then(|visit| visit.report(now)).unwrap_or_else(|| {
+                memory.visit = None;
+                Report::waiting()
+            })
+        }))
+    }
+
+    /// Keeps a task running for `record`, or for nothing.
+    fn visit(&self, record: Option<&Rotation>) {
+        let Self { controller, object, .. } = *self;
+        let (Some((record, subject)), Ok(rotations)) =
+            (record.and_then(|it| Some((it, self.subject(it)?))), self.rotations())
+        else {
+            return controller.remember(object, |memory| memory.visit = None);
+        };
+        if controller.remember(object, |memory| memory.visit.is_some()) {
+            return;
+        }
+        let visitor = Visitor {
+            inspection: rotations.holders.inspect(subject.1.clone()),
+            clock: controller.shared.clock.clone(),
+            searches: controller.searches.clone(),
+            settling_time: rotations.settling_time,
+            halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty()),
+        };
+        let (queue, key, lane) = (controller.queue.clone(), object.key.clone(), object.lane());
+        let (mut idle, stop) = (controller.shared.idle.subscribe(), controller.watches.stop.clone());
+        let interruption = async move { drop(stop.run_until_cancelled(idle.wait_for(|idle| *idle)).await) };
+        let visit = Visit::start(
+            subject,
+            visitor,
+            move || queue.add(key.clone(), lane, Urgency::Fresh),
+            interruption,
+        );
+        controller.remember(object, |memory| memory.visit = Some(Box::new(visit)));
+    }
+
+    /// Writes the companion if it differs. `request` is an undo that still waits.
+    async fn store(&self, companion: &mut Companion, request: Option<&str>) -> Result<(), Failure> {
+        let mut wanted =
+            companion.write(self.object, self.existing).map_err(|why| Failure::Lasting(why.to_owned()))?;
+        if request.is_none() {
+            wanted.metadata.annotations.get_or_insert_default().remove(UNDO);
+        }
+        let (api, key) = (&self.controller.shared.api, companion_key(self.object));
+        let _: IgnoredAny = match self.existing {
+            Some(existing) if *existing == wanted => return Ok(()),
+            Some(_) => api.update(&SECRETS, &key, &wanted, FIELD_MANAGER).await?,
+            None => api.create(&SECRETS, &key, "", &wanted, FIELD_MANAGER).await?,
+        };
+        Ok(())
+    }
+
+    async fn retire(&self, proof: Retirable) -> Result<(), ApiError> {
+        // No jump of the clock can put this deadline into the future.
+        let patch = generator_state::deadline_patch(Timestamp::UNIX_EPOCH);
+        let (api, key) =
+            (&self.controller.shared.api, ObjectKey::new(&self.object.key.namespace, proof.name()));
+        match api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes the companion of an ExternalSecret that has no use for one any more.
+    async fn end(&self, credentials: Credentials) -> Result<Step, Failure> {
+        self.visit(None);
+        let resource_version = self.existing.map(Secret::resource_version).unwrap_or_default();
+        let (api, key) = (&self.controller.shared.api, companion_key(self.object));
+        api.delete(&SECRETS, &key, Preconditions { uid: "", resource_version }).await?;
+        Ok(Step { credentials, ..Step::default() })
+    }
+
+    fn announce(&self, before: &Rotation, after: &Rotation) {
+        let number = after.current().map(|it| it.number).unwrap_or_default();
+        if after.stuck && !before.stuck {
+            self.controller.event(self.object, Severity::Warning, "RotationStuck", &after.obstacle);
+        } else if after.stage == Stage::Finished && before.stage != Stage::Finished && 1 < number {
+            let text = format!("nobody holds a value from before generation {number}");
+            self.controller.event(self.object, Severity::Normal, "RotationFinished", text);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Puts the values of an earlier generation back into the target.
+
+use coffer_model::annotations::credentials::{self, Credentials};
+use coffer_model::annotations::rotation::Generation;
+use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_model::{Object, hash};
+use coffer_resolver::managed;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::events::Severity;
+
+use super::companion::Companion;
+use crate::external_secret::controller::Controller;
+use crate::external_secret::provenance::{self, Provenance};
+use crate::generator_state::{GENERATOR_STATES, State};
+
+/// The proof that a generation is still valid, and that the companion has the values which it replaces.
+struct Restorable<'a> {
+    generation: &'a Generation,
+    values: &'a SecretMap,
+    replaced: &'a SecretMap,
+}
+
+impl Controller {
+    /// Restores the generation that `request` names, if that is possible. `target` has the companion's current values.
+    /// Returns the new target.
+    pub(super) async fn undo(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        (companion, request): (&Companion, &str),
+        target: &Secret,
+    ) -> Result<Option<Secret>, ApiError> {
+        let number = request.parse::<u64>().ok();
+        if number.is_some() && companion.record.current().is_some_and(|it| it.restores == number) {
+            return Ok(None);
+        }
+        let Some(proof) = self.prove_restorable(object, companion, number).await? else {
+            let text =
+                "the requested generation was not restored, because it has failed, expired or been retired";
+            self.event(object, Severity::Warning, "UndoRefused", text);
+            return Ok(None);
+        };
+        self.discard_undelivered(object).await;
+        self.restore(object, spec, &proof, target).await.map(Some)
+    }
+
+    async fn prove_restorable<'a>(
+        &self,
+        object: &ExternalSecret,
+        companion: &'a Companion,
+        number: Option<u64>,
+    ) -> Result<Option<Restorable<'a>>, ApiError> {
+        let (record, now) = (&companion.record, self.shared.clock.now());
+        let generation =
+            record.previous().iter().find(|it| Some(it.number) == number && it.is_restorable(now));
+        let Some(generation) = generation else { return Ok(None) };
+        for name in &generation.states {
+            let key = ObjectKey::new(&object.key.namespace, name);
+            let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?.as_ref().map(State::of);
+            let is_valid = |it: State| it.deadline.is_none() && it.term.is_none_or(|term| now < term.expires);
+            if !state.is_some_and(is_valid) {
+                return Ok(None);
+            }
+        }
+        let values = companion.values(generation).filter(|values| !values.is_empty());
+        let replaced = record.current().and_then(|current| companion.values(current));
+        Ok(values.zip(replaced).map(|(values, replaced)| Restorable { generation, values, replaced }))
+    }
+
+    async fn restore(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        Restorable { generation, values, replaced }: &Restorable<'_>,
+        target: &Secret,
+    ) -> Result<Secret, ApiError> {
+        let (mut wanted, now, name) = (target.clone(), self.shared.clock.now(), &object.key.name);
+        wanted.data.retain(|key, _| !replaced.contains_key(key));
+        wanted.data.extend(SecretMap::clone(values));
+        let annotations = wanted.metadata.annotations.get_or_insert_default();
+        annotations
+            .retain(|key, _| *key != provenance::annotation(object) && *key != credentials::annotation(name));
+        annotations.extend(generation.annotations.clone());
+        annotations.insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&wanted.data));
+        // The next refresh counts from now, or it would end the undo at once.
+        Provenance::restate(object, spec, target, now, &mut wanted);
+        let mut record = Credentials::of(&wanted.metadata, name).unwrap_or_default();
+        record.entries.values_mut().for_each(|credential| credential.since = now);
+        record.write(&mut wanted.metadata, name);
+        if self.shared.settings.record_key_changes {
+            key_changes::record(target, &mut wanted, now);
+        }
+        self.remember(object, |memory| (memory.own, memory.secret) = (None, None));
+        let manager = managed::field_manager(object, Some(target));
+        let stored = self.shared.api.update(&SECRETS, &object.target(), &wanted, &manager).await?;
+        let text = format!("the values of generation {} were restored", generation.number);
+        self.event(object, Severity::Normal, "RotationUndone", text);
+        Ok(stored)
+    }
+}

@@ -1,0 +1,123 @@
+//! What the credentials in a target mean for its next refresh.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
+use coffer_model::annotations::rotation::{RETIRE, WHEN_UNUSED};
+use coffer_model::secret::Secret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_types::time::Timestamp;
+
+use super::controller::Controller;
+use super::rotation::{self, Step};
+use crate::expiry::{self, Share};
+use crate::generator::Run;
+
+#[derive(Default)]
+pub(super) struct Standing {
+    /// When each entry has to be replaced, if the refresh is periodic.
+    due: BTreeMap<String, Timestamp>,
+    /// The first expiry.
+    pub(super) expires: Option<Timestamp>,
+    /// Whether the credentials are retired when unused.
+    pub(super) is_traced: bool,
+    /// The name of the companion, or "".
+    companion: String,
+    /// Why no refresh may replace the values, unless they are about to expire.
+    pub(super) hold: Option<String>,
+    /// Why the annotations allow no refresh.
+    pub(super) invalid: Option<String>,
+}
+
+impl Standing {
+    /// The entries that have to be replaced now.
+    pub(super) fn expiring(&self, now: Timestamp) -> BTreeSet<&str> {
+        self.due.iter().filter(|(_, due)| **due <= now).map(|(key, _)| key.as_str()).collect()
+    }
+
+    fn read(&mut self, spec: &Spec, credentials: &Credentials, terms: &BTreeMap<String, Term>, share: Share) {
+        let replaces =
+            spec.is_periodic() && !spec.target.immutable && spec.target.creation != CreationPolicy::None;
+        for (key, credential) in &credentials.entries {
+            let Some(term) = expiry::term(credential, terms.get(&credential.state).copied()) else {
+                continue;
+            };
+            self.expires = self.expires.into_iter().chain([term.expires]).min();
+            let due = expiry::replacement(credential, term, share).filter(|_| replaces);
+            self.due.extend(due.map(|due| (key.clone(), due)));
+        }
+    }
+
+    /// What the target records after `run`. `leased` is the end of the first lease that a store has issued.
+    pub(super) fn credentials(
+        &self,
+        run: &Run,
+        leased: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Option<Credentials> {
+        let mut record = Credentials::default();
+        (record.entries, record.companion) = (run.credentials()?, self.companion.clone());
+        let leased = leased.filter(|end| now < *end).map(|end| Credential::new(now, Some(Term::until(end))));
+        record.entries.extend(leased.map(|credential| (STORES.to_owned(), credential)));
+        Some(record).filter(|record| *record != Credentials::default())
+    }
+
+    /// The time until an entry is due or expires.
+    pub(super) fn next_look(&self, now: Timestamp) -> Option<Duration> {
+        let next = self.due.values().copied().chain(self.expires).filter(|time| now < *time).min();
+        next.map(|time| expiry::span(now, time))
+    }
+}
+
+/// Whether `object` asks for its credentials to be retired when unused.
+fn is_traced(object: &ExternalSecret, spec: &Spec) -> Result<bool, String> {
+    let is_rotatable = spec.target.manifest.is_none()
+        && !spec.target.immutable
+        && spec.target.creation != CreationPolicy::None;
+    match object.annotations.get(RETIRE) {
+        None => Ok(false),
+        Some(value) if value != WHEN_UNUSED => Err(format!("the annotation {RETIRE} must be {WHEN_UNUSED}")),
+        Some(_) if is_rotatable => Ok(true),
+        Some(_) => Err(format!(
+            "the annotation {RETIRE} needs a target that is a Secret, is written and is not immutable"
+        )),
+    }
+}
+
+impl Controller {
+    /// Takes the next step of a rotation, and reads the terms. Without credentials or a rotation, it sends no request.
+    pub(super) async fn standing(&self, object: &ExternalSecret) -> Result<Standing, ApiError> {
+        let Ok(spec) = &object.spec else { return Ok(Standing::default()) };
+        let (traced, share) = (is_traced(object, spec), Share::of(&object.annotations));
+        let invalid = traced.as_ref().err().or(share.as_ref().err()).cloned();
+        let mut standing = Standing { is_traced: traced == Ok(true), invalid, ..Standing::default() };
+        let secrets = &self.shared.caches.secrets;
+        let has_companion =
+            secrets.get(&rotation::companion_key(object)).is_some_and(|it| it.controller == object.uid);
+        let has_credentials = secrets.get(&object.target()).is_some_and(|it| it.has_credentials);
+        let was_exported = self.remember(object, |memory| memory.has_credentials);
+        if spec.target.manifest.is_some()
+            || !(standing.is_traced || has_companion || has_credentials || was_exported)
+        {
+            return Ok(standing);
+        }
+        let target = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
+        let step = match standing.is_traced || has_companion {
+            true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
+            false => self.without_rotation(object, target).await?,
+        };
+        let Step { credentials, terms, record, hold } = step;
+        standing.read(spec, &credentials, &terms, share.unwrap_or_default());
+        standing.hold = hold.filter(|_| standing.is_traced);
+        if standing.is_traced || record.is_some() {
+            standing.companion = rotation::companion_key(object).name;
+        }
+        self.shared.metrics.rotations.set(&object.key, standing.expires, record.as_ref());
+        self.remember(object, |memory| {
+            memory.has_credentials = standing.expires.is_some() || record.is_some()
+        });
+        Ok(standing)
+    }
+}

@@ -1,0 +1,91 @@
+//! How the operator has the holders of an earlier value restarted and found. It knows nothing of pods itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+
+/// The settings of rotations.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Rotations {
+    /// Restarts and finds holders.
+    pub holders: Arc<dyn Holders>,
+    /// `--rotation-namespaces`; `*` stands for all.
+    pub namespaces: Vec<String>,
+    /// `--rotation-settling-time`: the time between the two searches that have to find nobody.
+    pub settling_time: Duration,
+}
+
+impl Rotations {
+    /// For all namespaces, with the default settling time.
+    pub fn new(holders: Arc<dyn Holders>) -> Self {
+        Self { holders, namespaces: vec!["*".to_owned()], settling_time: Duration::from_secs(30) }
+    }
+
+    pub(crate) fn covers(&self, namespace: &str) -> bool {
+        self.namespaces.iter().any(|it| it == "*" || it == namespace)
+    }
+}
+
+/// One value of a Secret whose predecessors have to go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Inquiry {
+    /// The Secret. Its companion has the earlier values.
+    pub secret: ObjectKey,
+    /// When it got the value. A restart that has failed or was reverted since then is not repeated.
+    pub since: Timestamp,
+    /// Whether every program reads its mounted files again.
+    pub rereads_files: bool,
+    /// Whether an earlier credential is revoked already, so that no restart waits for its window.
+    pub is_urgent: bool,
+}
+
+/// Opens inspections.
+pub trait Holders: Send + Sync {
+    /// Sends no request.
+    fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection>;
+}
+
+/// The work on one [`Inquiry`]. Its calls can be cancelled and repeated.
+#[async_trait]
+pub trait Inspection: Send {
+    /// Looks for whoever may hold an earlier value. A failure counts as a holder.
+    async fn search(&mut self) -> Sighting;
+
+    /// Restarts the stale workloads, and describes each step to `progress`.
+    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout;
+}
+
+/// The result of [`Inspection::search`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sighting {
+    /// Nobody holds an earlier value, and every consumer works.
+    Nobody {
+        /// Whether a pod runs with the current value.
+        is_in_use: bool,
+    },
+    /// Somebody may.
+    Holders {
+        /// The first finding.
+        obstacle: String,
+        /// The objects.
+        names: Vec<String>,
+    },
+}
+
+/// The result of [`Inspection::restart`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rollout {
+    /// No workload needs a restart any more.
+    Complete,
+    /// One cannot be restarted now, for this reason.
+    Incomplete(String),
+    /// One has failed with the new value, and the others were left alone.
+    Failed(String),
+}

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::annotations::rotation::Rotation;
 use serde::Serialize;
 
 use crate::cluster::references::Referrer;
@@ -77,6 +78,11 @@ pub struct Trace {
     /// The objects that may hold the value, and that trace cannot evaluate.
     #[serde(rename = "uncheckedHolders")]
     pub unchecked_holders: Vec<UncheckedHolder>,
+    /// When its first credential expires unless it is renewed, in RFC 3339, or "".
+    #[serde(rename = "credentialExpires")]
+    pub credential_expires: String,
+    /// The latest rotation of each ExternalSecret that has a companion.
+    pub rotations: Vec<Rotation>,
     /// The kind of each item of `life.consumers`.
     #[serde(skip)]
     kinds: Vec<UseKind>,
@@ -85,7 +91,11 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub(crate) fn new(Subject { kind, key, .. }: &Subject, facts: Facts<'_>, conclusion: Conclusion) -> Self {
+    pub(crate) fn new(
+        Subject { kind, key, secret, .. }: &Subject,
+        facts: Facts<'_>,
+        conclusion: Conclusion,
+    ) -> Self {
         let Conclusion { findings, not_checked, verdict, summary } = conclusion;
         let lines = |severity: Severity| {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
@@ -121,8 +131,14 @@ impl Trace {
             summary,
         };
         let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
+        let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
         Self {
             kind: *kind,
+            credential_expires: lifetimes
+                .and_then(|it| it.expires)
+                .map(crate::text::time)
+                .unwrap_or_default(),
+            rotations: lifetimes.map(|it| it.rotations.clone()).unwrap_or_default(),
             life,
             starts,
             owner_conditions,

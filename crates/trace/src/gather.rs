@@ -25,6 +25,7 @@ use crate::holders::literals::OldValues;
 use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Match, Matches};
 use crate::judge::Judge;
+use crate::lifetimes::Lifetimes;
 use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{HistoryEnd, Secret, Timeline, is_unreadable};
@@ -93,7 +94,11 @@ pub fn report<'a>(
         let mut subjects = Vec::new();
         for name in names {
             let key = ObjectKey::new(namespace, name);
-            subjects.push(Subject::read_again(client, key, options.recent_reads.as_deref()).await?);
+            let mut subject = Subject::read_again(client, key, options.recent_reads.as_deref()).await?;
+            if let Some(secret) = &mut subject.secret {
+                secret.lifetimes = Lifetimes::read(client, secret).await?;
+            }
+            subjects.push(subject);
         }
         let started = options.clock.monotonic();
         let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;

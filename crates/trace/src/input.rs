@@ -60,7 +60,8 @@ pub struct Input {
 }
 
 impl Input {
-    pub(crate) fn new(kind: InputKind, name: impl Into<String>) -> Self {
+    /// The object of this kind and name.
+    pub fn new(kind: InputKind, name: impl Into<String>) -> Self {
         Self { kind, name: name.into() }
     }
 }

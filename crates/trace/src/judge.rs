@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::annotations::rotation::COMPANION_TYPE;
+
 use crate::Severity::{Problem, Undetermined, Warning};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
@@ -11,6 +13,7 @@ use crate::csi::Mount;
 use crate::facts::Facts;
 use crate::gather::Subject;
 use crate::holders::unchecked::{self, Gap};
+use crate::lifetimes;
 use crate::restart::Action;
 use crate::secret::Secret;
 use crate::source::External;
@@ -204,6 +207,9 @@ impl Judge<'_> {
             }
             return;
         }
+        if secret.secret_type == COMPANION_TYPE {
+            return;
+        }
         let csi = facts.referrers.iter().find(|it| *it.usage == Usage::CsiTarget).map(|it| it.object);
         let owner = facts.owner.as_ref().filter(|it| it.has_source).map(|it| &it.object).or(csi);
         let synced = secret.is_edited().is_some()
@@ -258,6 +264,11 @@ impl Judge<'_> {
             Some(secret) => secret.deleting.then(|| format!("{object} is being deleted")),
         };
         problem.into_iter().for_each(|message| found.add(Problem, message));
+        if let Some(Secret { lifetimes, .. }) = &self.subject.secret {
+            let expired = lifetimes.expires.and_then(|it| lifetimes::finding(it, self.inventory.now));
+            expired.into_iter().for_each(|message| found.add(Problem, message));
+            lifetimes.unread.iter().for_each(|name| found.skipped(&format!("the companion Secret {name}")));
+        }
         let expiry = self.subject.secret.as_ref().and_then(Secret::certificate_expiry);
         match expiry.and_then(|expiry| certificate(expiry, self.inventory, self.options)) {
             Some((Verdict::Stale, finding)) => found.add(Problem, finding),

@@ -35,6 +35,7 @@ mod health;
 mod holders;
 mod input;
 mod judge;
+mod lifetimes;
 mod links;
 pub mod monitor;
 mod overview;

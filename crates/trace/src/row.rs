@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::annotations::rotation::COMPANION_TYPE;
 use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
@@ -11,11 +12,15 @@ use crate::consumers::Evaluator;
 use crate::holders::unchecked::{self, UncheckedHolder};
 use crate::secret::{self, Outline};
 use crate::text::{self, count};
-use crate::{InputKind, Options, Overview, Row, Search, State, Verdict, health, judge};
+use crate::{InputKind, Options, Overview, Row, Search, State, Verdict, health, judge, lifetimes};
 
 /// The types of Secrets that are used without being named by an object.
-const SELF_CONTAINED: [&str; 3] =
-    ["helm.sh/release.v1", "kubernetes.io/service-account-token", "bootstrap.kubernetes.io/token"];
+const SELF_CONTAINED: [&str; 4] = [
+    COMPANION_TYPE,
+    "helm.sh/release.v1",
+    "kubernetes.io/service-account-token",
+    "bootstrap.kubernetes.io/token",
+];
 
 /// Every Secret of a cluster or namespace: an [`Overview`] whose rows have more fields.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -56,6 +61,8 @@ pub struct ListedSecret {
     pub unready_pods: usize,
     /// The objects that may hold its value, and that trace cannot evaluate.
     pub unchecked_holders: Vec<UncheckedHolder>,
+    /// When its first credential expires, in RFC 3339, or "". For a lease that is renewed, the companion has it.
+    pub credential_expires: String,
 }
 
 impl From<Listing> for Overview {
@@ -120,6 +127,10 @@ pub(crate) fn row(
             row.note(verdict, finding);
         }
     }
+    let credential_expiry = secret.and_then(|secret| secret.credential_expiry);
+    if let Some(finding) = credential_expiry.and_then(|it| lifetimes::finding(it, inventory.now)) {
+        row.note(Verdict::Stale, finding);
+    }
     if secret.is_some_and(|secret| secret.deleting) {
         row.note(Verdict::Stale, "being deleted");
     }
@@ -135,6 +146,7 @@ pub(crate) fn row(
         failing_pods,
         unready_pods,
         unchecked_holders: Vec::new(),
+        credential_expires: credential_expiry.map(text::time).unwrap_or_default(),
     }
 }
 

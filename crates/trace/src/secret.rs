@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::cluster::list;
 use crate::cluster::object::members;
+use crate::lifetimes::{self, Lifetimes};
 use crate::{Evidence, InputKind, RecentReads, SecretFacts, text};
 
 /// The number of earlier versions that are read. Each takes one request.
@@ -29,6 +30,9 @@ const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
 pub(crate) struct Secret {
     #[serde(skip)]
     pub(crate) kind: InputKind,
+    /// Read only for a traced Secret.
+    #[serde(skip)]
+    pub(crate) lifetimes: Lifetimes,
     pub(crate) metadata: ObjectMeta,
     #[serde(default, deserialize_with = "values")]
     pub(crate) data: SecretMap,
@@ -55,7 +59,7 @@ impl From<ConfigMap> for Secret {
                 .flatten()
                 .map(|(key, text)| (key, text.unwrap_or_default().into_bytes().into())),
         );
-        Self { kind: InputKind::ConfigMap, metadata, data, secret_type: String::new(), immutable }
+        Self { kind: InputKind::ConfigMap, metadata, data, immutable, ..Self::default() }
     }
 }
 
@@ -77,6 +81,7 @@ pub(crate) struct Outline {
     /// See [`compare::is_edited`].
     pub(crate) edited: Option<bool>,
     pub(crate) certificate_expiry: Option<i64>,
+    pub(crate) credential_expiry: Option<i64>,
     /// `KIND/NAME`, or "".
     pub(crate) owner: String,
 }
@@ -257,6 +262,7 @@ impl Secret {
             deleting: self.metadata.deletion_timestamp.is_some(),
             edited: self.is_edited(),
             certificate_expiry: self.certificate_expiry(),
+            credential_expiry: lifetimes::stated_expiry(&self.metadata),
             owner: self.owner().map(|owner| owner.object.to_string()).unwrap_or_default(),
         }
     }

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use coffer_model::annotations::SOURCE_VERSIONS;
+use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::eso::external_secret::{Find, RemoteRef, SourceRef, Spec};
 use coffer_model::eso::{self, Condition, DecodeError, store};
 use coffer_model::{ObjectRef, tree};
@@ -258,6 +259,10 @@ async fn query(
     secret: &Secret,
 ) -> Result<Comparison, String> {
     let ambient = options.source.clone().ok_or("not requested")?;
+    let record = Credentials::of(&secret.metadata, &external.object.name);
+    if record.is_some_and(|it| it.entries.contains_key(STORES)) {
+        return Err("each read issues a new credential; use --skip-source".to_owned());
+    }
     let mut config =
         Config::new(Api::new(client.clone()), options.clock.clone(), Arc::new(SystemRandom::new()));
     config.ambient = ambient;

@@ -49,6 +49,11 @@ impl Target {
         Some(Input::new(kind, &self.name))
     }
 
+    /// The name, if it is an ExternalSecret.
+    pub fn external_secret(&self) -> Option<&str> {
+        (self.resource == kinds::EXTERNAL_SECRETS).then_some(&self.name)
+    }
+
     /// Whether it names this workload, in whichever namespace.
     pub(crate) fn is(&self, workload: &ObjectRef) -> bool {
         workload.kind == kinds::owner_kind(&self.resource) && workload.name == self.name

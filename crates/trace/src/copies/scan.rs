@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::COMPANION_TYPE;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
@@ -161,6 +162,10 @@ impl Scan {
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let mut visit = |kind: &str, object: &Secret| {
+            // It has the earlier values on purpose, and so do the programs that accept them.
+            if object.secret_type == COMPANION_TYPE {
+                return;
+            }
             if let Some(kind) = InputKind::ALL.into_iter().find(|it| it.resource().kind == kind)
                 && options.follow_copies
             {

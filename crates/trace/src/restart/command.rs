@@ -6,6 +6,7 @@ use std::time::Duration;
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_types::time::Timestamp;
 use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::Serialize;
@@ -55,6 +56,10 @@ pub struct Request {
     pub timeout: Option<Duration>,
     /// Whether nothing is written.
     pub dry_run: bool,
+    /// With an earlier time, it continues that request, and repeats no restart that was reverted since.
+    pub asked_at: Option<Timestamp>,
+    /// Whether a workload outside its restart window is left for a later rollout.
+    pub keeps_windows: bool,
 }
 
 impl Default for Request {
@@ -70,6 +75,8 @@ impl Default for Request {
             wait: false,
             timeout: None,
             dry_run: false,
+            asked_at: None,
+            keeps_windows: false,
         }
     }
 }
@@ -82,6 +89,9 @@ pub struct Reports {
     pub verdict: Verdict,
     /// One for each namespace, by name. A problem that prevented the rollout has the request's namespace.
     pub items: Vec<Report>,
+    /// Whether a workload was reverted, deleted or scaled down before its restart had worked.
+    #[serde(skip)]
+    pub is_stopped: bool,
 }
 
 /// Restarts the workloads that hold a stale key. While it waits, `progress` receives a line for each step.
@@ -96,11 +106,15 @@ pub fn roll<'a>(
 ) -> BoxFuture<'a, Result<Reports, Error>> {
     Box::pin(async move {
         let command = Command { client, request, options };
-        let items = match command.scope().await {
+        let (items, is_stopped) = match command.scope().await {
             Ok(scope) => command.run(scope, progress).await?,
-            Err(problem) => vec![Report::new(&request.namespace, Vec::new(), vec![problem])],
+            Err(problem) => (vec![Report::new(&request.namespace, Vec::new(), vec![problem])], false),
         };
-        Ok(Reports { verdict: items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current), items })
+        Ok(Reports {
+            verdict: items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current),
+            items,
+            is_stopped,
+        })
     })
 }
 
@@ -189,16 +203,17 @@ impl Command<'_> {
         &self,
         mut scope: Scope,
         progress: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<Vec<Report>, Error> {
+    ) -> Result<(Vec<Report>, bool), Error> {
         let (request, clock) = (self.request, &self.options.clock);
         let (begun, mut evidence) = (clock.monotonic(), self.gather(&scope).await?);
         if let Some((it, problem)) = evidence.iter().find_map(|it| Some((it, complete(&it.inventory).err()?)))
         {
-            return Ok(vec![Report::new(&it.namespace, Vec::new(), vec![problem])]);
+            return Ok((vec![Report::new(&it.namespace, Vec::new(), vec![problem])], false));
         }
         let asked_at = evidence.iter().map(|it| it.inventory.now.as_second()).min().or(Some(0));
         let rules = Rules {
-            asked_at,
+            asked_at: request.asked_at.map(Timestamp::as_second).or(asked_at),
+            keeps_windows: request.keeps_windows,
             spans_namespaces: request.namespace.is_empty(),
             awaits_all: request.wait && request.inputs.is_some(),
             evict: request.evict,
@@ -266,7 +281,7 @@ impl Command<'_> {
                 tally.problems.remove(&namespace).unwrap_or_default(),
             )
         };
-        Ok(tally.steps.into_iter().map(report).collect())
+        Ok((tally.steps.into_iter().map(report).collect(), tally.is_stopped))
     }
 
     /// The inputs are read first, so that the inventory's time is later than their changes.
@@ -556,7 +571,7 @@ impl Tally {
             matches!(
                 it,
                 Status::Started(true) | Status::Rolling(_, true) | Status::Retrying(_) | Status::Deferred(_)
-            )
+            ) && !matches!(it, Status::Deferred(Deferral::Window(_)))
         });
         !self.is_stopped
             && !any(|it| matches!(it, Status::Failed(_)))

@@ -26,6 +26,8 @@ const MAX_SKEW: i64 = 60;
 pub(super) struct Rules {
     /// The start of the command that asks for it. `None` for automatic restarts.
     pub(super) asked_at: Option<i64>,
+    /// Whether a command obeys restart windows too.
+    pub(super) keeps_windows: bool,
     pub(super) spans_namespaces: bool,
     /// Whether the pods that have a change must work even if no other pod lacks it.
     pub(super) awaits_all: bool,
@@ -202,7 +204,11 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
             return Stage::Stuck(Hindrance::NeedsEviction, format!("{}; {}", member.reason, obstacle.text()));
         }
     };
-    let window = if is_asked || is_repair { Ok(None) } else { controller.schedule.closed_until(now) };
+    let window = if (is_asked && !rules.keeps_windows) || is_repair {
+        Ok(None)
+    } else {
+        controller.schedule.closed_until(now)
+    };
     let window = match controller.schedule.wave.and(window) {
         Ok(window) => window,
         Err(invalid) => return Stage::Stuck(Hindrance::Blocked, invalid.to_string()),

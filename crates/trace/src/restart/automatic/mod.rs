@@ -138,6 +138,7 @@ pub fn run_with(
             (&settings, &controls);
         let rules = Rules {
             asked_at: None,
+            keeps_windows: false,
             spans_namespaces: false,
             awaits_all: false,
             evict: *evict,

@@ -1,0 +1,68 @@
+//! When the credentials in a Secret expire, and what its companions know of their predecessors.
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::rotation::{COMPANION_TYPE, Rotation};
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Client, Error};
+
+use crate::secret::Secret;
+use crate::{InputKind, text};
+
+/// More ExternalSecrets with a companion do not write one Secret in practice.
+const MAX_COMPANIONS: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Lifetimes {
+    /// The first expiry.
+    pub(crate) expires: Option<i64>,
+    pub(crate) rotations: Vec<Rotation>,
+    /// The values of the generations that are not retired yet.
+    pub(crate) retained: Vec<SecretMap>,
+    /// The companions that could not be read.
+    pub(crate) unread: Vec<String>,
+}
+
+impl Lifetimes {
+    /// Sends one request for each companion that `secret` names.
+    pub(crate) async fn read(client: &Client, secret: &Secret) -> Result<Self, Error> {
+        let mut found = Self { expires: stated_expiry(&secret.metadata), ..Self::default() };
+        let names = Credentials::all(&secret.metadata).map(|record| record.companion);
+        for name in names.filter(|name| crate::target::is_name(name)).take(MAX_COMPANIONS) {
+            let key = ObjectKey::new(secret.key().namespace, name);
+            let companion = match Secret::get(client, InputKind::Secret, &key).await {
+                Err(Error::Api(status)) if status.code == 403 => None,
+                other => other?,
+            };
+            let companion = companion.filter(|it| it.secret_type == COMPANION_TYPE);
+            let Some((record, companion)) = companion.and_then(|it| Some((Rotation::of(&it.metadata)?, it)))
+            else {
+                found.unread.push(key.name);
+                continue;
+            };
+            found.expires = found.expires.into_iter().chain(stated_expiry(&companion.metadata)).min();
+            found.retained.extend(record.previous().iter().map(|it| it.values(&companion.data)));
+            found.rotations.push(record.without_digests());
+        }
+        Ok(found)
+    }
+}
+
+/// The first expiry that an object states by itself. That of a lease which is renewed is in the companion.
+pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
+    let own = Credentials::all(metadata).flat_map(|record| {
+        let is_renewed = !record.companion.is_empty();
+        let entries = record.entries.into_values().filter(move |it| !is_renewed || it.state.is_empty());
+        entries.filter_map(|it| Some(it.term?.expires))
+    });
+    let renewed = Rotation::of(metadata).and_then(|record| record.current()?.expires);
+    own.chain(renewed).min().map(Timestamp::as_second)
+}
+
+/// The finding on a credential that has expired. One that expires soon is the normal case, and none.
+pub(crate) fn finding(expiry: i64, now: Timestamp) -> Option<String> {
+    let age = now.as_second() - expiry;
+    (0 <= age).then(|| format!("the credential expired {} ago", text::span(age)))
+}

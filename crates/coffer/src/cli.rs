@@ -16,6 +16,7 @@ pub(crate) mod monitor;
 pub(crate) mod node;
 pub(crate) mod operator;
 mod restart;
+pub(crate) mod rotate;
 pub(crate) mod rotation;
 pub(crate) mod run;
 pub(crate) mod serving;
@@ -142,6 +143,10 @@ pub(crate) enum Command {
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value, one at a time
     Restart(Restart),
+    /// Replace a credential everywhere, and revoke the old one when nobody holds it
+    Rotate(rotate::Rotate),
+    /// Sync an ExternalSecret now
+    Refresh(rotate::Refresh),
     /// Restart annotated workloads when a value changes, without the sync controllers
     Restarter(Box<Restarter>),
     /// Watch Secrets and their consumers, and export the verdicts as Prometheus metrics

@@ -107,6 +107,9 @@ pub(crate) struct Operator {
     pub(crate) restarts: super::RestartFlags,
 
     #[command(flatten)]
+    pub(crate) rotations: super::rotate::RetireFlags,
+
+    #[command(flatten)]
     pub(crate) notifications: NotificationFlags,
 
     #[command(flatten)]

@@ -51,6 +51,8 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["inspect"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["restart"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+    (&["rotate"], &["namespace", "kubeconfig", "context", "output", "verbose"]),
+    (&["refresh"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["restarter"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["monitor"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["ui"], &["namespace", "kubeconfig", "context", "verbose"]),

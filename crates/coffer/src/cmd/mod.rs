@@ -15,6 +15,7 @@ mod operator;
 mod providers;
 mod restart;
 mod restarter;
+pub(crate) mod rotate;
 mod run;
 mod store;
 mod stored;
@@ -43,6 +44,8 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Run(flags) => run::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
+        Command::Rotate(flags) => rotate::run(&cli.global, &flags).await,
+        Command::Refresh(flags) => rotate::refresh::run(&cli.global, &flags).await,
         Command::Restarter(flags) => restarter::run(&cli.global, &flags).await,
         Command::Monitor(flags) => monitor::run(&cli.global, &flags).await,
         Command::Ui(flags) => ui::run(&cli.global, &flags).await,

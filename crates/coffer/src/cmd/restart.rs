@@ -36,7 +36,10 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     request.probation = flags.probation;
     (request.wait, request.dry_run) = (flags.wait, flags.dry_run);
     if !flags.dry_run {
-        require_active(Site::read(&Api::new(client.clone()), &*options.clock).await)?;
+        require_active(
+            Site::read(&Api::new(client.clone()), &*options.clock).await,
+            "restart the workloads on the Active",
+        )?;
     }
     let mut progress = |line: &str| say(&format!("coffer: {}", printable(line)));
     let reports = restart::roll(client, &request, &options, &mut progress).await;
@@ -58,11 +61,11 @@ fn workload(argument: &String) -> Result<Target, Failure> {
     })
 }
 
-fn require_active(site: Site) -> Result<(), Failure> {
+pub(super) fn require_active(site: Site, instead: &str) -> Result<(), Failure> {
     match site {
         Site::Standby => {
             Err(Failure::problem("this cluster is a Standby: the ConfigMap kube-public/etcd-sync exists")
-                .next("restart the workloads on the Active; the replicator copies the change"))
+                .next(format!("{instead}; the replicator copies the change")))
         }
         Site::Unknown(error) => {
             Err(Failure::unreachable(format!("cannot tell whether this cluster is a Standby: {error}"))

@@ -7,6 +7,7 @@ pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod progress;
 pub(crate) mod restart;
+pub(crate) mod rotate;
 pub(crate) mod trace;
 
 use std::io::IsTerminal;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use coffer_model::annotations::rotation::Stage;
 use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
     AtRest, Entry, InputKind, Life, Listing, Locations, Part, SearchResult, Severity, Source, Trace, Traces,
@@ -160,7 +161,7 @@ impl Page {
         self.text += &columns(&rows, indent);
     }
 
-    fn subject(&mut self, Trace { kind, life, .. }: &Trace) {
+    fn subject(&mut self, Trace { kind, life, credential_expires, rotations, .. }: &Trace) {
         self.marked(&self.paint.bold(&kind.to_string()), &format!("{}/{}", life.namespace, life.name));
         let Some(secret) = &life.secret else {
             let absent = life.at_rest == AtRest::default();
@@ -176,6 +177,12 @@ impl Page {
         self.line(&format!("  {secret_type}{keys}, resourceVersion {}", secret.resource_version));
         if !secret.certificate_expires.is_empty() {
             self.line(&format!("  certificate valid until {}", secret.certificate_expires));
+        }
+        if !credential_expires.is_empty() {
+            self.line(&format!("  credential valid until {credential_expires}"));
+        }
+        for rotation in rotations.iter().filter(|it| it.stage != Stage::Finished) {
+            self.line(&format!("  its rotation is unfinished ({}): {}", rotation.stage, rotation.obstacle));
         }
     }
 

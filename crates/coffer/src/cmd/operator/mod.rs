@@ -1,6 +1,7 @@
 //! `coffer operator`: the operator alone, on any Kubernetes API server.
 
 pub(super) mod certcontroller;
+pub(super) mod holders;
 mod install;
 mod notify;
 mod plan;
@@ -46,6 +47,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     config.leader_election = election;
     config.metrics = process.metrics.clone();
     options.leader_task = restarts.map(|it| it.task(client.clone(), config.metrics.clone()));
+    options.rotations = holders::rotations(&client, &config.clock, &flags.rotations, &flags.restarts);
     options.health = Some(process.health.clone());
     let (clock, synced) = (config.clock.clone(), config.synced.clone());
     process.health.add("caches", move || synced.is_cancelled());

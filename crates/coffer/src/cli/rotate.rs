@@ -1,0 +1,75 @@
+//! The flags of `coffer rotate` and `coffer refresh`, and those that enable rotations in the operator.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::go_duration;
+
+/// `coffer rotate`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "The operator does the work, so the rotation goes on if this command ends.\n\n\
+    Exit codes: 0 the new value is delivered or, with --wait or --status, nobody holds an earlier one,\n\
+    1 the rotation has halted or is unfinished, 4 there was no new value, 124 timed out.")]
+pub(crate) struct Rotate {
+    /// The ExternalSecret
+    #[arg(value_name = "es/NAME", required = true, num_args = 1..=2)]
+    pub(crate) target: Vec<String>,
+
+    /// Wait until nobody holds an earlier value, and the earlier credentials are revoked
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) wait: bool,
+
+    /// Time limit of this command
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = go_duration)]
+    pub(crate) timeout: Duration,
+
+    /// Print what would happen, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    /// Restore the previous value while it is still valid
+    #[arg(long, group = "mode")]
+    pub(crate) undo: bool,
+
+    /// Revoke the earlier credentials as soon as the new one is delivered, whoever holds them
+    #[arg(long, group = "mode")]
+    pub(crate) emergency: bool,
+
+    /// Show the latest rotation instead of starting one
+    #[arg(long, group = "mode", conflicts_with = "dry_run")]
+    pub(crate) status: bool,
+}
+
+/// `coffer refresh`.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "It works with the External Secrets Operator too. A refresh replaces generated values.\n\n\
+    Exit codes: 0 it has synced, 1 it cannot be refreshed, 124 it has not synced in time."
+)]
+pub(crate) struct Refresh {
+    /// The ExternalSecret
+    #[arg(value_name = "es/NAME", required = true, num_args = 1..=2)]
+    pub(crate) target: Vec<String>,
+
+    /// How long to wait for the sync
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
+    pub(crate) timeout: Duration,
+}
+
+/// Rotations in `coffer operator`.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Rotations")]
+pub(crate) struct RetireFlags {
+    /// Namespaces in which coffer.dev/retire restarts holders and revokes credentials; * for all
+    #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+    pub(crate) rotation_namespaces: Vec<String>,
+
+    /// Time between the two searches that have to find no holder of an earlier value
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration)]
+    pub(crate) rotation_settling_time: Duration,
+
+    /// The kubelets' syncFrequency; with coffer.dev/files-reread, files count as current after twice this time
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
+    pub(crate) rotation_kubelet_sync_period: Duration,
+}

@@ -1,0 +1,147 @@
+//! Gives the operator's rotations the restart engine and trace.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Rotations, Sighting};
+use coffer_runtime::api::ApiError;
+use coffer_trace::restart::{self, Action, Request};
+use coffer_trace::text::printable;
+use coffer_trace::{
+    Finding, Input, InputKind, Options, Part, Severity, Trace, ValueSearch, Verdict, gather, wait,
+};
+use coffer_types::time::Clock;
+use kube::Client;
+
+use crate::cli::RestartFlags;
+use crate::cli::rotate::RetireFlags;
+
+/// Traces and restarts with one client.
+#[derive(Clone)]
+pub(crate) struct Tracer {
+    pub(crate) client: Client,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) kubelet_sync_period: std::time::Duration,
+    /// Without a namespace and inputs.
+    pub(crate) request: Request,
+}
+
+/// `None` unless the flags name a namespace.
+pub(super) fn rotations(
+    client: &Client,
+    clock: &Arc<dyn Clock>,
+    flags: &RetireFlags,
+    restarts: &RestartFlags,
+) -> Option<Rotations> {
+    let mut request = Request::default();
+    (request.evict, request.max_parallel) = (restarts.restart_evict, restarts.restart_max_parallel);
+    request.probation = restarts.restart_probation;
+    let kubelet_sync_period = flags.rotation_kubelet_sync_period;
+    let mut rotations = Rotations::new(Arc::new(Tracer {
+        client: client.clone(),
+        clock: clock.clone(),
+        kubelet_sync_period,
+        request,
+    }));
+    rotations.namespaces.clone_from(&flags.rotation_namespaces);
+    rotations.settling_time = flags.rotation_settling_time;
+    Some(rotations).filter(|it| !it.namespaces.is_empty())
+}
+
+/// The options under which a current trace allows a revocation.
+pub(crate) fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Options {
+    (options.follow_copies, options.probation) = (true, wait::PROBATION);
+    options.value_search = Some(Arc::new(ValueSearch::new(Vec::new())));
+    options.awaited = vec![secret.to_owned()];
+    options.files_read_once = !rereads_files;
+    options
+}
+
+impl Holders for Tracer {
+    fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
+        let mut options = Options::new(self.clock.clone());
+        options.kubelet_sync_period = self.kubelet_sync_period;
+        let options = searching(options, &inquiry.secret.name, inquiry.rereads_files);
+        let mut request = self.request.clone();
+        request.inputs = Some(vec![Input::new(InputKind::Secret, &inquiry.secret.name)]);
+        (request.namespace, request.wait) = (inquiry.secret.namespace, true);
+        (request.asked_at, request.keeps_windows) = (Some(inquiry.since), !inquiry.is_urgent);
+        Box::new(Case { client: self.client.clone(), name: inquiry.secret.name, options, request })
+    }
+}
+
+struct Case {
+    client: Client,
+    name: String,
+    /// They remember the copies that earlier searches have found.
+    options: Options,
+    request: Request,
+}
+
+#[async_trait]
+impl Inspection for Case {
+    async fn search(&mut self) -> Sighting {
+        let names = std::slice::from_ref(&self.name);
+        let failed = |obstacle: String| Sighting::Holders { obstacle, names: Vec::new() };
+        match gather::report(&self.client, &self.request.namespace, names, &self.options).await {
+            Ok(traces) => traces.items.first().map_or_else(|| failed("no report".to_owned()), sighting),
+            Err(error) => failed(format!("the holders are unknown: {}", ApiError::from(error).message)),
+        }
+    }
+
+    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
+        let mut options = Options::new(self.options.clock.clone());
+        options.files_read_once = self.options.files_read_once;
+        let reports = match restart::roll(&self.client, &self.request, &options, progress).await {
+            Ok(reports) => reports,
+            Err(error) => return Rollout::Incomplete(ApiError::from(error).message),
+        };
+        let step = |actions: &[Action]| {
+            let step =
+                reports.items.iter().flat_map(|it| &it.workloads).find(|it| actions.contains(&it.action))?;
+            Some(printable(&format!("{}: {}", step.name, step.message)))
+        };
+        let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
+        match step(&[Action::Failed]).or_else(|| problem.clone().filter(|_| reports.is_stopped)) {
+            Some(why) => Rollout::Failed(why),
+            None => step(&[Action::Manual, Action::Blocked])
+                .or(problem)
+                .map_or(Rollout::Complete, Rollout::Incomplete),
+        }
+    }
+}
+
+fn sighting(trace: &Trace) -> Sighting {
+    // The operator knows the state of the sync itself, and encryption at rest keeps no credential in use.
+    let counts = |it: &&Finding| !matches!(it.part, Part::Store | Part::Sync | Part::AtRest);
+    let life = &trace.life;
+    let first =
+        life.findings_of(Severity::Problem).chain(life.findings_of(Severity::Undetermined)).find(counts);
+    let Some(finding) = first else { return Sighting::Nobody { is_in_use: !trace.starts.is_empty() } };
+    let obstacle = match finding.fix.strip_prefix("--acknowledge ") {
+        Some(name) => format!(
+            "{}; to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}",
+            finding.message, life.name
+        ),
+        None => finding.message.clone(),
+    };
+    Sighting::Holders {
+        obstacle: printable(&obstacle),
+        names: holders(trace, |verdict| verdict != Verdict::Current),
+    }
+}
+
+/// The workloads and copies whose verdict `counts`, and the holders that cannot be checked.
+pub(crate) fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
+    let life = &trace.life;
+    let name = |object: &str, namespace: &str| match namespace.is_empty() || namespace == life.namespace {
+        true => printable(object),
+        false => printable(&format!("{namespace}:{object}")),
+    };
+    let workloads = life.workloads.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.name, ""));
+    let copies = life.copies.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.object, &it.namespace));
+    let unchecked = trace.unchecked_holders.iter().filter(|it| !it.acknowledged);
+    let all = workloads.chain(copies).chain(unchecked.map(|it| name(&it.object, &it.namespace)));
+    Vec::from_iter(BTreeSet::from_iter(all))
+}

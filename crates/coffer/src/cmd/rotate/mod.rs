@@ -1,0 +1,177 @@
+//! `coffer rotate`. It only requests and watches; the operator does the work.
+
+mod plan;
+mod progress;
+pub(super) mod refresh;
+mod subject;
+
+use coffer_model::annotations::rotation::{RETIRE, REVOKE, Stage, WHEN_UNUSED};
+use coffer_trace::text::quote;
+use coffer_types::time::Clock as _;
+use serde_json::json;
+
+pub(crate) use self::plan::Plan;
+pub(crate) use self::progress::Progress;
+use self::progress::{Ending, Request, Watcher};
+use self::subject::{POLL, Subject};
+use crate::cli::rotate::Rotate;
+use crate::cli::{Global, Output};
+use crate::exit::{Exit, Failure};
+use crate::print::document;
+use crate::print::rotate::{self as print, Display};
+use crate::{put, say};
+
+pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
+    if global.output == Output::Name {
+        return Err(Failure::usage("rotate prints a table, JSON or YAML"));
+    }
+    let subject = Subject::find(global, &flags.target, "rotate").await?;
+    let mut last = None;
+    let work = async {
+        let Some(request) = request(global, flags, &subject).await? else { return Ok(None) };
+        watch(&subject, Watcher::new(request, flags.wait), !flags.status || flags.wait, &mut last)
+            .await
+            .map(Some)
+    };
+    let ending = tokio::select! {
+        result = work => result,
+        () = subject.clock.sleep(flags.timeout), if !flags.timeout.is_zero() => {
+            Err(Failure::timed_out(format!("the rotation is unfinished after {:?}", flags.timeout))
+                .next(format!("the operator goes on; watch it with: {}", subject.rotate("--status --wait"))))
+        }
+    };
+    let Some(progress) = last else { return ending.map(|_| Exit::Done) };
+    put(&match global.output {
+        Output::Table => print::report(
+            &progress,
+            ending.as_ref().is_ok_and(|it| *it == Some(Ending::Finished)),
+            subject.clock.now(),
+        ),
+        format => document(&progress, format)?,
+    })?;
+    ending?.map_or(Ok(Exit::Done), |ending| conclude(&subject, &progress, &ending))
+}
+
+/// Sends the request. `None` after a dry run.
+async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<Option<Request>, Failure> {
+    loop {
+        let companion = subject.companion().await?;
+        let mut plan = match &companion {
+            Some(_) if flags.status => return Ok(Some(Request::Status)),
+            Some(companion) if flags.undo => Plan::for_undo(subject, &companion.record)?,
+            None if flags.status || flags.undo => {
+                return Err(Failure::problem(format!(
+                    "no rotation of ExternalSecret {} is recorded",
+                    subject.object.key
+                )));
+            }
+            _ => {
+                Plan::for_rotation(subject, companion.as_ref().map(|it| &it.record), flags.emergency).await?
+            }
+        };
+        if flags.dry_run || flags.emergency {
+            plan.find_holders(global, subject).await?;
+        }
+        if flags.dry_run {
+            let text = if global.output == Output::Table {
+                print::plan(&plan)
+            } else {
+                document(&plan, global.output)?
+            };
+            return put(&text).map(|()| None);
+        }
+        subject.require_active().await?;
+        if let Some((number, companion)) = plan.restores.zip(companion.as_ref()) {
+            if !subject.request_undo(companion, number).await? {
+                continue;
+            }
+            print::notices(&plan).iter().for_each(|line| say(line));
+            return Ok(Some(Request::Undo(number)));
+        }
+        print::notices(&plan).iter().for_each(|line| say(line));
+        let revoked = Vec::from_iter(plan.revokes.into_iter().filter(|_| flags.emergency));
+        let names = flags.emergency.then(|| revoked.join(","));
+        subject.request_refresh(json!({RETIRE: WHEN_UNUSED, REVOKE: names})).await?;
+        // The operator takes the present values as the first generation.
+        let settled = companion.map_or(1, |it| match it.record.stage {
+            Stage::Finished => it.record.verified,
+            _ => u64::from(it.record.previous().is_empty()),
+        });
+        return Ok(Some(Request::Rotation {
+            synced: subject.object.status.synced.clone(),
+            settled,
+            revoked,
+        }));
+    }
+}
+
+/// Outlasts an API server that cannot be reached.
+async fn watch(
+    subject: &Subject,
+    mut watcher: Watcher,
+    shows: bool,
+    last: &mut Option<Progress>,
+) -> Result<Ending, Failure> {
+    let mut display = Display::default();
+    loop {
+        // In this order, the record is no older than the status that it has to reflect.
+        let seen = async { Ok::<_, Failure>((subject.current().await?, subject.companion().await?)) };
+        match seen.await {
+            Ok((object, companion)) => {
+                let (progress, ending) = watcher.look(&object, companion);
+                display.update(&progress.rotation).iter().filter(|_| shows).for_each(|line| say(line));
+                *last = Some(progress);
+                if let Some(ending) = ending {
+                    return Ok(ending);
+                }
+            }
+            Err(failure) if failure.exit == Exit::Unreachable && shows => {
+                display.waiting(&failure.message).inspect(|line| say(line));
+            }
+            Err(failure) => return Err(failure),
+        }
+        subject.clock.sleep(POLL).await;
+    }
+}
+
+fn conclude(
+    subject: &Subject,
+    Progress { rotation, .. }: &Progress,
+    ending: &Ending,
+) -> Result<Exit, Failure> {
+    let (watch, secret) = (subject.rotate("--status --wait"), quote(&format!("secret/{}", rotation.target)));
+    match ending {
+        Ending::Finished => Ok(Exit::Done),
+        Ending::Delivered => {
+            say(&format!("coffer: the operator goes on; watch it with: {watch}"));
+            Ok(Exit::Done)
+        }
+        Ending::Unfinished => Ok(Exit::Problem),
+        Ending::Stuck if rotation.halt.is_empty() => {
+            Err(Failure::problem("the rotation cannot go on by itself"))
+        }
+        Ending::Stuck => {
+            let restart = subject.command("restart", &format!("{secret} --files-read-once --wait"));
+            let undo = rotation
+                .undoable(subject.clock.now())
+                .map(|_| format!("go back with: {}\n  or ", subject.rotate("--undo --wait")));
+            Err(Failure::problem("the rotation has halted")
+                .next(format!("{}repair the workload, and go on with: {restart}", undo.unwrap_or_default())))
+        }
+        Ending::Unchanged => {
+            let trace = subject.command(
+                "trace",
+                &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"),
+            );
+            let failure = Failure::problem("the refresh has found no new value, so nothing was rotated");
+            let next = format!(
+                "change the value in the store first. If it had arrived already, check the old one with: {trace}"
+            );
+            Err(Failure { exit: Exit::Undetermined, ..failure.next(next) })
+        }
+        Ending::Undone => Err(Failure::problem("an earlier value is in the Secret again; do not revoke it")),
+        Ending::Refused => {
+            Err(Failure::problem("the operator has refused the undo, because that value is no longer valid"))
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! What a rotation would do, and the checks before its request.
+
+use std::collections::BTreeSet;
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::refresh::Record;
+use coffer_model::annotations::rotation::{FILES_REREAD, Fate, RETIRE, Rotation, WHEN_UNUSED};
+use coffer_model::eso::generator::{GROUP, VERSION};
+use coffer_resolver::spec::CreationPolicy;
+use coffer_runtime::api::{ApiError, Resource};
+use coffer_trace::gather;
+use serde::{Deserialize, Serialize};
+
+use super::subject::Subject;
+use crate::cli::Global;
+use crate::cmd::operator::holders;
+use crate::cmd::trace;
+use crate::exit::Failure;
+
+const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
+
+/// The report of a dry run.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Plan {
+    pub(crate) target: String,
+    /// Whether the ExternalSecret lacks `coffer.dev/retire`.
+    pub(crate) adds_annotation: bool,
+    /// `KIND/NAME` of the generators that run.
+    pub(crate) generators: Vec<String>,
+    pub(crate) reads_stores: bool,
+    /// The generation that an undo restores.
+    pub(crate) restores: Option<u64>,
+    /// The GeneratorStates of the credentials that get revoked.
+    pub(crate) revokes: BTreeSet<String>,
+    pub(crate) emergency: bool,
+    /// Whoever has a present value. It is filled only for a dry run or an emergency.
+    pub(crate) holders: Vec<String>,
+    pub(crate) not_checked: Vec<String>,
+}
+
+impl Plan {
+    /// Fails if a refresh could not be a rotation.
+    pub(super) async fn for_rotation(
+        subject: &Subject,
+        record: Option<&Rotation>,
+        emergency: bool,
+    ) -> Result<Self, Failure> {
+        let (spec, object) = (subject.refreshable()?, &subject.object);
+        if spec.target.manifest.is_some() || spec.target.creation == CreationPolicy::None {
+            return Err(Failure::problem(format!("ExternalSecret {} writes no Secret", object.key)));
+        }
+        let target = subject.secret(&object.target()).await?.ok_or_else(|| {
+            Failure::problem(format!(
+                "Secret {} does not exist, so there is nothing to rotate",
+                object.target()
+            ))
+        })?;
+        if spec.has_generators() && record.is_none() && Record::of(&target, &object.key.name).is_none() {
+            let message = format!(
+                "Coffer's operator has not written Secret {}, and no other would keep its present values",
+                object.target()
+            );
+            return Err(Failure::problem(message)
+                .next("if Coffer's operator runs now, try again after its next refresh"));
+        }
+        let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
+        let live = record
+            .iter()
+            .flat_map(|it| &it.generations)
+            .filter(|it| !matches!(it.fate, Fate::Revoked | Fate::Unused));
+        let mut revokes: BTreeSet<String> = live.flat_map(|it| it.states.clone()).collect();
+        revokes.extend(credentials.states().map(str::to_owned));
+        if emergency {
+            revokes.extend(owned_states(subject).await.map_err(|error| subject.failed(&error))?);
+        }
+        if emergency && revokes.is_empty() {
+            return Err(Failure::problem(format!(
+                "ExternalSecret {} has no credential that Coffer can revoke",
+                object.key
+            ))
+            .next("rotate without --emergency, and revoke the old value at its source"));
+        }
+        Ok(Self {
+            target: object.target().name,
+            adds_annotation: object.annotations.get(RETIRE).is_none_or(|value| value != WHEN_UNUSED),
+            generators: spec.generators().map(|(_, it)| format!("{}/{}", it.kind, it.name)).collect(),
+            reads_stores: spec.reads_stores(),
+            revokes,
+            emergency,
+            ..Self::default()
+        })
+    }
+
+    /// Fails if no earlier generation can be restored.
+    pub(super) fn for_undo(subject: &Subject, record: &Rotation) -> Result<Self, Failure> {
+        use coffer_types::time::Clock as _;
+        let restored = record.undoable(subject.clock.now()).ok_or_else(|| {
+            Failure::problem("no earlier value can be restored: each has failed, has expired or was retired")
+                .next(format!("see: {}", subject.rotate("--status")))
+        })?;
+        let others = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+        Ok(Self {
+            target: record.target.clone(),
+            reads_stores: subject.object.spec.as_deref().is_ok_and(|spec| spec.reads_stores()),
+            restores: Some(restored.number),
+            revokes: others
+                .flat_map(|it| &it.states)
+                .filter(|it| !restored.states.contains(it))
+                .cloned()
+                .collect(),
+            ..Self::default()
+        })
+    }
+
+    pub(super) async fn find_holders(&mut self, global: &Global, subject: &Subject) -> Result<(), Failure> {
+        let rereads_files = subject.object.annotations.get(FILES_REREAD).is_some_and(|value| value == "true");
+        let options = holders::searching(trace::defaults(global), &self.target, rereads_files);
+        let names = std::slice::from_ref(&self.target);
+        let traces =
+            gather::report(&subject.server.client, &subject.object.key.namespace, names, &options).await;
+        for trace in traces.map_err(|error| trace::failed(&subject.server, &error))?.items {
+            self.holders.extend(holders::holders(&trace, |_| true));
+            let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
+            self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
+        }
+        Ok(())
+    }
+}
+
+async fn owned_states(subject: &Subject) -> Result<Vec<String>, ApiError> {
+    #[derive(Deserialize)]
+    struct List {
+        items: Vec<Object>,
+    }
+    let request = http::Request::get(STATES.path(&subject.object.key.namespace, "", "")).body(Vec::new());
+    let states = match subject
+        .api
+        .request::<List>(request.map_err(|error| ApiError::unreachable(error.to_string()))?)
+        .await
+    {
+        Err(error) if error.is_not_found() => Vec::new(),
+        result => result?.items,
+    };
+    let is_own = |it: &Object| {
+        it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == subject.object.uid)
+    };
+    Ok(states.into_iter().filter(is_own).filter_map(|it| it.metadata.name).collect())
+}

@@ -1,0 +1,224 @@
+//! What the cluster shows of a rotation, and when the command ends. Pure.
+
+use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
+use coffer_resolver::spec::ExternalSecret;
+use serde::Serialize;
+
+use super::subject::{self, Companion};
+
+/// The report of `rotate`.
+#[derive(Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Progress {
+    pub(crate) namespace: String,
+    pub(crate) external_secret: String,
+    #[serde(flatten)]
+    pub(crate) rotation: Rotation,
+}
+
+/// What the command has asked for.
+pub(super) enum Request {
+    /// Nothing.
+    Status,
+    /// A refresh.
+    Rotation {
+        /// The `syncedResourceVersion` before it.
+        synced: String,
+        /// The generation that was the only one in use then, or 0.
+        settled: u64,
+        /// The GeneratorStates of an emergency.
+        revoked: Vec<String>,
+    },
+    /// The generation of this number.
+    Undo(u64),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Finished,
+    /// Without a wait, that is enough.
+    Delivered,
+    Unfinished,
+    Stuck,
+    /// The refresh has found the values that the target had.
+    Unchanged,
+    /// An earlier value has returned since the request was carried out.
+    Undone,
+    Refused,
+}
+
+pub(super) struct Watcher {
+    request: Request,
+    waits: bool,
+    /// The generation that the request has led to.
+    accepted: Option<u64>,
+}
+
+impl Watcher {
+    pub(super) fn new(request: Request, waits: bool) -> Self {
+        Self { request, waits, accepted: None }
+    }
+
+    pub(super) fn look(
+        &mut self,
+        object: &ExternalSecret,
+        companion: Option<Companion>,
+    ) -> (Progress, Option<Ending>) {
+        let has_request = companion.as_ref().is_some_and(|it| it.has_request);
+        let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
+        let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());
+        let ending = match pending {
+            Some((stage, obstacle)) => {
+                (rotation.stage, rotation.obstacle, rotation.stuck) = (stage, obstacle, false);
+                (matches!(self.request, Request::Status) && !self.waits).then_some(Ending::Unfinished)
+            }
+            None => self.ending(&rotation),
+        };
+        (
+            Progress {
+                namespace: object.key.namespace.clone(),
+                external_secret: object.key.name.clone(),
+                rotation,
+            },
+            ending,
+        )
+    }
+
+    /// Why the record does not reflect the request yet.
+    fn pending(
+        &self,
+        object: &ExternalSecret,
+        rotation: &Rotation,
+        has_request: bool,
+    ) -> Option<(Stage, String)> {
+        let unsynced = match &self.request {
+            _ if has_request => {
+                return Some((Stage::Delivering, "the operator has not undone it yet".to_owned()));
+            }
+            Request::Undo(_) => return None,
+            // A refresh that waits for an unfinished rotation must not hide it.
+            Request::Status if (Stage::Rolling..Stage::Finished).contains(&rotation.stage) => return None,
+            Request::Rotation { synced, .. } if *synced == object.status.synced => {
+                subject::unsynced(object).or(Some("the operator has not synced yet".to_owned()))
+            }
+            _ => subject::unsynced(object),
+        };
+        let is_recorded = rotation.synced == object.status.synced && Stage::Delivering < rotation.stage;
+        let unrecorded = match rotation.stage {
+            Stage::Delivering => rotation.obstacle.clone(),
+            _ => "the operator has not recorded the rotation yet; it has to be Coffer's".to_owned(),
+        };
+        unsynced
+            .map(|why| (Stage::Issuing, why))
+            .or((!is_recorded).then_some((Stage::Delivering, unrecorded)))
+    }
+
+    fn ending(&mut self, rotation: &Rotation) -> Option<Ending> {
+        let current = rotation.current()?;
+        let is_first = self.accepted.is_none();
+        let accepted = *self.accepted.get_or_insert(current.number);
+        let is_valid = |it: &Generation, names: &[String]| {
+            matches!(it.fate, Fate::Kept | Fate::Retiring)
+                && it.states.iter().any(|name| names.contains(name))
+        };
+        let is_finished = rotation.stage == Stage::Finished;
+        match &self.request {
+            Request::Undo(number) if is_first && current.restores != Some(*number) => Some(Ending::Refused),
+            _ if current.number < accepted || (accepted < current.number && current.restores.is_some()) => {
+                Some(Ending::Undone)
+            }
+            Request::Rotation { revoked, .. }
+                if rotation.previous().iter().any(|it| is_valid(it, revoked)) =>
+            {
+                None
+            }
+            _ if rotation.stuck => Some(Ending::Stuck),
+            Request::Rotation { settled, .. } if accepted <= *settled && (is_finished || !self.waits) => {
+                Some(Ending::Unchanged)
+            }
+            _ if is_finished => Some(Ending::Finished),
+            _ if self.waits => None,
+            Request::Status => Some(Ending::Unfinished),
+            _ => Some(Ending::Delivered),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+
+    fn object(synced: bool, ready: &str) -> ExternalSecret {
+        let status =
+            json!({"conditions": [{"type": "Ready", "status": ready}], "syncedResourceVersion": "before"});
+        let mut object =
+            ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": {}, "status": status}))
+                .unwrap();
+        if synced {
+            object.status.synced = object.current();
+        }
+        object
+    }
+
+    fn companion(stage: &str, generations: Json) -> Option<Companion> {
+        let record =
+            json!({"synced": object(true, "True").status.synced, "stage": stage, "generations": generations});
+        Some(Companion {
+            record: serde_json::from_value(record).unwrap(),
+            version: String::new(),
+            has_request: false,
+        })
+    }
+
+    fn rotation(revoked: &[&str]) -> Request {
+        let revoked = revoked.iter().map(|it| (*it).to_owned()).collect();
+        Request::Rotation { synced: "before".to_owned(), settled: 1, revoked }
+    }
+
+    #[test]
+    fn the_end_of_an_earlier_rotation_does_not_end_the_wait() {
+        let mut watcher = Watcher::new(rotation(&[]), true);
+        for object in [object(false, "True"), object(true, "False")] {
+            let (progress, ending) = watcher.look(&object, companion("finished", json!([{"number": 1}])));
+            assert_eq!((progress.rotation.stage, ending), (Stage::Issuing, None));
+        }
+        assert_eq!(watcher.look(&object(true, "True"), None).1, None);
+        assert_eq!(
+            watcher.look(&object(true, "True"), companion("finished", json!([{"number": 2}]))).1,
+            Some(Ending::Finished)
+        );
+    }
+
+    #[test]
+    fn neither_an_unchanged_value_nor_an_undo_is_a_finished_rotation() {
+        let synced = object(true, "True");
+        let unchanged =
+            Watcher::new(rotation(&[]), true).look(&synced, companion("finished", json!([{"number": 1}])));
+        assert_eq!(unchanged.1, Some(Ending::Unchanged));
+        let mut watcher = Watcher::new(rotation(&[]), true);
+        assert_eq!(watcher.look(&synced, companion("rolling", json!([{"number": 2}]))).1, None);
+        let undone = watcher.look(&synced, companion("finished", json!([{"number": 3, "restores": 1}])));
+        assert_eq!(undone.1, Some(Ending::Undone));
+    }
+
+    #[test]
+    fn an_emergency_lasts_until_the_revocation_even_without_a_wait() {
+        let mut watcher = Watcher::new(rotation(&["old"]), false);
+        let mut look = |fate: &str| {
+            let generations = json!([{"number": 1, "fate": fate, "states": ["old"]}, {"number": 2}]);
+            watcher.look(&object(true, "True"), companion("rolling", generations)).1
+        };
+        assert_eq!([look("retiring"), look("revoked")], [None, Some(Ending::Delivered)]);
+    }
+
+    #[test]
+    fn an_undo_that_the_operator_drops_is_refused() {
+        let dropped = companion("finished", json!([{"number": 2}]));
+        assert_eq!(
+            Watcher::new(Request::Undo(1), true).look(&object(true, "True"), dropped).1,
+            Some(Ending::Refused)
+        );
+    }
+}

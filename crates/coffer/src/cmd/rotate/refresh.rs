@@ -1,0 +1,42 @@
+//! `coffer refresh`.
+
+use coffer_model::annotations::rotation::REVOKE;
+use coffer_types::time::Clock as _;
+use serde_json::json;
+
+use super::subject::{self, POLL, Subject};
+use crate::cli::Global;
+use crate::cli::rotate::Refresh;
+use crate::exit::{Exit, Failure};
+use crate::{put, say};
+
+pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failure> {
+    let subject = Subject::find(global, &flags.target, "refresh").await?;
+    subject.refreshable()?;
+    subject.require_active().await?;
+    subject.request_refresh(json!({REVOKE: null})).await?;
+    let (key, mut obstacle) = (&subject.object.key, String::new());
+    let wait = async {
+        loop {
+            subject.clock.sleep(POLL).await;
+            let now = subject.current().await?;
+            // A tool that takes the annotation away again would make the old status look current.
+            let is_undone = now.status.synced == subject.object.status.synced;
+            let why =
+                subject::unsynced(&now).or(is_undone.then(|| "the operator has not synced yet".to_owned()));
+            let Some(why) = why else { return Ok::<_, Failure>(()) };
+            if std::mem::replace(&mut obstacle, why) != obstacle && now.status.ready() == "False" {
+                say(&format!("coffer: waiting: {obstacle}"));
+            }
+        }
+    };
+    tokio::select! {
+        result = wait => result?,
+        () = subject.clock.sleep(flags.timeout) => {
+            return Err(Failure::timed_out(format!("ExternalSecret {key} has not synced after {:?}", flags.timeout))
+                .next("the request stays, and the operator keeps trying"));
+        }
+    }
+    put(&format!("ExternalSecret {key} has synced.\n"))?;
+    Ok(Exit::Done)
+}

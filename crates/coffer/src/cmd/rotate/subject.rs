@@ -1,0 +1,173 @@
+//! The ExternalSecret that `rotate` or `refresh` names, and the requests to its operator.
+
+use std::time::Duration;
+
+use coffer_model::Object;
+use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Rotation};
+use coffer_model::eso::Condition;
+use coffer_model::secret::Secret;
+use coffer_resolver::EXTERNAL_SECRETS;
+use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::site::Site;
+use coffer_trace::target;
+use coffer_trace::text::{printable, quote};
+use coffer_types::time::{Clock as _, rfc3339_micro};
+use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
+
+use crate::cli::Global;
+use crate::client::{self, Server};
+use crate::cmd::{restart, trace};
+use crate::exit::Failure;
+
+/// The time between two looks at the cluster.
+pub(super) const POLL: Duration = Duration::from_millis(500);
+const MANAGER: &str = "coffer";
+
+pub(super) struct Subject {
+    pub(super) server: Server,
+    pub(super) api: Api,
+    pub(super) clock: SystemClock,
+    /// As it was when the command began.
+    pub(super) object: ExternalSecret,
+    /// The flags that lead a printed command to the same cluster and namespace.
+    scope: String,
+}
+
+/// A companion Secret, without its values.
+pub(super) struct Companion {
+    pub(super) record: Rotation,
+    pub(super) version: String,
+    /// Whether an undo waits for the operator.
+    pub(super) has_request: bool,
+}
+
+impl Subject {
+    pub(super) async fn find(global: &Global, arguments: &[String], command: &str) -> Result<Self, Failure> {
+        let usage = |why: &str| {
+            Failure::usage(why).next(format!("write it as: coffer {command} es/NAME [-n NAMESPACE]"))
+        };
+        let targets = target::parse(arguments).map_err(|why| usage(&why))?;
+        let name = match targets.as_slice() {
+            [target] => target.external_secret(),
+            _ => None,
+        };
+        let name = name.ok_or_else(|| usage(&format!("{command} takes one ExternalSecret")))?;
+        let server = client::connect(global).await?;
+        let (api, key) =
+            (Api::new(server.client.clone()), ObjectKey::new(server.client.default_namespace(), name));
+        let scope =
+            format!("{} -n {}", trace::defaults(global).quoted_connection_flags(), quote(&key.namespace));
+        Ok(Self { object: read(&server, &api, &key).await?, server, api, clock: SystemClock::new(), scope })
+    }
+
+    /// `coffer VERB`, for this namespace, and `rest`.
+    pub(super) fn command(&self, verb: &str, rest: &str) -> String {
+        format!("coffer {verb}{} {rest}", self.scope)
+    }
+
+    /// `coffer rotate` for this ExternalSecret with `flags`.
+    pub(super) fn rotate(&self, flags: &str) -> String {
+        self.command("rotate", &format!("{} {flags}", quote(&format!("es/{}", self.object.key.name))))
+    }
+
+    pub(super) fn failed(&self, error: &ApiError) -> Failure {
+        failed(&self.server, error)
+    }
+
+    /// Its present state.
+    pub(super) async fn current(&self) -> Result<ExternalSecret, Failure> {
+        let now = read(&self.server, &self.api, &self.object.key).await?;
+        match now.uid == self.object.uid && !now.deleting {
+            true => Ok(now),
+            false => Err(Failure::problem(format!("ExternalSecret {} was deleted", now.key))),
+        }
+    }
+
+    pub(super) async fn secret(&self, key: &ObjectKey) -> Result<Option<Secret>, Failure> {
+        self.api.get(&SECRETS, key).await.map_err(|error| self.failed(&error))
+    }
+
+    fn companion_key(&self) -> ObjectKey {
+        ObjectKey::new(&self.object.key.namespace, rotation::companion(&self.object.key.name))
+    }
+
+    pub(super) async fn companion(&self) -> Result<Option<Companion>, Failure> {
+        let secret = self.secret(&self.companion_key()).await?;
+        Ok(secret.filter(|it| it.secret_type.as_deref() == Some(COMPANION_TYPE)).and_then(|secret| {
+            Some(Companion {
+                record: Rotation::of(&secret.metadata)?,
+                version: secret.resource_version().to_owned(),
+                has_request: secret.annotation(rotation::UNDO).is_some(),
+            })
+        }))
+    }
+
+    /// The spec, if an edit of an annotation causes a refresh.
+    pub(super) fn refreshable(&self) -> Result<&Spec, Failure> {
+        let key = &self.object.key;
+        let spec = self.object.spec.as_deref();
+        let spec = spec
+            .map_err(|why| Failure::problem(printable(&format!("ExternalSecret {key} is invalid: {why}"))))?;
+        if spec.target.immutable {
+            return Err(Failure::problem(format!("the target of ExternalSecret {key} is immutable")));
+        }
+        match spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange {
+            true => Ok(spec),
+            false => Err(Failure::problem(format!("ExternalSecret {key} never refreshes"))
+                .next("set its refreshPolicy to OnChange, which refreshes only after an edit or a request")),
+        }
+    }
+
+    pub(super) async fn require_active(&self) -> Result<(), Failure> {
+        restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
+    }
+
+    /// Causes a refresh, and sets or removes `annotations` in the same write.
+    pub(super) async fn request_refresh(&self, mut annotations: Json) -> Result<(), Failure> {
+        annotations["force-sync"] = rfc3339_micro(self.clock.now()).into();
+        let patch = json!({"metadata": {"uid": self.object.uid, "annotations": annotations}});
+        let written = self
+            .api
+            .merge_patch::<IgnoredAny>(&EXTERNAL_SECRETS, &self.object.key, "", &patch, MANAGER)
+            .await;
+        written.map(drop).map_err(|error| self.failed(&error))
+    }
+
+    /// Returns false if the companion has changed since it was read.
+    pub(super) async fn request_undo(&self, companion: &Companion, number: u64) -> Result<bool, Failure> {
+        let annotations = json!({rotation::UNDO: number.to_string()});
+        let patch = json!({"metadata": {"resourceVersion": companion.version, "annotations": annotations}});
+        match self.api.merge_patch::<IgnoredAny>(&SECRETS, &self.companion_key(), "", &patch, MANAGER).await {
+            Err(error) if error.is_conflict() => Ok(false),
+            result => result.map(|_| true).map_err(|error| self.failed(&error)),
+        }
+    }
+}
+
+/// Why the last edit of `object` has not reached its target.
+pub(super) fn unsynced(object: &ExternalSecret) -> Option<String> {
+    let is_edited = object.status.synced != object.current()
+        && object.spec.as_deref().is_ok_and(|it| it.is_periodic() || it.refresh == RefreshPolicy::OnChange);
+    match Condition::ready(&object.status.conditions) {
+        Some(ready) if !ready.holds() => {
+            Some(printable(&format!("the ExternalSecret is not ready: {}", ready.message)))
+        }
+        Some(_) if !is_edited => None,
+        _ => Some("the operator has not synced yet".to_owned()),
+    }
+}
+
+async fn read(server: &Server, api: &Api, key: &ObjectKey) -> Result<ExternalSecret, Failure> {
+    let object = api.get::<Object>(&EXTERNAL_SECRETS, key).await.map_err(|error| failed(server, &error))?;
+    object.and_then(|it| ExternalSecret::new(it, None, None)).ok_or_else(|| {
+        Failure::problem(format!("ExternalSecret {key} does not exist"))
+            .next("use -n to select another namespace")
+    })
+}
+
+fn failed(server: &Server, error: &ApiError) -> Failure {
+    Failure::unreachable(printable(&format!("{}: {}", server.url, error.message)))
+}

@@ -1,0 +1,148 @@
+//! The plan, the progress and the report of `rotate` as text.
+
+use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, Rotation, Stage, WHEN_UNUSED};
+use coffer_trace::text::{count, printable, span};
+use coffer_types::time::Timestamp;
+
+use crate::cmd::rotate::{Plan, Progress};
+use crate::print::columns;
+
+/// The lines of a dry run.
+pub(crate) fn plan(plan: &Plan) -> String {
+    let mut steps = Vec::new();
+    steps.extend(
+        plan.adds_annotation.then(|| format!("annotate the ExternalSecret with {RETIRE}={WHEN_UNUSED}")),
+    );
+    steps.extend(plan.restores.map(|number| format!("restore the values of generation {number}")));
+    steps.extend((plan.reads_stores && plan.restores.is_none()).then(|| "read the stores".to_owned()));
+    steps.extend(plan.generators.iter().map(|it| format!("replace the values of {it}")));
+    steps.push(format!("write Secret/{}", plan.target));
+    let revoked = count(plan.revokes.len(), "credential");
+    steps.extend(plan.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
+    steps.push(format!("restart the stale workloads, and wait for every holder: {}", holders(plan)));
+    steps.extend(match plan.revokes.is_empty() {
+        true => Some(
+            "revoke nothing, because the ExternalSecret has no credential that Coffer can revoke".to_owned(),
+        ),
+        false => (!plan.emergency).then(|| format!("revoke {revoked} when nobody holds an earlier value")),
+    });
+    steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
+}
+
+fn holders(plan: &Plan) -> String {
+    let found = if plan.holders.is_empty() { "none was found".to_owned() } else { plan.holders.join(", ") };
+    match plan.not_checked.as_slice() {
+        [] => found,
+        gaps => format!("{found} (not checked: {})", gaps.join(", ")),
+    }
+}
+
+/// What a person has to know about a request.
+pub(crate) fn notices(plan: &Plan) -> Vec<String> {
+    let notices = [
+        plan.adds_annotation.then(|| {
+            format!(
+                "adding the annotation {RETIRE}={WHEN_UNUSED}; while it stays, each new value is a rotation"
+            )
+        }),
+        plan.emergency
+            .then(|| format!("these holders fail until they have the new value: {}", holders(plan))),
+        (plan.restores.is_some() && plan.reads_stores)
+            .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
+    ];
+    notices.into_iter().flatten().map(|text| format!("coffer: {}", printable(&text))).collect()
+}
+
+/// Turns the records of a rotation into a line for each stage that ends, and for each new obstacle.
+#[derive(Default)]
+pub(crate) struct Display {
+    stage: Stage,
+    obstacle: String,
+}
+
+impl Display {
+    pub(crate) fn update(&mut self, rotation: &Rotation) -> Vec<String> {
+        let ended = Stage::ALL.into_iter().filter(|it| (self.stage..rotation.stage).contains(it));
+        let mut lines = Vec::from_iter(ended.filter_map(|stage| ended_line(stage, rotation)));
+        self.stage = rotation.stage;
+        let is_routine =
+            rotation.stage <= Stage::Delivering && rotation.obstacle.starts_with("the operator has not");
+        lines.extend(self.waiting(if is_routine || rotation.stuck { "" } else { &rotation.obstacle }));
+        lines
+    }
+
+    pub(crate) fn waiting(&mut self, obstacle: &str) -> Option<String> {
+        let is_new = std::mem::replace(&mut self.obstacle, obstacle.to_owned()) != obstacle;
+        (is_new && !obstacle.is_empty()).then(|| format!("  {:<11} {}", self.stage, printable(obstacle)))
+    }
+}
+
+fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
+    let current = rotation.current()?;
+    let (name, text) = match stage {
+        Stage::Delivering => {
+            ("delivered", format!("Secret/{} has generation {}", rotation.target, current.number))
+        }
+        Stage::Rolling => ("rolled", "no workload needs a restart".to_owned()),
+        Stage::Verifying => ("verified", "two searches have found no holder of an earlier value".to_owned()),
+        Stage::Retiring => ("retired", format!("revoked {}", numbers(rotation, Fate::Revoked)?)),
+        _ => return None,
+    };
+    Some(format!("✓ {name:<11} {}", printable(&text)))
+}
+
+fn numbers(rotation: &Rotation, fate: Fate) -> Option<String> {
+    let numbers = Vec::from_iter(
+        rotation.previous().iter().filter(|it| it.fate == fate).map(|it| it.number.to_string()),
+    );
+    let noun = if numbers.len() == 1 { "generation" } else { "generations" };
+    (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
+}
+
+/// One row for each generation, and the result. `is_success` is false if a finished record is not what was asked for.
+pub(crate) fn report(Progress { rotation, .. }: &Progress, is_success: bool, now: Timestamp) -> String {
+    let row = |generation: &Generation| {
+        let note = generation.restores.map(|number| format!(" (restores {number})"));
+        let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();
+        let is_held = generation.fate != Fate::Current && rotation.verified <= generation.number;
+        vec![
+            generation.number.to_string(),
+            format!("{}{note}", generation.fate.name()),
+            span(now.as_second() - generation.delivered.as_second()),
+            expiry(generation.expires, now),
+            expiry(generation.limit, now),
+            if is_held { printable(&rotation.holders.join(", ")) } else { String::new() },
+        ]
+    };
+    let mut rows = Vec::from_iter(rotation.generations.iter().rev().map(row));
+    if !rows.is_empty() {
+        rows.insert(
+            0,
+            ["GENERATION", "STATE", "AGE", "EXPIRES", "AT THE LATEST", "POSSIBLE HOLDERS"]
+                .map(str::to_owned)
+                .into(),
+        );
+    }
+    let result = match (rotation.stage, numbers(rotation, Fate::Unused)) {
+        (Stage::Finished, _) if !is_success => return columns(&rows, ""),
+        (Stage::Finished, _) if rotation.previous().is_empty() => {
+            "No earlier value is known, and every consumer is current.".to_owned()
+        }
+        (Stage::Finished, Some(unused)) => {
+            format!("Nobody holds an earlier value. Coffer has not revoked {unused}; you can do that now.")
+        }
+        (Stage::Finished, None) => {
+            "Nobody holds an earlier value, and the earlier credentials are revoked.".to_owned()
+        }
+        (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
+    };
+    format!("{}\n{result}\n", columns(&rows, ""))
+}
+
+fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {
+    match time.map(|time| time.as_second() - now.as_second()) {
+        None => "-".to_owned(),
+        Some(..=0) => "expired".to_owned(),
+        Some(left) => format!("in {}", span(left)),
+    }
+}

@@ -119,12 +119,19 @@ impl Drift {
         self.ledger.entries.get(name)?.content.as_ref()
     }
 
+    /// The files that `usage` has if its node serves an immutable predecessor.
+    pub(super) fn former_files(&self, pod: &Pod, usage: &Use) -> Vec<String> {
+        let entry = self.ledger.entries.get(&name(pod, usage)).filter(|_| usage.kind == UseKind::File);
+        let keys = Vec::from_iter(entry.into_iter().flat_map(|it| &it.former_keys).map(String::as_str));
+        usage.bindings(&keys, &OtherKeys::new()).into_keys().filter(|_| !keys.is_empty()).collect()
+    }
+
     pub(super) fn doubts(&self, pod: &Pod, usage: &Use, options: &Options) -> Vec<Doubt> {
         let Some(entry) = self.ledger.entries.get(&name(pod, usage)) else { return Vec::new() };
         let read = self.read(pod, usage, options);
         let age = match &entry.content {
             None if !self.has_listed(usage.from, &pod.namespace) => return Vec::new(),
-            None if usage.required().is_some() => Some(Doubt::Deleted),
+            None if usage.required().is_some() => read.map(|_| Doubt::Deleted),
             None => read.filter(|read| *read < entry.since).map(|_| Doubt::Absent),
             Some(content) => read.and_then(|read| self.age(pod, usage, read, content, entry, options)),
         };

@@ -105,6 +105,8 @@ pub(super) struct Entry {
     /// A time since which it has certainly been so.
     pub(super) since: i64,
     pub(super) caches: BTreeMap<String, Cache>,
+    /// The keys of its immutable predecessors.
+    pub(super) former_keys: BTreeSet<String>,
 }
 
 /// The nodes on which pods use an object.
@@ -134,7 +136,8 @@ impl Ledger {
     ) {
         let began = *self.began.get_or_insert(end);
         for name in objects.keys().chain(used.keys()) {
-            let absent = Entry { content: None, since: began, caches: BTreeMap::new() };
+            let absent =
+                Entry { content: None, since: began, caches: BTreeMap::new(), former_keys: BTreeSet::new() };
             self.entries.entry(name.clone()).or_insert(absent);
         }
         for (name, entry) in &mut self.entries {
@@ -153,6 +156,8 @@ impl Entry {
         let is_immutable = |it: &Option<Content>| it.as_ref().is_some_and(|it| it.is_immutable);
         let was_immutable = is_immutable(&self.content);
         if identity(&self.content) != identity(&content) || was_immutable && !is_immutable(&content) {
+            let former = self.content.iter().filter(|_| was_immutable);
+            self.former_keys.extend(former.flat_map(|it| it.keys.keys().cloned()));
             for node in &nodes.all {
                 let cache = self.caches.entry(node.clone()).or_insert(Cache::Possible);
                 *cache = if was_immutable { Cache::Likely } else { *cache };

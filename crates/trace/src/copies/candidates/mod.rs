@@ -47,6 +47,8 @@ pub(super) struct Check<'a> {
     pub(super) doubt: Option<Doubt>,
     /// The files that can have the value.
     pub(super) paths: Vec<String>,
+    /// Further files that count only if they exist.
+    former: Vec<String>,
     /// The best result that they can give.
     pub(super) best: Sighting,
     /// The worst result that passes.
@@ -57,7 +59,12 @@ impl Candidate<'_> {
     /// The files to read, each once.
     pub(super) fn paths(&self) -> BTreeSet<&str> {
         let is_running = matches!(self.pod.run(self.container), Some(Run::Running(_)));
-        self.checks.iter().filter(|_| is_running).flat_map(|it| &it.paths).map(String::as_str).collect()
+        self.checks
+            .iter()
+            .filter(|_| is_running)
+            .flat_map(|it| it.paths.iter().chain(&it.former))
+            .map(String::as_str)
+            .collect()
     }
 }
 
@@ -66,7 +73,8 @@ impl Check<'_> {
     pub(super) fn result(&self, sightings: &BTreeMap<&str, Sighting>) -> Sighting {
         let all =
             self.paths.iter().map(|path| *sightings.get(path.as_str()).unwrap_or(&Sighting::Unreadable));
-        all.fold(self.best, Sighting::max)
+        let former = self.former.iter().filter_map(|path| sightings.get(path.as_str()).copied());
+        all.chain(former.filter(|it| *it != Sighting::Unreadable)).fold(self.best, Sighting::max)
     }
 }
 
@@ -84,18 +92,37 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
         let mut doubts = drift.doubts(pod, usage, options);
         // That can be said of nearly every object.
         doubts.retain(|it| is_traced || *it != Doubt::Cached(Cache::Possible));
+        // An ended container cannot be read, but it had the same cache as a running one of its pod.
+        let is_running = |it: &Use| matches!(pod.run(&it.container), Some(Run::Running(_)));
+        if !is_running(usage)
+            && pod.uses.iter().any(|it| it.is_of(usage.from, &usage.secret) && is_running(it))
+        {
+            doubts.retain(|it| !matches!(it, Doubt::Cached(_)));
+        }
         let mut doubts = Vec::from_iter(doubts.into_iter().map(Some));
         // An entrypoint or an init container may have passed on an earlier value.
         doubts.extend((is_own && doubts.is_empty()).then_some(None));
         let is_older = rotation.is_none_or(|it| pod.created < it.written);
         for doubt in doubts {
             let tolerated = match doubt {
+                // Stock add-ons mount optional objects that never existed, and no file shows that.
+                Some(Doubt::Absent) if !is_traced && usage.kind == UseKind::File && pod.namespace != home => {
+                    Sighting::Failed
+                }
                 Some(doubt) if counts(doubt, is_traced, scope) => Sighting::Absent,
                 _ if !scope.verifies => continue,
-                _ if scope.has_given_value && (is_older || doubt.is_some()) => Sighting::Unreadable,
+                Some(Doubt::Undated { is_brief: true }) if !is_traced => Sighting::Failed,
+                _ if scope.has_given_value
+                    && (is_older || doubt.is_some_and(|it| it != Doubt::Undated { is_brief: true })) =>
+                {
+                    Sighting::Unreadable
+                }
                 _ if is_older => Sighting::Denied,
                 _ => Sighting::Failed,
             };
+            if tolerated == Sighting::Failed && !scope.verifies {
+                continue;
+            }
             let files = files(drift, pod, usage, doubt, options);
             let best = if files.is_some() { Sighting::Absent } else { Sighting::Unreadable };
             let paths = files.into_iter().flatten().chain(ENTRYPOINT.map(str::to_owned)).collect();
@@ -103,7 +130,9 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
             let new = || Candidate { pod, container, is_traced: false, checks: Vec::new() };
             let candidate = candidates.entry((&pod.namespace, &pod.name, container)).or_insert_with(new);
             candidate.is_traced |= is_traced;
-            candidate.checks.push(Check { usage, doubt, paths, best, tolerated });
+            let mut former = drift.former_files(pod, usage);
+            former.truncate(if doubt == Some(Doubt::Cached(Cache::Likely)) { MAX_FILES } else { 0 });
+            candidate.checks.push(Check { usage, doubt, paths, former, best, tolerated });
         }
     }
     candidates.into_values().collect()
@@ -120,7 +149,7 @@ fn counts(doubt: Doubt, is_traced: bool, scope: &Scope<'_>) -> bool {
         _ if !scope.has_given_value => doubt == Doubt::Deleted && !is_traced,
         Doubt::Deleted | Doubt::Absent | Doubt::Changed | Doubt::Cached(Cache::Likely) => true,
         // The first pod of most objects has this doubt.
-        Doubt::Undated { is_brief: true } if !is_traced => false,
+        Doubt::Undated { is_brief: true } => false,
         // Nothing shows that these have happened, and only reading could show that they have not.
         Doubt::Undated { .. } | Doubt::Cached(Cache::Possible) => scope.verifies,
     }

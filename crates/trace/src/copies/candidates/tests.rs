@@ -335,3 +335,59 @@ fn each_file_of_a_container_is_read_once() {
     let paths = cluster.attempt(300, |all| json!(Vec::from_iter(all.iter().map(Candidate::paths))));
     assert_eq!(paths, json!([["/proc/1/cmdline", "/proc/1/environ", "/proc/self/environ"]]));
 }
+
+#[test]
+fn the_first_pod_after_a_rotation_passes_without_the_history() {
+    let mut cluster = Cluster::default();
+    for name in ["db", "far/settings"] {
+        cluster.create(name, 0);
+    }
+    cluster.start("far/unrelated", 10, &[("envFrom", "settings")]);
+    cluster.rotate("db", 100);
+    cluster.start("p", 110, &[("file", "db")]);
+    assert_eq!(cluster.holders(DAY, Sighting::Denied), NONE);
+}
+
+#[test]
+fn an_optional_volume_that_never_existed_counts_only_in_the_traced_namespace() {
+    let mut cluster = Cluster::default();
+    for name in ["far/dns", "p"] {
+        cluster.start(name, 100, &[("file", "custom")])["spec"]["volumes"][0]["secret"]["optional"] =
+            true.into();
+    }
+    assert_eq!(cluster.unreadable(DAY), ["p Absent"]);
+}
+
+#[test]
+fn an_ended_init_container_shares_the_cache_of_its_pod() {
+    let mut cluster = Cluster::default();
+    cluster.create("db", 0);
+    let pod = cluster.start("p", 100, &[("env", "db")]);
+    pod["spec"]["initContainers"] = pod["spec"]["containers"].clone();
+    pod["spec"]["initContainers"][0]["name"] = "init".into();
+    let ended = json!({"terminated": {"exitCode": 0, "startedAt": time(101)}});
+    pod["status"]["initContainerStatuses"] = json!([{"name": "init", "state": ended}]);
+    assert_eq!(cluster.holders(300, Sighting::Absent), NONE);
+    assert_eq!(cluster.unreadable(300), ["p Cached(Possible)"]);
+}
+
+#[test]
+fn a_container_that_waits_for_a_missing_object_has_nothing_of_it() {
+    let mut cluster = Cluster { is_plain_wait: true, ..Cluster::default() };
+    let pod = cluster.start("p", 100, &[("env", "missing")]);
+    pod["spec"]["initContainers"] = json!([{"name": "init"}]);
+    let ended = json!({"terminated": {"exitCode": 0, "startedAt": time(101)}});
+    pod["status"] = json!({"initContainerStatuses": [{"name": "init", "state": ended}]});
+    assert_eq!(cluster.unreadable(300), NONE);
+}
+
+#[test]
+fn a_cached_predecessor_is_searched_under_its_own_keys() {
+    let mut cluster = Cluster::default();
+    cluster.create("copy", 0)["immutable"] = true.into();
+    cluster.start("p", 100, &[("file", "copy")]);
+    assert_eq!(cluster.unreadable(200), NONE);
+    cluster.create("copy", 300)["data"] = json!({"b": "b2xk"});
+    cluster.start("p", 400, &[("file", "copy")]);
+    assert!(cluster.attempt(500, |all| all[0].paths().contains("/copy/a")));
+}

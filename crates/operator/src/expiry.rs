@@ -65,7 +65,9 @@ pub(crate) fn replacement(credential: &Credential, term: Term, share: Share) -> 
 /// The time until the next renewal, which is due after a third of what the last one granted.
 pub(crate) fn renewal(term: Term, now: Timestamp) -> Duration {
     let Some(last) = term.renewed.filter(|last| *last <= now) else { return Duration::ZERO };
-    (span(last, term.expires) / 3).clamp(RENEWAL.0, RENEWAL.1).saturating_sub(span(last, now))
+    // The service can still have a lease that should have ended. The wait then doubles.
+    let wait = (span(last, term.expires) / 3).max(span(term.expires, last));
+    wait.clamp(RENEWAL.0, RENEWAL.1).saturating_sub(span(last, now))
 }
 
 /// The time until a failed renewal is tried again.
@@ -112,7 +114,7 @@ mod tests {
     #[test]
     fn a_renewal_is_due_after_a_third_and_at_once_if_the_clock_went_back() {
         for (renewed, now, expected) in
-            [(None, 0, 0), (Some(10), 20, 20), (Some(10), 50, 0), (Some(10), 5, 0)]
+            [(None, 0, 0), (Some(10), 20, 20), (Some(10), 50, 0), (Some(10), 5, 0), (Some(160), 170, 50)]
         {
             assert_eq!(renewal(lease(100, None, renewed), at(now)).as_secs(), expected);
         }

@@ -53,8 +53,10 @@ impl Lifetimes {
 /// The first expiry that an object states by itself. That of a lease which is renewed is in the companion.
 pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
     let own = Credentials::all(metadata).flat_map(|record| {
-        let is_renewed = !record.companion.is_empty();
-        let entries = record.entries.into_values().filter(move |it| !is_renewed || it.state.is_empty());
+        let has_companion = !record.companion.is_empty();
+        let entries = record.entries.into_values().filter(move |it| {
+            !has_companion || it.lease.is_none() && it.term.is_some_and(|term| term.is_final())
+        });
         entries.filter_map(|it| Some(it.term?.expires))
     });
     let renewed = Rotation::of(metadata).and_then(|record| record.current()?.expires);

@@ -145,10 +145,14 @@ pub(crate) enum AlertFormat {
     Json,
 }
 
-/// Makes one of the operator's [`RestartFlags`] an error without `--enable-restarts`.
+/// Makes one of the operator's [`RestartFlags`] an error without a flag that causes restarts.
 pub(super) fn require_opt_in(flag: Arg) -> Arg {
     /// A release has accepted these on their own.
     const EXEMPT: [&str; 3] = ["restart_delay", "restart_interval", "restart_cooldown"];
-    let id = flag.get_id().as_str();
-    if id.starts_with("restart_") && !EXEMPT.contains(&id) { flag.requires("enable_restarts") } else { flag }
+    const FOR_ROTATIONS: [&str; 3] = ["restart_evict", "restart_max_parallel", "restart_probation"];
+    match flag.get_id().as_str() {
+        id if FOR_ROTATIONS.contains(&id) => flag.requires("restarting"),
+        id if id.starts_with("restart_") && !EXEMPT.contains(&id) => flag.requires("enable_restarts"),
+        _ => flag,
+    }
 }

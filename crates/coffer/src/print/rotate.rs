@@ -85,15 +85,15 @@ fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
         }
         Stage::Rolling => ("rolled", "no workload needs a restart".to_owned()),
         Stage::Verifying => ("verified", "two searches have found no holder of an earlier value".to_owned()),
-        Stage::Retiring => ("retired", format!("revoked {}", numbers(rotation, Fate::Revoked)?)),
+        Stage::Retiring => ("retired", format!("revoked {}", revoked(rotation)?)),
         _ => return None,
     };
     Some(format!("✓ {name:<11} {}", printable(&text)))
 }
 
-fn numbers(rotation: &Rotation, fate: Fate) -> Option<String> {
+fn revoked(rotation: &Rotation) -> Option<String> {
     let numbers = Vec::from_iter(
-        rotation.previous().iter().filter(|it| it.fate == fate).map(|it| it.number.to_string()),
+        rotation.previous().iter().filter(|it| it.fate == Fate::Revoked).map(|it| it.number.to_string()),
     );
     let noun = if numbers.len() == 1 { "generation" } else { "generations" };
     (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
@@ -123,16 +123,15 @@ pub(crate) fn report(Progress { rotation, .. }: &Progress, is_success: bool, now
                 .into(),
         );
     }
-    let result = match (rotation.stage, numbers(rotation, Fate::Unused)) {
+    let result = match (rotation.stage, revoked(rotation)) {
         (Stage::Finished, _) if !is_success => return columns(&rows, ""),
-        (Stage::Finished, _) if rotation.previous().is_empty() => {
-            "No earlier value is known, and every consumer is current.".to_owned()
-        }
-        (Stage::Finished, Some(unused)) => {
-            format!("Nobody holds an earlier value. Coffer has not revoked {unused}; you can do that now.")
+        (Stage::Finished, _) if rotation.previous().is_empty() => "No earlier value is known.".to_owned(),
+        (Stage::Finished, Some(revoked)) => {
+            format!("Nobody holds an earlier value, and the leases and tokens of {revoked} are revoked.")
         }
         (Stage::Finished, None) => {
-            "Nobody holds an earlier value, and the earlier credentials are revoked.".to_owned()
+            "Nobody holds an earlier value. Coffer has revoked nothing; you can revoke what was replaced."
+                .to_owned()
         }
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
     };

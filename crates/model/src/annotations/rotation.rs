@@ -7,6 +7,7 @@ use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
+use super::credentials::{self, Credentials};
 use super::time;
 use crate::secret::SecretMap;
 
@@ -17,7 +18,7 @@ pub const WHEN_UNUSED: &str = "when-unused";
 /// On an ExternalSecret: the share of a credential's lifetime after which it is replaced, such as `67%`.
 pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 /// On an ExternalSecret, with the value "true": every program reads its mounted files again.
-pub const FILES_REREAD: &str = "coffer.dev/files-reread";
+const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 pub const REVOKE: &str = "coffer.dev/revoke";
 /// On a companion: the number of the generation to restore. The operator removes it.
@@ -36,6 +37,11 @@ pub fn companion(name: &str) -> String {
         true => format!("{name}{SUFFIX}"),
         false => format!("{}{SUFFIX}", crate::hash::text_hash(name)),
     }
+}
+
+/// Whether the annotations of an ExternalSecret say that every program reads its mounted files again.
+pub fn rereads_files(annotations: &BTreeMap<String, String>) -> bool {
+    annotations.get(FILES_REREAD).is_some_and(|value| value == "true")
 }
 
 /// The first stage of a rotation that has not ended.
@@ -101,6 +107,11 @@ pub enum Fate {
 }
 
 impl Fate {
+    /// Whether nothing of it is left to revoke.
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Revoked | Self::Unused)
+    }
+
     /// As in JSON.
     pub fn name(self) -> &'static str {
         match self {
@@ -161,6 +172,12 @@ impl Generation {
         let prefix = self.prefix();
         let own = data.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
         own.map(|(key, value)| (key.to_owned(), value.clone())).collect()
+    }
+
+    /// What the target has recorded about its credentials.
+    pub fn credentials(&self) -> Option<Credentials> {
+        let (_, text) = self.annotations.iter().find(|(name, _)| name.starts_with(credentials::PREFIX))?;
+        serde_json::from_str(text).ok()
     }
 
     /// Whether an undo may put it back.

@@ -352,7 +352,7 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
         Ending::Expired => {
             row(false, EXPIRED, "a credential in the secret has expired", false, Next::AtInterval)
         }
-        Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::BackOff),
+        Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }
 }

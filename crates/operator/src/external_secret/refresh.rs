@@ -169,7 +169,9 @@ impl Controller {
         // An early refresh that has failed is repeated, even if a renewal has made it less urgent since.
         let has_recovered = spec.is_periodic()
             && standing.expires.is_some_and(|expires| now < expires)
-            && [Ending::FetchFailed, Ending::Expired].into_iter().any(|it| machine::says(&object.status, it));
+            && [Ending::FetchFailed, Ending::Expired, Ending::Held]
+                .into_iter()
+                .any(|it| machine::says(&object.status, it));
         let expiring = (has_recovered || !standing.expiring(now).is_empty()).then_some(Why::Expiring);
         let wait = match machine::observe(&snapshot).or(expiring) {
             None => machine::next_look(&snapshot),
@@ -301,7 +303,12 @@ impl Controller {
             Some(Err(error)) => Some(fetch_failed(spec, &error)),
             None => None,
         };
-        match run.finish(end.as_ref().map_or(Delivery::NotWanted, |end| end.delivery)).await {
+        let delivery = match end.as_ref().map(|end| end.delivery) {
+            // A revocation wakes a rotation, and that would issue the next credential at once.
+            Some(Delivery::NotWanted) if standing.is_traced => Delivery::Rejected,
+            delivery => delivery.unwrap_or(Delivery::NotWanted),
+        };
+        match run.finish(delivery).await {
             Ok(undelivered) => self.remember(object, |memory| memory.undelivered = undelivered.map(Box::new)),
             Err(why) => {
                 self.failed(object, &why);

@@ -89,7 +89,10 @@ fn is_traced(object: &ExternalSecret, spec: &Spec) -> Result<bool, String> {
 impl Controller {
     /// Takes the next step of a rotation, and reads the terms. Without credentials or a rotation, it sends no request.
     pub(super) async fn standing(&self, object: &ExternalSecret) -> Result<Standing, ApiError> {
-        let Ok(spec) = &object.spec else { return Ok(Standing::default()) };
+        let Ok(spec) = &object.spec else {
+            self.remember(object, |memory| memory.visit = None);
+            return Ok(Standing::default());
+        };
         let (traced, share) = (is_traced(object, spec), Share::of(&object.annotations));
         let invalid = traced.as_ref().err().or(share.as_ref().err()).cloned();
         let mut standing = Standing { is_traced: traced == Ok(true), invalid, ..Standing::default() };

@@ -97,6 +97,18 @@ impl Case<'_> {
             return self.patch(patch).await.map(|()| Outcome::Done);
         }
         self.remember_logins(&note).await;
+        // After `--cascade=orphan`, no deletion follows that of the Secret, and renewals would keep the lease alive.
+        let State { owner, term, is_copy, .. } = State::of(self.object);
+        if owner.is_none()
+            && term.is_some()
+            && !is_copy
+            && self.prove_unused(Some(&note.holder)).await?.is_some()
+        {
+            return self
+                .patch(generator_state::deadline_patch(self.shared.clock.now()))
+                .await
+                .map(|()| Outcome::Done);
+        }
         let refresh = (!note.logins.is_empty()).then_some(LOGIN_REFRESH);
         let Renewal::Wait(renewal) = self.renew().await? else { return Ok(Outcome::Done) };
         Ok(left.into_iter().chain(refresh).chain(renewal).min().map_or(Outcome::Done, Outcome::After))

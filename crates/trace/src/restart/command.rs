@@ -89,9 +89,9 @@ pub struct Reports {
     pub verdict: Verdict,
     /// One for each namespace, by name. A problem that prevented the rollout has the request's namespace.
     pub items: Vec<Report>,
-    /// Whether a workload was reverted, deleted or scaled down before its restart had worked.
+    /// Whether new pods have failed, or their workload was stopped before they had worked. A refused write is neither.
     #[serde(skip)]
-    pub is_stopped: bool,
+    pub has_failed: bool,
 }
 
 /// Restarts the workloads that hold a stale key. While it waits, `progress` receives a line for each step.
@@ -106,14 +106,14 @@ pub fn roll<'a>(
 ) -> BoxFuture<'a, Result<Reports, Error>> {
     Box::pin(async move {
         let command = Command { client, request, options };
-        let (items, is_stopped) = match command.scope().await {
+        let (items, has_failed) = match command.scope().await {
             Ok(scope) => command.run(scope, progress).await?,
             Err(problem) => (vec![Report::new(&request.namespace, Vec::new(), vec![problem])], false),
         };
         Ok(Reports {
             verdict: items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current),
             items,
-            is_stopped,
+            has_failed,
         })
     })
 }
@@ -274,6 +274,8 @@ impl Command<'_> {
                 .or_default()
                 .push(format!("the rollout is unfinished, because {why}{cause}"));
         }
+        let has_failed =
+            tally.is_stopped || tally.statuses.values().any(|it| matches!(it, Status::Failed(_)));
         let report = |(namespace, steps): (String, BTreeMap<_, Step>)| {
             Report::new(
                 &namespace,
@@ -281,7 +283,7 @@ impl Command<'_> {
                 tally.problems.remove(&namespace).unwrap_or_default(),
             )
         };
-        Ok((tally.steps.into_iter().map(report).collect(), tally.is_stopped))
+        Ok((tally.steps.into_iter().map(report).collect(), has_failed))
     }
 
     /// The inputs are read first, so that the inventory's time is later than their changes.

@@ -103,11 +103,9 @@ impl Inspection for Case {
             Some(printable(&format!("{}: {}", step.name, step.message)))
         };
         let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
-        match step(&[Action::Failed]).or_else(|| problem.clone().filter(|_| reports.is_stopped)) {
-            Some(why) => Rollout::Failed(why),
-            None => step(&[Action::Manual, Action::Blocked])
-                .or(problem)
-                .map_or(Rollout::Complete, Rollout::Incomplete),
+        match step(&[Action::Failed]).or(problem).or_else(|| step(&[Action::Manual, Action::Blocked])) {
+            Some(why) if reports.has_failed => Rollout::Failed(why),
+            why => why.map_or(Rollout::Complete, Rollout::Incomplete),
         }
     }
 }

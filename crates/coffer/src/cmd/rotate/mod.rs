@@ -5,7 +5,7 @@ mod progress;
 pub(super) mod refresh;
 mod subject;
 
-use coffer_model::annotations::rotation::{RETIRE, REVOKE, Stage, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{RETIRE, REVOKE, WHEN_UNUSED};
 use coffer_trace::text::quote;
 use coffer_types::time::Clock as _;
 use serde_json::json;
@@ -93,14 +93,13 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
         let names = flags.emergency.then(|| revoked.join(","));
         subject.request_refresh(json!({RETIRE: WHEN_UNUSED, REVOKE: names})).await?;
         // The operator takes the present values as the first generation.
-        let settled = companion.map_or(1, |it| match it.record.stage {
-            Stage::Finished => it.record.verified,
-            _ => u64::from(it.record.previous().is_empty()),
-        });
+        let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);
+        let unrecorded = if flags.emergency { plan.unrecorded } else { Vec::new() };
         return Ok(Some(Request::Rotation {
             synced: subject.object.status.synced.clone(),
-            settled,
+            replaced,
             revoked,
+            unrecorded,
         }));
     }
 }
@@ -114,8 +113,14 @@ async fn watch(
 ) -> Result<Ending, Failure> {
     let mut display = Display::default();
     loop {
-        // In this order, the record is no older than the status that it has to reflect.
-        let seen = async { Ok::<_, Failure>((subject.current().await?, subject.companion().await?)) };
+        let seen = async {
+            if let Some(awaited) = watcher.awaited() {
+                let states = subject.states().await?;
+                awaited.retain(|name| states.iter().any(|it| it.metadata.name.as_ref() == Some(name)));
+            }
+            // In this order, the record is no older than the status that it has to reflect.
+            Ok::<_, Failure>((subject.current().await?, subject.companion().await?))
+        };
         match seen.await {
             Ok((object, companion)) => {
                 let (progress, ending) = watcher.look(&object, companion);
@@ -164,10 +169,14 @@ fn conclude(
                 &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"),
             );
             let failure = Failure::problem("the refresh has found no new value, so nothing was rotated");
-            let next = format!(
-                "change the value in the store first. If it had arrived already, check the old one with: {trace}"
-            );
+            let check = if rotation.previous().is_empty() { trace } else { watch };
+            let next =
+                format!("change the value in the store first. If it had arrived already, run: {check}");
             Err(Failure { exit: Exit::Undetermined, ..failure.next(next) })
+        }
+        Ending::Unrevoked => {
+            Err(Failure::problem("the operator has no record of the earlier lease, so it is still valid")
+                .next("revoke it at its source"))
         }
         Ending::Undone => Err(Failure::problem("an earlier value is in the Secret again; do not revoke it")),
         Ending::Refused => {

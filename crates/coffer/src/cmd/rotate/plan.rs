@@ -5,20 +5,17 @@ use std::collections::BTreeSet;
 use coffer_model::Object;
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::refresh::Record;
-use coffer_model::annotations::rotation::{FILES_REREAD, Fate, RETIRE, Rotation, WHEN_UNUSED};
-use coffer_model::eso::generator::{GROUP, VERSION};
+use coffer_model::annotations::rotation::{self, Fate, RETIRE, Rotation, WHEN_UNUSED};
 use coffer_resolver::spec::CreationPolicy;
-use coffer_runtime::api::{ApiError, Resource};
 use coffer_trace::gather;
-use serde::{Deserialize, Serialize};
+use coffer_types::time::Clock as _;
+use serde::Serialize;
 
 use super::subject::Subject;
 use crate::cli::Global;
 use crate::cmd::operator::holders;
 use crate::cmd::trace;
 use crate::exit::Failure;
-
-const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 
 /// The report of a dry run.
 #[derive(Default, Serialize)]
@@ -34,6 +31,9 @@ pub(crate) struct Plan {
     pub(crate) restores: Option<u64>,
     /// The GeneratorStates of the credentials that get revoked.
     pub(crate) revokes: BTreeSet<String>,
+    /// Those of them that the operator has yet to create.
+    #[serde(skip)]
+    pub(super) unrecorded: Vec<String>,
     pub(crate) emergency: bool,
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
@@ -66,14 +66,15 @@ impl Plan {
                 .next("if Coffer's operator runs now, try again after its next refresh"));
         }
         let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
-        let live = record
-            .iter()
-            .flat_map(|it| &it.generations)
-            .filter(|it| !matches!(it.fate, Fate::Revoked | Fate::Unused));
+        let live = record.iter().flat_map(|it| &it.generations).filter(|it| !it.fate.has_ended());
         let mut revokes: BTreeSet<String> = live.flat_map(|it| it.states.clone()).collect();
         revokes.extend(credentials.states().map(str::to_owned));
         if emergency {
-            revokes.extend(owned_states(subject).await.map_err(|error| subject.failed(&error))?);
+            let is_own = |it: &Object| {
+                it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == object.uid)
+            };
+            revokes
+                .extend(subject.states().await?.into_iter().filter(is_own).filter_map(|it| it.metadata.name));
         }
         if emergency && revokes.is_empty() {
             return Err(Failure::problem(format!(
@@ -88,6 +89,12 @@ impl Plan {
             generators: spec.generators().map(|(_, it)| format!("{}/{}", it.kind, it.name)).collect(),
             reads_stores: spec.reads_stores(),
             revokes,
+            unrecorded: credentials
+                .entries
+                .into_values()
+                .filter(|it| it.lease.is_some())
+                .map(|it| it.state)
+                .collect(),
             emergency,
             ..Self::default()
         })
@@ -95,7 +102,6 @@ impl Plan {
 
     /// Fails if no earlier generation can be restored.
     pub(super) fn for_undo(subject: &Subject, record: &Rotation) -> Result<Self, Failure> {
-        use coffer_types::time::Clock as _;
         let restored = record.undoable(subject.clock.now()).ok_or_else(|| {
             Failure::problem("no earlier value can be restored: each has failed, has expired or was retired")
                 .next(format!("see: {}", subject.rotate("--status")))
@@ -115,7 +121,7 @@ impl Plan {
     }
 
     pub(super) async fn find_holders(&mut self, global: &Global, subject: &Subject) -> Result<(), Failure> {
-        let rereads_files = subject.object.annotations.get(FILES_REREAD).is_some_and(|value| value == "true");
+        let rereads_files = rotation::rereads_files(&subject.object.annotations);
         let options = holders::searching(trace::defaults(global), &self.target, rereads_files);
         let names = std::slice::from_ref(&self.target);
         let traces =
@@ -127,24 +133,4 @@ impl Plan {
         }
         Ok(())
     }
-}
-
-async fn owned_states(subject: &Subject) -> Result<Vec<String>, ApiError> {
-    #[derive(Deserialize)]
-    struct List {
-        items: Vec<Object>,
-    }
-    let request = http::Request::get(STATES.path(&subject.object.key.namespace, "", "")).body(Vec::new());
-    let states = match subject
-        .api
-        .request::<List>(request.map_err(|error| ApiError::unreachable(error.to_string()))?)
-        .await
-    {
-        Err(error) if error.is_not_found() => Vec::new(),
-        result => result?.items,
-    };
-    let is_own = |it: &Object| {
-        it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == subject.object.uid)
-    };
-    Ok(states.into_iter().filter(is_own).filter_map(|it| it.metadata.name).collect())
 }

@@ -1,6 +1,6 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
-use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
+use coffer_model::annotations::rotation::{Rotation, Stage};
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
@@ -24,10 +24,12 @@ pub(super) enum Request {
     Rotation {
         /// The `syncedResourceVersion` before it.
         synced: String,
-        /// The generation that was the only one in use then, or 0.
-        settled: u64,
-        /// The GeneratorStates of an emergency.
+        /// The generation that was current then.
+        replaced: u64,
+        /// The GeneratorStates of an emergency that still exist.
         revoked: Vec<String>,
+        /// Those of an emergency that the operator had to create first.
+        unrecorded: Vec<String>,
     },
     /// The generation of this number.
     Undo(u64),
@@ -45,6 +47,8 @@ pub(super) enum Ending {
     /// An earlier value has returned since the request was carried out.
     Undone,
     Refused,
+    /// The operator has no record of a lease that an emergency names.
+    Unrevoked,
 }
 
 pub(super) struct Watcher {
@@ -57,6 +61,16 @@ pub(super) struct Watcher {
 impl Watcher {
     pub(super) fn new(request: Request, waits: bool) -> Self {
         Self { request, waits, accepted: None }
+    }
+
+    /// The GeneratorStates that an emergency waits for. Remove those that have gone.
+    pub(super) fn awaited(&mut self) -> Option<&mut Vec<String>> {
+        match &mut self.request {
+            Request::Rotation { revoked, .. } if self.accepted.is_some() && !revoked.is_empty() => {
+                Some(revoked)
+            }
+            _ => None,
+        }
     }
 
     pub(super) fn look(
@@ -117,25 +131,19 @@ impl Watcher {
         let current = rotation.current()?;
         let is_first = self.accepted.is_none();
         let accepted = *self.accepted.get_or_insert(current.number);
-        let is_valid = |it: &Generation, names: &[String]| {
-            matches!(it.fate, Fate::Kept | Fate::Retiring)
-                && it.states.iter().any(|name| names.contains(name))
-        };
+        let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
         let is_finished = rotation.stage == Stage::Finished;
         match &self.request {
             Request::Undo(number) if is_first && current.restores != Some(*number) => Some(Ending::Refused),
             _ if current.number < accepted || (accepted < current.number && current.restores.is_some()) => {
                 Some(Ending::Undone)
             }
-            Request::Rotation { revoked, .. }
-                if rotation.previous().iter().any(|it| is_valid(it, revoked)) =>
-            {
-                None
+            Request::Rotation { unrecorded, .. } if is_first && !unrecorded.iter().all(is_recorded) => {
+                Some(Ending::Unrevoked)
             }
+            Request::Rotation { revoked, .. } if !revoked.is_empty() => None,
             _ if rotation.stuck => Some(Ending::Stuck),
-            Request::Rotation { settled, .. } if accepted <= *settled && (is_finished || !self.waits) => {
-                Some(Ending::Unchanged)
-            }
+            Request::Rotation { replaced, .. } if accepted <= *replaced => Some(Ending::Unchanged),
             _ if is_finished => Some(Ending::Finished),
             _ if self.waits => None,
             Request::Status => Some(Ending::Unfinished),
@@ -173,8 +181,8 @@ mod tests {
     }
 
     fn rotation(revoked: &[&str]) -> Request {
-        let revoked = revoked.iter().map(|it| (*it).to_owned()).collect();
-        Request::Rotation { synced: "before".to_owned(), settled: 1, revoked }
+        let revoked = Vec::from_iter(revoked.iter().map(|it| (*it).to_owned()));
+        Request::Rotation { synced: "before".to_owned(), replaced: 1, unrecorded: revoked.clone(), revoked }
     }
 
     #[test]
@@ -205,12 +213,16 @@ mod tests {
 
     #[test]
     fn an_emergency_lasts_until_the_revocation_even_without_a_wait() {
-        let mut watcher = Watcher::new(rotation(&["old"]), false);
-        let mut look = |fate: &str| {
-            let generations = json!([{"number": 1, "fate": fate, "states": ["old"]}, {"number": 2}]);
-            watcher.look(&object(true, "True"), companion("rolling", generations)).1
-        };
-        assert_eq!([look("retiring"), look("revoked")], [None, Some(Ending::Delivered)]);
+        let (mut watcher, synced) = (Watcher::new(rotation(&["old"]), false), object(true, "True"));
+        let record =
+            |states: Json| companion("rolling", json!([{"number": 1, "states": states}, {"number": 2}]));
+        assert_eq!(watcher.look(&synced, record(json!(["old"]))).1, None);
+        watcher.awaited().unwrap().clear();
+        assert_eq!(watcher.look(&synced, record(json!(["old"]))).1, Some(Ending::Delivered));
+        assert_eq!(
+            Watcher::new(rotation(&["old"]), true).look(&synced, record(json!([]))).1,
+            Some(Ending::Unrevoked)
+        );
     }
 
     #[test]

@@ -5,15 +5,17 @@ use std::time::Duration;
 use coffer_model::Object;
 use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Rotation};
 use coffer_model::eso::Condition;
+use coffer_model::eso::generator::{GROUP, VERSION};
 use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
-use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::site::Site;
 use coffer_trace::target;
 use coffer_trace::text::{printable, quote};
 use coffer_types::time::{Clock as _, rfc3339_micro};
+use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
@@ -24,6 +26,7 @@ use crate::exit::Failure;
 
 /// The time between two looks at the cluster.
 pub(super) const POLL: Duration = Duration::from_millis(500);
+const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 const MANAGER: &str = "coffer";
 
 pub(super) struct Subject {
@@ -90,6 +93,19 @@ impl Subject {
         self.api.get(&SECRETS, key).await.map_err(|error| self.failed(&error))
     }
 
+    /// The GeneratorStates of its namespace.
+    pub(super) async fn states(&self) -> Result<Vec<Object>, Failure> {
+        #[derive(Deserialize)]
+        struct List {
+            items: Vec<Object>,
+        }
+        let request = http::Request::get(STATES.path(&self.object.key.namespace, "", "")).body(Vec::new());
+        match self.api.request::<List>(request.map_err(Failure::problem)?).await {
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            result => result.map(|list| list.items).map_err(|error| self.failed(&error)),
+        }
+    }
+
     fn companion_key(&self) -> ObjectKey {
         ObjectKey::new(&self.object.key.namespace, rotation::companion(&self.object.key.name))
     }
@@ -114,7 +130,7 @@ impl Subject {
         if spec.target.immutable {
             return Err(Failure::problem(format!("the target of ExternalSecret {key} is immutable")));
         }
-        match spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange {
+        match follows_edits(spec) {
             true => Ok(spec),
             false => Err(Failure::problem(format!("ExternalSecret {key} never refreshes"))
                 .next("set its refreshPolicy to OnChange, which refreshes only after an edit or a request")),
@@ -147,10 +163,14 @@ impl Subject {
     }
 }
 
+fn follows_edits(spec: &Spec) -> bool {
+    spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
+}
+
 /// Why the last edit of `object` has not reached its target.
 pub(super) fn unsynced(object: &ExternalSecret) -> Option<String> {
-    let is_edited = object.status.synced != object.current()
-        && object.spec.as_deref().is_ok_and(|it| it.is_periodic() || it.refresh == RefreshPolicy::OnChange);
+    let is_edited =
+        object.status.synced != object.current() && object.spec.as_deref().is_ok_and(follows_edits);
     match Condition::ready(&object.status.conditions) {
         Some(ready) if !ready.holds() => {
             Some(printable(&format!("the ExternalSecret is not ready: {}", ready.message)))

@@ -119,5 +119,5 @@ impl Companion {
 
 /// Whether nobody holds it, and nothing is left to revoke.
 fn is_settled(generation: &Generation, verified: u64) -> bool {
-    matches!(generation.fate, Fate::Revoked | Fate::Unused) && generation.number < verified
+    generation.fate.has_ended() && generation.number < verified
 }

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | in the target, or waits for its delivery | never |
 //! | any, while the target is not what was written or does not name its credentials | no |
-//! | named by an emergency | at once |
+//! | named by an emergency, once the target has none that it names | at once |
 //! | of a kept generation, or was never delivered | with a proof for the current generation |
 //! | delivered, and the companion lacks its values | no, because its copies cannot be found |
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_model::annotations::credentials::{self, Credentials, Term};
+use coffer_model::annotations::credentials::Term;
 use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
 
 use super::visit::Report;
@@ -121,6 +121,7 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
 
 /// Notes what the search has found. Returns whether it proves that nobody holds an earlier value.
 fn judge(record: &mut Rotation, facts: &Facts<'_>) -> bool {
+    let has_failed = record.previous().iter().any(|it| it.failed && !it.fate.has_ended());
     let Some(current) = record.generations.last_mut() else { return false };
     let report = match facts.report {
         Ok(report) => report,
@@ -138,6 +139,10 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> bool {
     match &report.proof {
         // Somebody has stopped the failing workload, and may want to undo the rotation.
         Some(proof) if is_halted && !proof.is_in_use => {}
+        Some(proof) if has_failed && !proof.is_in_use => {
+            "an earlier value has failed, and no pod runs with this one yet".clone_into(&mut record.obstacle);
+            return false;
+        }
         Some(_) if facts.in_use.is_none() && !facts.states.is_empty() => {
             record.stuck = true;
             record.obstacle = format!("Secret {} does not name its credentials; refresh it", record.target);
@@ -156,8 +161,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> bool {
 }
 
 fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded>) {
-    let text = generation.annotations.iter().find(|(name, _)| name.starts_with(credentials::PREFIX));
-    let record: Credentials = text.and_then(|(_, text)| serde_json::from_str(text).ok()).unwrap_or_default();
+    let record = generation.credentials().unwrap_or_default();
     let terms = record.entries.values().filter(|_| generation.fate != Fate::Revoked);
     let terms = terms.filter_map(|it| expiry::term(it, states.get(&it.state).and_then(|state| state.term)));
     let terms = Vec::from_iter(terms);

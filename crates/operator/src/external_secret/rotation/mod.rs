@@ -10,11 +10,12 @@ mod undo;
 mod visit;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials::{self, Credential, Credentials, Term};
 use coffer_model::annotations::key_changes;
-use coffer_model::annotations::rotation::{FILES_REREAD, Fate, RETIRE, REVOKE, Rotation, Stage, UNDO};
+use coffer_model::annotations::rotation::{self, RETIRE, REVOKE, Rotation, Stage, UNDO};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::managed;
 use coffer_resolver::spec::{ExternalSecret, Spec};
@@ -32,10 +33,13 @@ use self::visit::{Report, Visitor};
 use super::controller::Controller;
 use super::provenance::{self, Provenance};
 use super::target;
-use crate::generator;
 use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
+use crate::{expiry, generator};
+
+/// The first values of a younger Secret have replaced none, so nothing is restarted for them.
+const NEW: Duration = Duration::from_secs(10);
 
 /// The result of one step.
 #[derive(Default)]
@@ -77,8 +81,9 @@ impl Controller {
     ) -> Result<Step, ApiError> {
         let key = companion_key(object);
         let existing = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
+        let has_record = target.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
         let result = match existing.as_ref().map(Companion::read).transpose() {
-            Ok(None) if !is_traced || !object.is_bound() => {
+            Ok(None) if !is_traced || !(object.is_bound() || has_record) => {
                 return self.without_rotation(object, target).await;
             }
             Ok(companion) => {
@@ -126,7 +131,7 @@ fn recorded(state: &State) -> Recorded {
         term: state.term,
         is_doomed: state.deadline.is_some(),
         is_copy: state.is_copy,
-        needs_values: state.is_traced && state.confirmed && !state.deleting && !state.is_copy,
+        needs_values: state.is_traced && state.confirmed && !state.is_copy,
     }
 }
 
@@ -166,12 +171,15 @@ impl Case<'_> {
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| target::is_intact(object, spec, it, own.as_ref()));
         let mut request = self.existing.and_then(|it| it.annotation(UNDO));
-        if let Some(target) = target.as_mut().filter(|_| is_delivered) {
+        // The values of a predecessor or from a backup are about to be replaced, and pods may have them.
+        let is_generated =
+            |secret: &Secret| Provenance::of(secret, object).is_some_and(|it| it.is_in(secret));
+        if let Some(target) = target.as_mut().filter(|it| is_delivered || is_generated(it)) {
             self.follow(&mut companion, target).await?;
             // The values that an undo replaces have to be stored first.
             let is_stored =
                 companion.record.current().map(|it| it.number) == before.current().map(|it| it.number);
-            if let Some(request) = request.take_if(|_| is_stored)
+            if let Some(request) = request.take_if(|_| is_stored && is_delivered)
                 && let Some(restored) = controller.undo(object, spec, (&companion, request), target).await?
             {
                 *target = restored;
@@ -189,11 +197,14 @@ impl Case<'_> {
         let (waiting, report) = (waiting.unwrap_or_default(), self.report(record));
         let in_use =
             credentials.as_ref().map(|it| it.states().chain(waiting.iter().map(String::as_str)).collect());
+        let named = self.emergency();
+        let awaits_successor =
+            credentials.iter().flat_map(Credentials::states).any(|name| named.contains(name));
         let facts = Facts {
             states: &states,
             is_delivered,
             in_use,
-            emergency: self.emergency(),
+            emergency: if awaits_successor { BTreeSet::new() } else { named },
             report: report.as_ref().map_err(String::as_str),
         };
         let orders = machine::advance(record, &facts);
@@ -203,7 +214,7 @@ impl Case<'_> {
             self.retire(proof).await.map_err(Failure::Passing)?;
         }
         self.visit(Some(&companion.record).filter(|_| orders.search));
-        let hold = (machine::is_full(&companion.record) && !is_missing).then(|| {
+        let hold = (machine::is_full(&companion.record) && !is_missing && !awaits_successor).then(|| {
             format!("{} credentials are valid already, and {}", machine::MAX_LIVE, companion.record.obstacle)
         });
         Ok(Step {
@@ -228,8 +239,7 @@ impl Case<'_> {
         let values = target.data.iter().filter(|(key, _)| keys.contains(*key));
         let values: SecretMap = values.map(|(key, value)| (key.clone(), value.clone())).collect();
         let current = companion.record.current().filter(|it| companion.values(it) == Some(&values));
-        let remembered = current
-            .and_then(|it| serde_json::from_str(it.annotations.get(&credentials::annotation(name))?).ok());
+        let remembered = current.and_then(rotation::Generation::credentials);
         let found = Credentials::of(&target.metadata, name);
         let mut states = Vec::new();
         if let Some(mut record) = found.clone().or(remembered) {
@@ -255,7 +265,12 @@ impl Case<'_> {
         let annotations =
             names.into_iter().filter_map(|name| Some((target.annotation(&name)?.to_owned(), name)));
         let annotations = annotations.map(|(text, name)| (name, text)).collect();
-        companion.follow(Delivered { values, states, annotations }, shared.clock.now());
+        let (now, created) = (shared.clock.now(), target.metadata.creation_timestamp.as_ref());
+        if companion.record.generations.is_empty() && created.is_some_and(|at| expiry::span(at.0, now) < NEW)
+        {
+            companion.record.verified = 1;
+        }
+        companion.follow(Delivered { values, states, annotations }, now);
         Ok(())
     }
 
@@ -288,10 +303,12 @@ impl Case<'_> {
         let cached =
             self.controller.shared.caches.generator_states.select(&object.key.namespace, |key, state| {
                 let is_own = state.owner.as_ref().is_some_and(|(_, uid)| *uid == object.uid);
-                let is_inherited = inherits && state.deleting && state.holder.as_ref() == Some(&holder);
+                let is_inherited = inherits
+                    && (state.deleting || state.owner.is_none())
+                    && state.holder.as_ref() == Some(&holder);
                 (is_own || is_inherited).then(|| (key.name.clone(), recorded(state)))
             });
-        let live = record.generations.iter().filter(|it| !matches!(it.fate, Fate::Revoked | Fate::Unused));
+        let live = record.generations.iter().filter(|it| !it.fate.has_ended());
         let mut names = BTreeSet::from_iter(live.flat_map(|it| it.states.clone()));
         names.extend(credentials.into_iter().flat_map(Credentials::states).map(str::to_owned));
         let mut states = States::from_iter(cached);
@@ -313,7 +330,7 @@ impl Case<'_> {
         let inquiry = Inquiry {
             secret: self.object.target(),
             since: current.delivered,
-            rereads_files: self.object.annotations.get(FILES_REREAD).is_some_and(|value| value == "true"),
+            rereads_files: rotation::rereads_files(&self.object.annotations),
             is_urgent: record
                 .previous()
                 .iter()

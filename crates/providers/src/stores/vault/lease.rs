@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, Scope};
 use super::kv;
-use crate::contract::{Lifetime, Result};
+use crate::contract::{Lifetime, ProviderError, Result};
 
 /// An increment that any maximum lifetime shortens, so that the response shows that maximum.
 const FOREVER: u64 = 10 * 365 * 86_400;
@@ -123,7 +123,7 @@ impl Lease {
         };
         let limit = if end < wanted { end } else { limit };
         let login = match &self.login {
-            Some(login) => login.renew(api, self.seconds, known).await,
+            Some(login) => login.renew(api, self.seconds, known).await?,
             None => Lifetime::new(end, None),
         };
         Ok(Some(Lifetime::new(end.min(login.expires), Some(login.limit.map_or(limit, |it| it.min(limit))))))
@@ -157,8 +157,8 @@ impl Login {
         Timestamp::from_second(self.expires).unwrap_or(Timestamp::MAX)
     }
 
-    /// If it cannot be renewed, as under the `default` policy alone, it ends no earlier than was `known`.
-    async fn renew(&self, api: &Api, lease_seconds: u64, known: Lifetime) -> Lifetime {
+    /// If its renewal is refused, as under the `default` policy alone, it ends no earlier than was `known`.
+    async fn renew(&self, api: &Api, lease_seconds: u64, known: Lifetime) -> Result<Lifetime> {
         let last = Lifetime::until(self.end().max(known.expires));
         if !self.renews {
             // Its owner may have renewed it.
@@ -166,17 +166,19 @@ impl Login {
                 .describe_login()
                 .await
                 .filter(|it| !it.accessor.is_empty() && it.accessor == self.accessor);
-            return now.map_or(last, |it| Lifetime::until(it.end()));
+            return Ok(now.map_or(last, |it| Lifetime::until(it.end())));
         }
-        let limit = match known.limit.filter(|limit| known.expires < *limit) {
-            _ if self.periodic => Ok(None),
-            Some(limit) => Ok(Some(limit)),
-            None => self.extend(api, FOREVER).await.map(Some),
+        let renewal = async {
+            let limit = match known.limit.filter(|limit| known.expires < *limit) {
+                _ if self.periodic => None,
+                Some(limit) => Some(limit),
+                None => Some(self.extend(api, FOREVER).await?),
+            };
+            Ok(Lifetime::new(self.extend(api, self.seconds.max(lease_seconds)).await?, limit))
         };
-        let Ok(limit) = limit else { return last };
-        match self.extend(api, self.seconds.max(lease_seconds)).await {
-            Ok(end) => Lifetime::new(end, limit),
-            Err(_) => last,
+        match renewal.await {
+            Err(ProviderError::Auth(_) | ProviderError::Config(_)) => Ok(last),
+            result => result,
         }
     }
 

@@ -116,6 +116,14 @@ restarts:
     # chat or json.
     format: chat
 
+# Restarts holders and revokes credentials for `coffer rotate`. `restarts.evict`, `maxParallel` and `probation` apply.
+rotations:
+  # The namespaces that may use it, or ["*"]. With any, the operator may list every kind.
+  namespaces: []
+  # These default to 30s and 1m.
+  settlingTime: ""
+  kubeletSyncPeriod: ""
+
 # Refreshes ExternalSecrets when their store reports a change, through the Service FULLNAME-notifications.
 notifications:
   enabled: false

@@ -48,6 +48,34 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: ClusterSecretStore {{ $labels.name }} is not ready. Run coffer store check.
+      - alert: CofferRotationStuck
+        expr: >-
+          max by (namespace, name) (label_replace(
+          coffer_rotation_stuck{job="coffer-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The rotation of ExternalSecret {{ $labels.namespace }}/{{ $labels.name }} needs a person. Run coffer rotate --status.
+      - alert: CofferRotationSlow
+        expr: >-
+          time() - max by (namespace, name) (label_replace(
+          coffer_rotation_start_timestamp_seconds{job="coffer-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) > 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The rotation of ExternalSecret {{ $labels.namespace }}/{{ $labels.name }} has lasted for an hour. Run coffer rotate --status.
+      # It fires when half of the time from the start of a rotation to that end has passed.
+      - alert: CofferHeldCredentialExpiring
+        expr: >-
+          max by (namespace, name) (label_replace(
+          2 * time() - coffer_rotation_start_timestamp_seconds{job="coffer-metrics"}
+          - coffer_rotation_deadline_timestamp_seconds{job="coffer-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Somebody may hold an earlier credential of ExternalSecret {{ $labels.namespace }}/{{ $labels.name }}, which will expire. Run coffer rotate --status.
 
   - name: coffer-webhook
     rules:

@@ -146,7 +146,10 @@ subjects:
 - {apiGroups: [{{ toJson .apiGroup }}], resources: {{ toJson .resources }}, verbs: {{ toJson .verbs }}}
 {{- end }}
 {{- end }}
-{{- if $v.restarts.enabled }}
+{{- if $v.rotations.namespaces }}
+- {apiGroups: ["*"], resources: ["*"], verbs: [list]}
+{{- end }}
+{{- if or $v.restarts.enabled $v.rotations.namespaces }}
 {{ include "coffer.restartRules" $v.restarts }}
 {{- end }}
 {{- range $v.rbac.extraRules }}

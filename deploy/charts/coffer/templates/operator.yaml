@@ -53,6 +53,13 @@
 {{- include "coffer.addRestarts" $c -}}
 {{- end -}}
 
+{{- with $v.rotations.namespaces -}}
+{{- $_ := merge $flags (dict "rotation-namespaces" (join "," .) "rotation-settling-time" $v.rotations.settlingTime
+  "rotation-kubelet-sync-period" $v.rotations.kubeletSyncPeriod "restart-probation" $v.restarts.probation
+  "restart-max-parallel" (int $v.restarts.maxParallel | toString)) -}}
+{{- if $v.restarts.evict }}{{ $_ := set $flags "restart-evict" true }}{{ end -}}
+{{- end -}}
+
 {{- if $v.onepasswordSDK.enabled }}{{ include "coffer.addOnePassword" $c }}{{ end -}}
 
 {{- with $v.notifications -}}

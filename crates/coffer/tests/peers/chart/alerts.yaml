@@ -105,3 +105,18 @@ tests:
         eval_time: 65m
         exp_samples:
           - {labels: '{secret="db"}', value: 1}
+
+  - name: a rotation is held for 100 minutes, until the old credential ends, and another is stuck
+    interval: 1m
+    input_series:
+      - {series: 'coffer_rotation_start_timestamp_seconds{job="coffer-metrics", namespace="coffer", exported_namespace="shop", name="db"}', values: 0x100}
+      - {series: 'coffer_rotation_deadline_timestamp_seconds{job="coffer-metrics", namespace="coffer", exported_namespace="shop", name="db"}', values: 6000x100}
+      - {series: 'coffer_rotation_stuck{job="coffer-metrics", namespace="web", name="token"}', values: 0x60 1x40}
+    promql_expr_test:
+      - {expr: 'ALERTS{name!=""}', eval_time: 49m, exp_samples: []}
+      - expr: count by (alertname, namespace) (ALERTS{name!="", alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="CofferHeldCredentialExpiring", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferRotationSlow", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferRotationStuck", namespace="web"}', value: 1}

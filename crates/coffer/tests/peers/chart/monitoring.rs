@@ -89,10 +89,10 @@ fn every_metric_and_label_of_the_alerts_and_the_dashboard_exists() {
         names.extend(captures(r"\{\{ ?(?:\$labels\.)?(\w+)", shown));
         let (metrics, labels): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| registered.contains_key(*name));
-        let [metric] = metrics[..] else { panic!("{expression} has the known metrics {metrics:?}") };
+        assert!(!metrics.is_empty(), "{expression} has no known metric");
         for label in labels {
             assert!(
-                TARGET_LABELS.contains(&label) || registered[metric].contains(label),
+                TARGET_LABELS.contains(&label) || metrics.iter().all(|it| registered[*it].contains(label)),
                 "{label} in {expression}"
             );
         }

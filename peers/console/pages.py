@@ -187,10 +187,13 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
     page = stage.page
     with stage.coffer("demo", stage.admin) as demo:
         page.goto(demo.link())
-        expect(stage.badge("pod web")).to_have_text("stale")
+        expect(page.locator("#rotation .badge", has_text="retired")).to_be_visible()
         stage.shot("demo")
-        stage.shows("no controller would replace this pod")
         other = Path(demo.printed(r"(?<=KUBECONFIG=)\S+"))
+        stage.shell("kubectl get secretstore demo -o json | sed s/horse-2/horse-3/ | kubectl replace -f -", other)
+        expect(stage.badge("pod web")).to_have_text("stale")
+        expect(page.locator("#rotation tr", has_text="kept")).to_contain_text("Pod/web")
+        stage.shows("no controller would replace this pod")
         stage.shell("kubectl get pod web -o json | kubectl replace --force -f -", other)
         expect(stage.badge("workload Pod/web")).to_have_text("current")
         page.get_by_role("link", name="Keys").click()

@@ -21,6 +21,7 @@ import {
   report,
   ROWS,
 } from "./parts.js";
+import { rotation } from "./rotation.js";
 import { href } from "./route.js";
 import { timeline } from "./timeline.js";
 
@@ -66,6 +67,7 @@ export function secretPage(feed, { namespace, name, expanded }, session) {
       isUnheardOf(traced) ? absent : [
         findings(traced.report.findings),
         card("path", ["From the store to the pods", progress(traced.links)], diagram(traced, expanded)),
+        rotation(traced.report),
         timeline(traced, expanded),
         consumers(traced, expanded),
         h("div.pair", {}, sources(traced.report, session), stored(traced.report)),

@@ -113,6 +113,24 @@ export interface UncheckedHolder {
   acknowledged: boolean;
 }
 
+export interface Generation {
+  number: number;
+  fate: "current" | "kept" | "retiring" | "revoked" | "unused";
+  delivered: string;
+  expires?: string;
+  limit?: string;
+  failed?: boolean;
+}
+
+export interface Rotation {
+  stage: string;
+  obstacle?: string;
+  stuck?: boolean;
+  holders?: string[];
+  verified: number;
+  generations: Generation[];
+}
+
 export interface Trace {
   namespace: string;
   name: string;
@@ -134,6 +152,8 @@ export interface Trace {
   consumers: Consumer[];
   starts: { pod: string; created: string; started: string }[];
   uncheckedHolders?: UncheckedHolder[];
+  credentialExpires: string;
+  rotations: Rotation[];
   findings: Finding[];
   notChecked: string[];
   references: { object: string; namespace: string; usage: string; missing: string }[];

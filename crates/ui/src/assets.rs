@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = embed![
     "overview.js",
     "pages.css",
     "parts.js",
+    "rotation.js",
     "route.js",
     "secret.js",
     "theme.js",

@@ -39,6 +39,7 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
         etcd: flags.etcd.clone(),
         audit_log: flags.audit_log.clone(),
         node_name: flags.node_name.clone(),
+        rotates: false,
     };
     let start = Chain::start_with(options, flags.rotation);
     let Some(mut chain) = Chain::unless_asked_to_end(start, &mut signals).await? else {
@@ -68,6 +69,8 @@ pub(crate) struct ChainOptions {
     pub(crate) etcd: EtcdFlags,
     pub(crate) audit_log: AuditLogFlags,
     pub(crate) node_name: String,
+    /// Whether the operator finishes rotations, with the rights of an administrator.
+    pub(crate) rotates: bool,
 }
 
 /// The running chain.
@@ -137,6 +140,7 @@ impl Chain {
             client: client(service_account("coffer-operator")),
             clock: clock.clone(),
             random: random.clone(),
+            rotations: options.rotates.then(|| operator::holders::of_demo(client(admin()), clock.clone())),
         };
         let (mut operator, stop_operator) = (JoinSet::new(), CancellationToken::new());
         operator.spawn(operator::start(operator_parts, stop_operator.clone()));

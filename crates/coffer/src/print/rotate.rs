@@ -4,7 +4,7 @@ use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, Rotation, St
 use coffer_trace::text::{count, printable, span};
 use coffer_types::time::Timestamp;
 
-use crate::cmd::rotate::{Plan, Progress};
+use crate::cmd::rotate::Plan;
 use crate::print::columns;
 
 /// The lines of a dry run.
@@ -100,7 +100,7 @@ fn revoked(rotation: &Rotation) -> Option<String> {
 }
 
 /// One row for each generation, and the result. `is_success` is false if a finished record is not what was asked for.
-pub(crate) fn report(Progress { rotation, .. }: &Progress, is_success: bool, now: Timestamp) -> String {
+pub(crate) fn report(rotation: &Rotation, is_success: bool, now: Timestamp) -> String {
     let row = |generation: &Generation| {
         let note = generation.restores.map(|number| format!(" (restores {number})"));
         let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();

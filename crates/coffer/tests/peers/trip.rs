@@ -271,14 +271,17 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     assert!(demo.log().contains(&format!("export KUBECONFIG={}\n", kubeconfig.display())), "{}", demo.log());
     let kubectl = Kubectl::new(&kubeconfig);
     let listed = kubectl.ok(&["get", "secret,externalsecret,pod", "-o", "name"]);
-    assert_eq!(listed, "secret/db\nexternalsecret.external-secrets.io/db\npod/web\n");
+    assert_eq!(listed, "secret/db\nsecret/db.previous\nexternalsecret.external-secrets.io/db\npod/web\n");
     let password =
         kubectl.ok(&["get", "secret", "db", "-o", "go-template={{.data.password | base64decode}}"]);
     assert_eq!(password, "correct-horse-2");
-    // Its own advice is told by its own command: the environment is stale, the file is not.
-    let trace = run(quiet().args(["trace", "secret/db", "--kubeconfig"]).arg(&kubeconfig));
-    assert_eq!(trace.code, 1, "{}{}", trace.stdout, trace.stderr);
-    assert!(trace.stdout.contains("pod web (environment app) holds an older value"), "{}", trace.stdout);
+    for command in [["trace", "secret/db"].as_slice(), &["rotate", "es/db", "--status"]] {
+        let ran = run(quiet().args(command).arg("--kubeconfig").arg(&kubeconfig));
+        assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);
+    }
+    for seen in ["pod web (environment app) holds an older value", "Nobody holds an earlier value"] {
+        assert!(demo.log().contains(seen), "{}", demo.log());
+    }
     demo.signal(rustix::process::Signal::INT);
     assert_eq!(demo.wait(), 0, "{}", demo.log());
     let gone = kubectl.run(&["get", "secret", "db"]);

@@ -1,11 +1,13 @@
 //! `coffer demo`: the main job, shown step by step.
 
 mod dr;
+mod finish;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::rotation::{RETIRE, WHEN_UNUSED};
 use coffer_runtime::clock::SystemClock;
 use coffer_trace::{Options, Severity, State, Trace, UseKind, gather};
 use coffer_types::SecretBytes;
@@ -87,6 +89,7 @@ async fn stay(global: &Global, show: &mut Show, chain: &Chain, signals: &mut Sig
     show.line(&format!("export KUBECONFIG={}", chain.kubeconfig.display()))?;
     show.line("kubectl get secret,externalsecret,pod")?;
     show.line("kubectl get secret db -o jsonpath='{.data.password}' | base64 -d")?;
+    show.line("coffer rotate es/db --status")?;
     show.line("coffer trace secret/db")?;
     ui::serve(console, signals).await;
     Ok(())
@@ -100,6 +103,7 @@ fn chain_options(directory: &Path) -> ChainOptions {
         listen: ([127, 0, 0, 1], 0).into(),
         etcd: EtcdFlags { etcd_prefix: "/registry".to_owned(), ..EtcdFlags::default() },
         node_name: NODE.to_owned(),
+        rotates: true,
     }
 }
 
@@ -125,8 +129,8 @@ async fn story(
     show.line("ExternalSecret db syncs it; pod web mounts it and reads it as an environment variable")?;
     let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     let pod: Pod = serde_json::from_value(pod()).map_err(Failure::problem)?;
-    let pod = pods.create(&Default::default(), &pod).await.map_err(|error| refused("the pod", &error))?;
-    let uid = pod.metadata.uid.unwrap_or_default();
+    let created = pods.create(&Default::default(), &pod).await.map_err(|error| refused("the pod", &error))?;
+    let uid = created.metadata.uid.unwrap_or_default();
 
     show.step("The node writes the file, on a tmpfs")?;
     let file = file_path(client, &uid, clock).await?;
@@ -170,6 +174,7 @@ async fn story(
     if encoded.expose() != b"correct-horse-2" {
         return Err(Failure::problem("the API server and the file have different values"));
     }
+    Box::pin(finish::run(show, client, &pod, clock)).await?;
     show.line("")?;
     show.line("All steps succeeded.")
 }
@@ -232,7 +237,7 @@ fn external_secret() -> Value {
     json!({
         "apiVersion": "external-secrets.io/v1",
         "kind": "ExternalSecret",
-        "metadata": {"name": "db", "namespace": NAMESPACE},
+        "metadata": {"name": "db", "namespace": NAMESPACE, "annotations": {RETIRE: WHEN_UNUSED}},
         "spec": {
             "refreshInterval": "1s",
             "secretStoreRef": {"name": "demo", "kind": "SecretStore"},

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Rotations, Sighting};
@@ -18,13 +19,12 @@ use crate::cli::RestartFlags;
 use crate::cli::rotate::RetireFlags;
 
 /// Traces and restarts with one client.
-#[derive(Clone)]
-pub(crate) struct Tracer {
-    pub(crate) client: Client,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) kubelet_sync_period: std::time::Duration,
+struct Tracer {
+    client: Client,
+    clock: Arc<dyn Clock>,
+    kubelet_sync_period: Duration,
     /// Without a namespace and inputs.
-    pub(crate) request: Request,
+    request: Request,
 }
 
 /// `None` unless the flags name a namespace.
@@ -47,6 +47,15 @@ pub(super) fn rotations(
     rotations.namespaces.clone_from(&flags.rotation_namespaces);
     rotations.settling_time = flags.rotation_settling_time;
     Some(rotations).filter(|it| !it.namespaces.is_empty())
+}
+
+/// For the demo, whose node reports what it has delivered, so that a short settling time is enough.
+pub(crate) fn of_demo(client: Client, clock: Arc<dyn Clock>) -> Rotations {
+    let kubelet_sync_period = Options::new(clock.clone()).kubelet_sync_period;
+    let mut rotations =
+        Rotations::new(Arc::new(Tracer { client, clock, kubelet_sync_period, request: Request::default() }));
+    rotations.settling_time = Duration::from_secs(1);
+    rotations
 }
 
 /// The options under which a current trace allows a revocation.

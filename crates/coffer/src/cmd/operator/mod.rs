@@ -12,6 +12,7 @@ pub(super) mod webhook;
 
 use std::sync::Arc;
 
+use coffer_operator::holders::Rotations;
 use coffer_operator::{OperatorConfig, Options};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
@@ -119,12 +120,14 @@ pub(crate) struct Parts {
     pub(crate) client: Client,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
+    pub(crate) rotations: Option<Rotations>,
 }
 
 /// Runs an operator until `stop`.
 pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), Failure> {
     let mut config = OperatorConfig::new(parts.client, parts.clock, parts.random);
     config.concurrent = CONCURRENT;
-    let options = default_options(&config);
+    let mut options = default_options(&config);
+    options.rotations = parts.rotations;
     done(coffer_operator::run_with(config, options, stop).await)
 }

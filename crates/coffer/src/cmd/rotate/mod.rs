@@ -11,8 +11,7 @@ use coffer_types::time::Clock as _;
 use serde_json::json;
 
 pub(crate) use self::plan::Plan;
-pub(crate) use self::progress::Progress;
-use self::progress::{Ending, Request, Watcher};
+use self::progress::{Ending, Progress, Request, Watcher};
 use self::subject::{POLL, Subject};
 use crate::cli::rotate::Rotate;
 use crate::cli::{Global, Output};
@@ -43,7 +42,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     let Some(progress) = last else { return ending.map(|_| Exit::Done) };
     put(&match global.output {
         Output::Table => print::report(
-            &progress,
+            &progress.rotation,
             ending.as_ref().is_ok_and(|it| *it == Some(Ending::Finished)),
             subject.clock.now(),
         ),

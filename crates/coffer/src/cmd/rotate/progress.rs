@@ -9,11 +9,11 @@ use super::subject::{self, Companion};
 /// The report of `rotate`.
 #[derive(Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Progress {
-    pub(crate) namespace: String,
-    pub(crate) external_secret: String,
+pub(super) struct Progress {
+    pub(super) namespace: String,
+    pub(super) external_secret: String,
     #[serde(flatten)]
-    pub(crate) rotation: Rotation,
+    pub(super) rotation: Rotation,
 }
 
 /// What the command has asked for.

@@ -193,8 +193,11 @@ impl Engine {
             let matter =
                 |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
             let Record { attempt, pending } = self.record(controller);
-            let (stage, attempt) =
-                stage::of(member, attempt.as_ref().or(member.undone.as_ref()), &self.rules);
+            let (stage, attempt) = stage::of(
+                member,
+                attempt.iter().chain(&member.undone).max_by_key(|it| it.started),
+                &self.rules,
+            );
             let recorded = pending.into_iter().filter_map(|(input, it)| Some((input, it.halt?)));
             let halts = recorded.chain(member.inherited.clone()).collect();
             let mut onsets = self.onsets.lock().remove(&controller.uid).unwrap_or_default();
@@ -207,12 +210,15 @@ impl Engine {
             let (exposed, exposure) =
                 exposure::of(member, |it| is_open(it) && matter(it), &mut onsets).unzip();
             self.onsets.lock().extend(onsets.into_next().map(|it| (controller.uid.clone(), it)));
-            Assessed {
-                stage: exposed.filter(|_| attempt.is_none()).unwrap_or(stage),
-                attempt,
-                exposure,
-                halts,
-            }
+            let is_mixed = exposure.iter().flat_map(|it| &it.attempt.inputs).any(|it| member.is_mixed(it));
+            let stage = match (stage, exposed.filter(|_| attempt.is_none())) {
+                // It has the value already, and only a restart shows whether that is the cause.
+                (Stage::Due { method, deferral, .. }, Some(_)) if is_mixed => {
+                    Stage::Due { method, is_repair: true, deferral }
+                }
+                (stage, exposed) => exposed.unwrap_or(stage),
+            };
+            Assessed { stage, attempt, exposure, halts }
         };
         members.iter().map(assess).collect()
     }

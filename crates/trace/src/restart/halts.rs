@@ -70,7 +70,7 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
         let is_open = halt.provisional || is_retried || is_renewed || restarted.is_some();
         let is_proven = seat.is_some_and(|it| Some(&halt.started) <= it.proven.get(lane));
         let is_ailing = seat.is_some_and(|it| it.ailing.contains(lane));
-        let since = halt.since.or(seat.map(|it| Time(it.now)));
+        let since = halt.since.or(seat.map(|it| Time(if halt.provisional { halt.started } else { it.now })));
         let kept =
             |provisional: bool| Halt { provisional, since: since.filter(|_| !provisional), ..halt.clone() };
         match seat.map(|it| (&it.stage, it)) {

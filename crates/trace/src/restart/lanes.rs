@@ -64,8 +64,19 @@ pub(super) fn seats<'s>(
                 !member.asks_for(input, key) && members.iter().any(is_wanted)
             });
             seat.abandoned.extend(dropped.map(|(input, _)| Lane::Input(input)));
+            // It was failing before the latest value, but on an earlier one of the same change.
+            let is_blamed = caused
+                .get(&*controller.name(false))
+                .is_some_and(|all| all.iter().any(|(input, _)| member.changes.contains_key(*input)));
+            if rules.asked_at.is_some()
+                && is_blamed
+                && matches!(seat.stage, Stage::Idle)
+                && let Some(why) = super::plan::crash(member.live(), member.now)
+            {
+                seat.stage = Stage::Failed(why);
+            }
             match rules.asked_at {
-                Some(_) => in_command(&mut seat, member, halts, last_halt),
+                Some(_) => in_command(&mut seat, member, attempt, halts, last_halt),
                 None => in_changes(&mut seat, member, attempt, halts, &open),
             }
             seat
@@ -76,15 +87,15 @@ pub(super) fn seats<'s>(
 fn in_command(
     seat: &mut Seat<'_>,
     member: &Member<'_>,
+    attempt: Option<&Attempt>,
     halts: &BTreeMap<Input, Halt>,
     last_halt: Option<&Halt>,
 ) {
     let lane = Lane::Command;
     seat.wants.insert(lane);
     seat.carries.insert(lane, BTreeSet::new());
-    seat.proven.extend(
-        member.changes.keys().filter_map(|input| member.proven(input)).min().map(|time| (lane, time)),
-    );
+    let proven = |input| if attempt.is_some() { member.proven(input) } else { member.recovered(input) };
+    seat.proven.extend(member.changes.keys().filter_map(proven).min().map(|time| (lane, time)));
     seat.changed.extend(member.changes.values().map(|it| it.changed).max().map(|time| (lane, time)));
     seat.halts.extend(last_halt.map(|halt| (lane, Recorded { halt: halt.clone(), is_cured: false })));
     // A command resumes only the changes that it names.

@@ -143,6 +143,17 @@ impl<'a> Member<'a> {
         starts.fold(pod.created, i64::max)
     }
 
+    /// Whether a pod in trouble has one container with the change, and another without it.
+    pub(super) fn is_mixed(&self, input: &Input) -> bool {
+        let Some(changed) = self.change(input).map(|it| it.changed) else { return false };
+        let is_older = |run: &Run| matches!(run, Run::Running(at) | Run::Initialized(at) if *at < changed);
+        self.takers(input).any(|pod| {
+            self.reservation(pod).is_some()
+                && changed < self.last_read(pod, input)
+                && self.readers(pod, input).any(|(_, run)| is_older(run))
+        })
+    }
+
     fn readers<'p>(&self, pod: &'p Pod, input: &Input) -> impl Iterator<Item = &'p (String, Run)> {
         let reads =
             |name: &str| pod.uses.iter().any(|it| it.container == name && it.is_of(input.kind, &input.name));

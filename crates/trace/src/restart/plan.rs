@@ -159,7 +159,9 @@ pub(super) fn command(
 pub(super) fn crash<'a>(mut pods: impl Iterator<Item = &'a Pod>, now: i64) -> Option<String> {
     pods.find_map(|pod| {
         let (verdict, symptom) = pod.health.trouble(now, Duration::ZERO)?;
-        (verdict == Verdict::Stale).then(|| format!("pod {}: {symptom}", pod.name))
+        // Between two crashes, a container is only not ready.
+        let loops = pod.health.exits.iter().any(|it| it.is_short());
+        (verdict == Verdict::Stale || loops).then(|| format!("pod {}: {symptom}", pod.name))
     })
 }
 

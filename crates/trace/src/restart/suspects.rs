@@ -90,7 +90,8 @@ impl<'m, 'a> Witness<'m, 'a> {
                 self.attempt.is_some_and(|it| it.inputs.contains(input) && changed < it.started)
                     && member.proven(input) <= Some(changed);
             let exposure = exposure::of(&member, |_| true, &mut Onsets::default());
-            if is_abandoned || exposure.is_some_and(|(_, it)| it.doubt.is_some()) {
+            let crashes = plan::crash(member.takers(input), member.now).is_some();
+            if is_abandoned || exposure.is_some_and(|(_, it)| it.doubt.is_some() || crashes) {
                 doubted.extend(keys.into_iter().map(|key| (key, changed)));
             }
         }
@@ -102,5 +103,5 @@ impl<'m, 'a> Witness<'m, 'a> {
 pub(super) fn would_get(member: &Member<'_>, input: &Input, doubted: &BTreeMap<String, i64>) -> bool {
     doubted
         .iter()
-        .any(|(key, changed)| member.asks_for(input, key) && member.live().any(|pod| pod.created <= *changed))
+        .any(|(key, changed)| member.asks_for(input, key) && member.live().any(|pod| pod.created < *changed))
 }

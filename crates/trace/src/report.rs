@@ -549,7 +549,7 @@ mod tests {
         let restart =
             Report { namespace: text(), verdict: Verdict::Stale, workloads: vec![step], problems: vec![] };
         let mut found = BTreeSet::new();
-        for report in [json!(life), json!(Life::default()), json!(overview), json!(restart)] {
+        for report in [json!(life), json!(crate::Trace::default()), json!(overview), json!(restart)] {
             paths("", &report, &mut found);
         }
         let conditions = json!({"ownerConditions": [crate::OwnerCondition::default()], "uncheckedHolders": [crate::UncheckedHolder::default()]});

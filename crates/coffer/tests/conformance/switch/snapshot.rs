@@ -94,7 +94,9 @@ impl Snapshot {
         }
         // Only Coffer records the refresh that generated a value.
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
-            annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
+            annotations.retain(|key, _| {
+                !["coffer.dev/provenance-", "coffer.dev/credentials-"].iter().any(|it| key.starts_with(it))
+            });
             // The same holds for the texts of a template, and for a takeover.
             annotations.retain(|key, _| !key.starts_with("coffer.dev/templates-"));
             annotations.retain(|key, _| !key.starts_with("coffer.dev/stores-"));

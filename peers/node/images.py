@@ -115,4 +115,5 @@ def main(out, debs, agnhost, source):
     image(f"{out}/agnhost.tar", tags, layer, entrypoint=["/agnhost"], command=["pause"])
 
 
-main(*sys.argv[1:])
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -26,6 +26,7 @@ mod pki;
 // A link to the file in coffer-sim: a dependency on that crate would build the store before any task could start.
 mod port;
 mod restart;
+mod rotate;
 mod tasks;
 mod templates;
 mod test;

@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::cluster::Maker;
 use crate::{
     api, arrows, bench, chart, citations, cluster, conformance, crds, deny, dist, fuzz, generate, keys,
-    kubernetes, lint, node, peers, restart, templates, test, trace,
+    kubernetes, lint, node, peers, restart, rotate, templates, test, trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -154,6 +154,8 @@ pub(crate) enum Conformance {
         /// Run only this part
         part: Option<restart::Part>,
     },
+    /// Rotate PostgreSQL users from OpenBao under pods that log in, on the upstream kubelet (needs root)
+    Rotate(rotate::Arguments),
     /// Run the unmodified External Secrets Operator and its controller suite on Coffer
     Operator,
     /// Record the golden templates, regular expressions and gjson paths again, and test them
@@ -325,6 +327,7 @@ impl Conformance {
             Self::Clients { changes } => conformance::clients(changes),
             Self::Trace => trace::conformance(),
             Self::Restart { part } => restart::conformance(part),
+            Self::Rotate(arguments) => rotate::conformance(&arguments),
             Self::Operator => conformance::operator(),
             Self::Templates => templates::conformance(),
             Self::Providers { names } => conformance::providers(&borrow(&names)),

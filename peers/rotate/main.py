@@ -1,0 +1,80 @@
+"""Rotates PostgreSQL users from OpenBao under pods that log in. Run by `cargo xtask conformance rotate`.
+
+    main.py ROTATIONS [PART | CASE ...]
+
+The parts run in turn, and the cases of a part side by side. A failed run keeps its logs, which have test passwords.
+"""
+
+import shutil
+import sys
+import tempfile
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import faults
+import measure
+import tutorial
+from case import Case
+from cluster import COFFER, printed, start
+from servers import Postgres, import_image
+
+Scenario = Callable[[Case], None]
+PARTS: dict[str, list[Scenario]] = {
+    "steady": [measure.steady],
+    "baseline": [measure.short_leases, measure.long_leases],
+    "faults": [
+        *(faults.killed, faults.held, faults.undo, faults.sealed, faults.emergency),
+        *(faults.adopted, faults.reread, faults.deleted, faults.kept, faults.orphaned),
+    ],
+}
+# More cases at once starve the pods on two cores.
+PARALLEL = 4
+
+
+def name(scenario: Scenario) -> str:
+    return scenario.__name__.replace("_", "-")
+
+
+def install_crds(log: Path) -> None:
+    with ExitStack() as stack:
+        flags = ["--install-crds", "--namespace=default", "--live-addr=0", "--metrics-addr=0"]
+        printed(start(stack, log, COFFER, "operator", *flags), log, "until Ctrl-C")
+
+
+def main(rotations: str, *chosen: str) -> None:
+    known = {"tutorial", *PARTS, *(name(it) for part in PARTS.values() for it in part)}
+    if unknown := set(chosen) - known:
+        sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")
+    logs = Path(tempfile.mkdtemp(prefix="rotate-"))
+    failed: list[str] = []
+    print(f"the logs are in {logs}", flush=True)
+
+    def run(scenario: Scenario) -> None:
+        try:
+            with ExitStack() as stack:
+                case = Case(stack, name(scenario), postgres, logs, int(rotations))
+                scenario(case)
+                case.check_secrecy()
+        except (AssertionError, LookupError, OSError, ValueError):
+            print(f"FAILED: {name(scenario)}: {traceback.format_exc()}", flush=True)
+            failed.append(name(scenario))
+
+    import_image()
+    with ExitStack() as stack:
+        postgres = Postgres(stack, logs)
+        # It starts with an empty cluster.
+        if not chosen or "tutorial" in chosen:
+            tutorial.run(postgres, logs)
+        install_crds(logs / "crds.log")
+        for part, scenarios in PARTS.items():
+            with ThreadPoolExecutor(PARALLEL) as pool:
+                list(pool.map(run, [it for it in scenarios if not chosen or {part, name(it)} & set(chosen)]))
+    if failed:
+        sys.exit(f"failed: {', '.join(failed)}; see {logs}")
+    shutil.rmtree(logs)
+
+
+main(*sys.argv[1:])

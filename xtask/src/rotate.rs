@@ -1,0 +1,24 @@
+//! `cargo xtask conformance rotate`. The scripts are in `peers/rotate`.
+
+use std::num::NonZeroU32;
+
+use crate::cluster::{Cluster, Maker, Setup};
+use crate::peers::install;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Run only these parts (steady, baseline, faults, tutorial) or cases of peers/rotate/main.py
+    parts: Vec<String>,
+    /// How many rotations `steady` and `baseline` measure
+    #[arg(long, default_value = "20")]
+    rotations: NonZeroU32,
+}
+
+pub(crate) fn conformance(arguments: &Arguments) -> anyhow::Result<()> {
+    install(&["bao", "postgres"])?;
+    let rotations = arguments.rotations.to_string();
+    let mut command = vec!["python3", "peers/rotate/main.py", &rotations];
+    command.extend(arguments.parts.iter().map(String::as_str));
+    let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "syncFrequency: 20s" };
+    Cluster::start(setup)?.supervise(&command)
+}

@@ -7,6 +7,7 @@ mod command;
 mod kubelet;
 mod namespace;
 mod programs;
+mod rotate;
 
 use cluster::Cluster;
 use namespace::Namespace;

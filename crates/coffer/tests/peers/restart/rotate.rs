@@ -1,0 +1,210 @@
+//! `coffer rotate` with OpenBao's database engine and PostgreSQL. The test logs in for each pod, with the values that
+//! the pod was given. `cargo xtask conformance rotate` has real containers and more faults.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::Duration;
+
+use coffer_sim::marks::Mark;
+use coffer_sim::pages;
+use coffer_sim::peers::{OpenBao, Output, Process, free_port, program, run, until};
+use http::Method;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::cluster::{Cluster, items, text};
+use super::namespace::{Namespace, next_second};
+
+/// The password of the user `postgres`, from `postgres.sh`.
+const ADMINISTRATOR: &str = "administrator";
+/// Of a lease and of the login that owns it. A renewal can be late by two thirds of it.
+const LIFETIME: Duration = Duration::from_secs(18);
+const POLICY: &str = r#"
+path "database/creds/app"                     { capabilities = ["read"] }
+path "sys/leases/revoke/database/creds/app/*" { capabilities = ["update"] }
+path "auth/token/renew-accessor"              { capabilities = ["update"] }"#;
+const EXTERNAL_SECRET: &str = "/apis/external-secrets.io/v1/namespaces/shop/externalsecrets";
+
+struct Postgres {
+    process: Process,
+    port: String,
+    _directory: TempDir,
+}
+
+impl Postgres {
+    fn start() -> Self {
+        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port().to_string());
+        let mut command = Command::new(pages::path("peers/rotate/postgres.sh"));
+        command.arg(program("postgres")).arg(directory.path()).args(["127.0.0.1", &port]);
+        let mut process = Process::start("postgres", &mut command, directory.path());
+        process.wait_until(|| psql(&port, "postgres", ADMINISTRATOR, "").code == 0);
+        Self { process, port, _directory: directory }
+    }
+
+    /// Those from OpenBao, the oldest first.
+    fn users(&self) -> Vec<String> {
+        let query = "SELECT rolname FROM pg_roles WHERE starts_with(rolname, 'v-') ORDER BY oid";
+        let output = psql(&self.port, "postgres", ADMINISTRATOR, query);
+        assert_eq!(output.code, 0, "{}", output.stderr);
+        output.stdout.lines().map(str::to_owned).collect()
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.process.terminate();
+    }
+}
+
+fn psql(port: &str, user: &str, password: &str, query: &str) -> Output {
+    let mut command = Command::new(program("psql"));
+    command.args(["-XAtw", "-h", "127.0.0.1", "-p", port, "-U", user, "-d", "postgres", "-c", query]);
+    run(command.env_clear().env("PGPASSWORD", password))
+}
+
+/// Creates the ExternalSecret `db` and what it needs.
+fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres) {
+    let write = |path: &str, body: Value| {
+        let response = bao.call("POST", &format!("/v1/{path}"), &body);
+        assert!(response.status < 300, "{path}: {}", response.body);
+        serde_json::from_str::<Value>(&response.body).unwrap_or_default()
+    };
+    let (url, seconds) = (format!("postgresql://postgres:{ADMINISTRATOR}@127.0.0.1"), LIFETIME.as_secs());
+    let create = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
+    write("sys/mounts/database", json!({"type": "database"}));
+    write(
+        "database/config/postgres",
+        json!({"plugin_name": "postgresql-database-plugin", "allowed_roles": "app",
+            "connection_url": format!("{url}:{}/postgres", postgres.port)}),
+    );
+    write(
+        "database/roles/app",
+        json!({"db_name": "postgres", "creation_statements": [create], "default_ttl": seconds, "max_ttl": "1h"}),
+    );
+    write("sys/policies/acl/coffer", json!({"policy": POLICY}));
+    write("sys/auth/approle", json!({"type": "approle"}));
+    write(
+        "auth/approle/role/coffer",
+        json!({"role_id": "coffer", "token_policies": "coffer", "token_ttl": seconds}),
+    );
+    let id = &write("auth/approle/role/coffer/secret-id", json!({}))["data"]["secret_id"];
+    ns.add("secrets/approle", json!({"stringData": {"id": id}}));
+
+    let login = json!({"path": "approle", "roleId": "coffer", "secretRef": {"name": "approle", "key": "id"}});
+    let group = "generators.external-secrets.io/v1alpha1";
+    let generator = json!({"apiVersion": group, "kind": "VaultDynamicSecret", "metadata": {"name": "db"},
+        "spec": {"path": "database/creds/app", "provider": {"server": bao.url(), "auth": {"appRole": login}}}});
+    ns.cluster.send(Method::POST, &format!("/apis/{group}/namespaces/shop/vaultdynamicsecrets"), &generator);
+    let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
+        "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "when-unused"}},
+        "spec": {"dataFrom": [{"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": "db"}}}]}});
+    ns.cluster.send(Method::POST, EXTERNAL_SECRET, &object);
+}
+
+struct Shop<'a> {
+    ns: Namespace<'a>,
+    postgres: &'a Postgres,
+    home: TempDir,
+}
+
+impl Shop<'_> {
+    /// Its log continues that of the earlier ones.
+    fn operator(&self) -> Process {
+        let mut command = crate::quiet();
+        command.args(["operator", "-vv", "--live-addr=0", "--metrics-addr=0", "--restart-probation=0s"]);
+        command.args(["--rotation-namespaces=shop", "--rotation-settling-time=1s"]);
+        Process::start("operator", command.env("KUBECONFIG", &self.ns.kubeconfig), self.home.path())
+    }
+
+    /// The password and the user of each pod that has started and still exists, by UID.
+    fn credentials(&self) -> Vec<(String, Vec<String>)> {
+        let (pods, given) = (self.ns.get("pods"), self.ns.cluster.kubelet.given.lock());
+        let uids = items(&pods["items"]).map(|pod| text(&pod["metadata"]["uid"]));
+        uids.filter_map(|uid| Some((uid.to_owned(), given.get(uid)?.clone()))).collect()
+    }
+
+    /// Logs in once for each pod, and returns the users.
+    fn log_in(&self) -> BTreeSet<String> {
+        let log_in = |pod: (String, Vec<String>)| {
+            let [password, user] = &pod.1[..] else { panic!("a pod has no credential") };
+            let output = psql(&self.postgres.port, user, password, "");
+            assert!(output.code == 0 || !self.credentials().contains(&pod), "{}", output.stderr);
+            user.clone()
+        };
+        self.credentials().into_iter().map(log_in).collect()
+    }
+
+    /// The pods log in for as long as `work` takes.
+    fn logging_in<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        std::thread::scope(|scope| {
+            let work = scope.spawn(work);
+            while !work.is_finished() {
+                self.log_in();
+                std::thread::sleep(Duration::from_millis(300));
+            }
+            work.join().expect("the work succeeds")
+        })
+    }
+
+    #[track_caller]
+    fn rotate(&self, flags: &[&str], code: i32) -> Value {
+        let mut command = crate::quiet();
+        command.args(["rotate", "es/db", "-n", "shop", "-o", "json", "--timeout=100s"]).args(flags);
+        let output = self.logging_in(|| run(command.env("KUBECONFIG", &self.ns.kubeconfig)));
+        self.assert_no_password("the output", &format!("{}{}", output.stdout, output.stderr));
+        assert_eq!(output.code, code, "rotate {flags:?}: {}", output.stderr);
+        serde_json::from_str(&output.stdout).expect("JSON")
+    }
+
+    /// The only user in the database, which every pod has.
+    #[track_caller]
+    fn only_user(&self) -> String {
+        let mut users = self.postgres.users();
+        assert_eq!((users.len(), &users), (1, &Vec::from_iter(self.log_in())));
+        users.remove(0)
+    }
+
+    fn assert_no_password(&self, place: &str, text: &str) {
+        let given = self.ns.cluster.kubelet.given.lock();
+        given.values().for_each(|values| Mark::new(&values[0]).assert_absent(place, text));
+    }
+}
+
+#[test]
+fn a_database_user_is_dropped_only_when_no_pod_has_it() {
+    let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
+    let home = tempfile::tempdir().expect("a directory");
+    let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
+    let (ns, mut operator) = (&shop.ns, shop.operator());
+    configure(ns, &bao, &postgres);
+    until("the Secret", || {
+        items(&ns.get("secrets")["items"]).any(|it| it["metadata"]["name"] == "db").then_some(())
+    });
+    next_second();
+    let variables = ["secrets/db/password", "secrets/db/username"];
+    let web = ns.workload("deployments/web", &variables, json!({"spec": {"replicas": 2}}));
+    ns.workload("statefulsets/worker", &variables, json!({}));
+    ns.settle();
+    ns.add("pods/bare", json!({"spec": web["spec"]["template"]["spec"]}));
+    until("the bare pod", || (shop.credentials().len() == 4).then_some(()));
+    let first = shop.only_user();
+
+    // Nothing restarts the bare pod, so both leases and their logins have to be renewed, by two operators.
+    shop.rotate(&[], 0);
+    operator.kill();
+    operator = shop.operator();
+    shop.logging_in(|| std::thread::sleep(LIFETIME + Duration::from_secs(1)));
+    until("the restarts", || (shop.rotate(&["--status"], 1)["holders"] == json!(["Pod/bare"])).then_some(()));
+    assert_eq!((postgres.users().len(), shop.log_in().len()), (2, 2));
+    ns.delete("pods/bare");
+    shop.rotate(&["--status", "--wait"], 0);
+    let second = shop.only_user();
+    shop.rotate(&["--wait"], 0);
+    assert_eq!(BTreeSet::from([first, second, shop.only_user()]).len(), 3);
+
+    let states = "/apis/generators.external-secrets.io/v1alpha1/generatorstates";
+    for path in [states, EXTERNAL_SECRET, "/api/v1/events", "/api/v1/pods", "/apis/apps/v1/deployments"] {
+        shop.assert_no_password(path, &cluster.send(Method::GET, path, &Value::Null).to_string());
+    }
+    shop.assert_no_password("the operator's log", &operator.log());
+}

@@ -310,8 +310,10 @@ impl Holder {
             anyhow::ensure!(started.elapsed() < TIMEOUT, "there is no new network namespace");
             std::thread::sleep(Duration::from_millis(50));
         }
+        // A bridge without its own address takes that of a port. When that pod ends, the others lose the node.
         let network = format!(
-            "ip link set lo up && ip link add cni0 type bridge && ip addr add {NODE_ADDRESS}/16 dev cni0 && \
+            "ip link set lo up && ip link add cni0 address 02:00:00:00:00:01 type bridge && \
+             ip addr add {NODE_ADDRESS}/16 dev cni0 && \
              ip link set cni0 up && ip addr add {SERVICE}/32 dev lo && echo 1 >/proc/sys/net/ipv4/ip_forward"
         );
         run(inside(Some(holder.0.id()), Path::new("sh")).args(["-c", &network]))?;

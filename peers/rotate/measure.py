@@ -22,8 +22,10 @@ def report(case: Case, skipped: int) -> None:
         return f"median {median(seconds):.1f} s, {min(seconds):.1f} to {max(seconds):.1f} s"
 
     failed, results = sum(len(it.failures) for it in old), case.results()
+    attempts = sorted(at for it in case.history() for at in it.logins + it.failures)
     lines = [
         f"rotations: {len(pairs)}",
+        f"longest time without an attempt to log in: {max(b - a for a, b in pairwise(attempts)):.1f} s",
         f"failed logins in PostgreSQL's log: {failed} of {failed + sum(len(it.logins) for it in old)}",
         f"failed logins of the pods, over the whole run: {results.count('failed')} of {len(results)}",
         f"old user exists after the new one was created: {spread([(a.dropped or 0) - b.created for a, b in pairs])}",

@@ -20,6 +20,7 @@ mod custom_resources;
 mod differential;
 mod dr;
 mod eso_chart;
+mod expiry;
 mod helm;
 mod interchange;
 mod isolation;

@@ -177,3 +177,26 @@ fn parse_spec<T: DeserializeOwned>(spec: &Json) -> Result<T> {
     let empty = json!({});
     parse(if spec.is_null() { &empty } else { spec }, "unable to parse spec")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_is_read_in_each_form_that_a_service_returns() {
+        let cases = [
+            ("1700000000", Some(1_700_000_000)),
+            ("1700000000.5", Some(1_700_000_000)),
+            ("2023-11-14T22:13:20Z", Some(1_700_000_000)),
+            ("2023-11-14T23:13:20.123+01:00", Some(1_700_000_000)),
+            ("", None),
+            ("soon", None),
+            ("1700000000000000000", None),
+        ];
+        for (text, expected) in cases {
+            let generated = SecretMap::from([("end".to_owned(), text.to_owned().into())]).into();
+            let found = Issued::dated_by(generated, "end").lifetime.map(|it| it.expires.as_second());
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+}

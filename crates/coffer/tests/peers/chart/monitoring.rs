@@ -79,7 +79,7 @@ fn registered() -> BTreeMap<String, BTreeSet<String>> {
 fn every_metric_and_label_of_the_alerts_and_the_dashboard_exists() {
     let mut registered = registered();
     registered.insert("up".to_owned(), BTreeSet::new());
-    let noise = Regex::new(r#""[^"]*"|\[\w+\]|\w+\(|\w+ by "#).expect("a pattern");
+    let noise = Regex::new(r#""[^"]*"|\[\w+\]|\w+\(|\w+ by |\bor |\band on \(.*?\)"#).expect("a pattern");
     let expressions = expressions();
     assert!(30 < expressions.len());
     for (expression, shown) in &expressions {

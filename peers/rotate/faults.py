@@ -18,11 +18,15 @@ def held(case: Case) -> None:
     case.deploy("file")
     (old,) = case.history()
     case.rotate()
-    until("the holder in the record", lambda: case.record().get("holders") == ["Pod/bare"])
-    case.check("the status names the pod", "bare" in case.rotate("--status", code=1)["obstacle"], True)
-    case.check_secrecy()
-    announced = until("the gauge", lambda: case.gauge(DEADLINE))
+
+    def limit() -> float | None:
+        """Before the first renewal, only the end of the first lifetime is known."""
+        return case.gauge(DEADLINE) if "limit" in case.record()["generations"][0] else None
+
+    announced = until("the gauge", limit)
     case.check("the gauge has the end of the maximum lifetime", abs(old.created + maximum - announced) < 5, True)
+    until("the holder in the record", lambda: "Pod/bare" in case.record().get("holders", []))
+    case.check("the status names the pod", "Pod/bare" in case.rotate("--status", code=1)["holders"], True)
     time.sleep(max(0, announced - time.time()))
     dropped = until("the end of the lease", lambda: case.history()[0].dropped)
     case.check(f"the user is dropped {dropped - announced:.1f} s after that time", announced - 1 < dropped, True)

@@ -34,6 +34,7 @@ pub mod plan;
 mod probes;
 pub mod push_secret;
 mod released;
+mod rotation_metrics;
 mod schedule;
 mod shared;
 mod shutdown;

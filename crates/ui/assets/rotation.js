@@ -32,18 +32,19 @@ export function rotation({ rotations, credentialExpires }) {
     "rotation",
     "Rotation",
     facts([["Expiry of the credential", time(credentialExpires)]]),
-    rotations.map((record) => [stages(record), record.obstacle && h("p", {}, record.obstacle), generations(record)]),
+    rotations.map((record) => [stages(record), generations(record)]),
   );
 }
 
 /** @param {Rotation} record */
-function stages({ stage, stuck }) {
+function stages({ stage, stuck, obstacle }) {
   const open = stage === "finished" ? STAGES.length : STAGES.findIndex(([name]) => name === stage);
   const item = (/** @type {string[]} */ [name, ended], /** @type {number} */ index) => {
     if (index < open) return badge("current", ended);
     return index > open ? muted(name) : badge(stuck ? "stale" : "unknown", stuck ? `${name}, stuck` : name);
   };
-  return h("p", {}, STAGES.map((names, index) => [item(names, index), " "]));
+  const items = STAGES.map((names, index) => [item(names, index), " "]);
+  return [h("p", {}, items), obstacle && h("p", {}, obstacle)];
 }
 
 /** @param {Rotation} record */

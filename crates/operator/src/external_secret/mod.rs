@@ -18,7 +18,7 @@ mod refresh;
 mod release;
 pub(crate) mod restored;
 mod resume;
-pub(crate) mod rotation;
+mod rotation;
 mod standing;
 pub(crate) mod status;
 pub(crate) mod takeover;

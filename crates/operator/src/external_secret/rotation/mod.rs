@@ -5,7 +5,6 @@
 
 mod companion;
 mod machine;
-pub(crate) mod metrics;
 mod undo;
 mod visit;
 

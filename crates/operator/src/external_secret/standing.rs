@@ -15,6 +15,9 @@ use super::rotation::{self, Step};
 use crate::expiry::{self, Share};
 use crate::generator::Run;
 
+/// The time until a companion that could not be written is tried again.
+const BLOCKED_RETRY: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
 pub(super) struct Standing {
     /// When each entry has to be replaced, if the refresh is periodic.
@@ -27,6 +30,8 @@ pub(super) struct Standing {
     companion: String,
     /// Why no refresh may replace the values, unless they are about to expire.
     pub(super) hold: Option<String>,
+    /// Whether the companion cannot be written.
+    is_blocked: bool,
     /// Why the annotations allow no refresh.
     pub(super) invalid: Option<String>,
 }
@@ -64,10 +69,13 @@ impl Standing {
         Some(record).filter(|record| *record != Credentials::default())
     }
 
-    /// The time until an entry is due or expires.
+    /// The time until an entry is due or expires, or a blocked rotation is tried again.
     pub(super) fn next_look(&self, now: Timestamp) -> Option<Duration> {
         let next = self.due.values().copied().chain(self.expires).filter(|time| now < *time).min();
         next.map(|time| expiry::span(now, time))
+            .into_iter()
+            .chain(self.is_blocked.then_some(BLOCKED_RETRY))
+            .min()
     }
 }
 
@@ -111,9 +119,10 @@ impl Controller {
             true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
             false => self.without_rotation(object, target).await?,
         };
-        let Step { credentials, terms, record, hold } = step;
+        let Step { credentials, terms, record, hold, is_blocked } = step;
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         standing.hold = hold.filter(|_| standing.is_traced);
+        standing.is_blocked = is_blocked && standing.is_traced;
         if standing.is_traced || record.is_some() {
             standing.companion = rotation::companion_key(object).name;
         }

@@ -53,6 +53,11 @@ impl Undelivered {
     pub(crate) fn states(&self) -> Vec<String> {
         self.issued.values().map(|issued| issued.credential.state.clone()).collect()
     }
+
+    /// Those of [`Self::states`] that no destination can have had.
+    pub(crate) fn withheld(&self) -> Vec<String> {
+        self.issued.values().filter(|it| !it.exposed).map(|it| it.credential.state.clone()).collect()
+    }
 }
 
 struct Issued {
@@ -365,10 +370,15 @@ impl Run {
         Ok(())
     }
 
+    /// Notes that the credential of the GeneratorState `name` was delivered.
+    pub(crate) async fn confirm(&self, name: &str) -> Result<(), ApiError> {
+        self.patch(name, &json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await
+    }
+
     async fn confirm_and_retire(&self) -> Result<(), ApiError> {
         let retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
         for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
-            self.patch(name, &json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await?;
+            self.confirm(name).await?;
         }
         let deadline = self.shared.clock.now().checked_add(self.shared.settings.generator_gc_grace_period);
         let mut patch = generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX));

@@ -6,7 +6,7 @@
 //! | any, while the target is not what was written or does not name its credentials | no |
 //! | named by an emergency, once the target has none that it names | at once |
 //! | of a kept generation, or was never delivered | with a proof for the current generation |
-//! | delivered, and the companion lacks its values | no, because its copies cannot be found |
+//! | or may have been delivered, and the companion lacks its values | no, because its copies cannot be found |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ pub(super) struct Recorded {
     pub(super) is_doomed: bool,
     /// Whether it was copied or restored, so that it revokes nothing.
     pub(super) is_copy: bool,
+    /// Whether it awaits a rotation, and nothing says that it was delivered.
+    pub(super) is_unconfirmed: bool,
     /// Whether it was delivered with the promise that its copies are searched for.
     pub(super) needs_values: bool,
 }

@@ -32,6 +32,7 @@ use self::visit::{Report, Visitor};
 use super::controller::Controller;
 use super::provenance::{self, Provenance};
 use super::target;
+use crate::generator::Run;
 use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
@@ -50,6 +51,8 @@ pub(super) struct Step {
     pub(super) record: Option<Rotation>,
     /// Why the values must not be replaced now.
     pub(super) hold: Option<String>,
+    /// Whether the companion cannot be written. No event tells when it can.
+    pub(super) is_blocked: bool,
 }
 
 type States = BTreeMap<String, Recorded>;
@@ -81,14 +84,15 @@ impl Controller {
         let key = companion_key(object);
         let existing = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
         let has_record = target.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
+        let case = Case { controller: self, object, spec, existing: existing.as_ref(), is_traced };
         let result = match existing.as_ref().map(Companion::read).transpose() {
             Ok(None) if !is_traced || !(object.is_bound() || has_record) => {
+                if is_traced {
+                    case.confirm(None, false, &mut States::new()).await?;
+                }
                 return self.without_rotation(object, target).await;
             }
-            Ok(companion) => {
-                let case = Case { controller: self, object, spec, existing: existing.as_ref(), is_traced };
-                case.step(companion.unwrap_or_default(), target.clone()).await
-            }
+            Ok(companion) => case.step(companion.unwrap_or_default(), target.clone()).await,
             Err(why) => Err(Failure::Lasting(why.to_owned())),
         };
         match result {
@@ -97,12 +101,16 @@ impl Controller {
             Err(Failure::Lasting(why)) => {
                 let hold = format!("the present values cannot be kept in Secret {}: {why}", key.name);
                 self.event(object, Severity::Warning, "RotationBlocked", &hold);
-                Ok(Step { hold: Some(hold), ..self.without_rotation(object, target).await? })
+                Ok(Step {
+                    hold: Some(hold),
+                    is_blocked: true,
+                    ..self.without_rotation(object, target).await?
+                })
             }
         }
     }
 
-    /// Reads the states that the cache lacks, because an absent one counts as ended.
+    /// Reads the states that the cache lacks or shows as unconfirmed, because an absent one counts as ended.
     async fn add_states(
         &self,
         object: &ExternalSecret,
@@ -111,8 +119,9 @@ impl Controller {
     ) -> Result<(), ApiError> {
         for name in names {
             let key = ObjectKey::new(&object.key.namespace, &name);
-            let state = match self.shared.caches.generator_states.get(&key) {
-                Some(state) => Some(recorded(&state)),
+            let cached = self.shared.caches.generator_states.get(&key).map(|it| recorded(&it));
+            let state = match cached.filter(|it| !it.is_unconfirmed) {
+                Some(state) => Some(state),
                 None if name.is_empty() => None,
                 None => {
                     let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?;
@@ -130,6 +139,7 @@ fn recorded(state: &State) -> Recorded {
         term: state.term,
         is_doomed: state.deadline.is_some(),
         is_copy: state.is_copy,
+        is_unconfirmed: state.is_traced && !state.confirmed && !state.is_copy && state.deadline.is_none(),
         needs_values: state.is_traced && state.confirmed && !state.is_copy,
     }
 }
@@ -173,7 +183,8 @@ impl Case<'_> {
         // The values of a predecessor or from a backup are about to be replaced, and pods may have them.
         let is_generated =
             |secret: &Secret| Provenance::of(secret, object).is_some_and(|it| it.is_in(secret));
-        if let Some(target) = target.as_mut().filter(|it| is_delivered || is_generated(it)) {
+        let is_followed = target.as_ref().is_some_and(|it| is_delivered || is_generated(it));
+        if let Some(target) = target.as_mut().filter(|_| is_followed) {
             self.follow(&mut companion, target).await?;
             // The values that an undo replaces have to be stored first.
             let is_stored =
@@ -186,7 +197,8 @@ impl Case<'_> {
             }
         }
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
-        let states = self.states(&companion.record, credentials.as_ref()).await?;
+        let mut states = self.states(&companion.record, credentials.as_ref()).await?;
+        self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;
         if !self.is_traced && !states.values().any(|state| state.needs_values || state.term.is_some()) {
             return self.end(credentials.unwrap_or_default()).await;
         }
@@ -221,6 +233,7 @@ impl Case<'_> {
             terms: terms(&states),
             record: Some(companion.record),
             hold,
+            is_blocked: false,
         })
     }
 
@@ -310,9 +323,46 @@ impl Case<'_> {
         let live = record.generations.iter().filter(|it| !it.fate.has_ended());
         let mut names = BTreeSet::from_iter(live.flat_map(|it| it.states.clone()));
         names.extend(credentials.into_iter().flat_map(Credentials::states).map(str::to_owned));
-        let mut states = States::from_iter(cached);
+        // The cache may lack a confirmation, and what was never delivered is revoked without its values.
+        let (unconfirmed, cached): (States, States) =
+            cached.into_iter().partition(|(_, it)| it.is_unconfirmed);
+        names.extend(unconfirmed.into_keys());
+        let mut states = cached;
         self.controller.add_states(object, names, &mut states).await?;
         Ok(states)
+    }
+
+    /// Confirms the states that the target has or may have had, so that only undelivered ones stay unconfirmed. A
+    /// refresh cannot, if it is killed or gets no response. Unless the target `is_followed`, any may have been in it.
+    async fn confirm(
+        &self,
+        credentials: Option<&Credentials>,
+        is_followed: bool,
+        states: &mut States,
+    ) -> Result<(), ApiError> {
+        let Self { controller, object, .. } = *self;
+        let run = Run::new(&controller.shared, object.reference(), Holder::target_of(object));
+        let mut names =
+            BTreeSet::from_iter(credentials.into_iter().flat_map(Credentials::states).map(str::to_owned));
+        if !is_followed {
+            for (index, _) in self.spec.generators() {
+                let listed = run.states(&index.to_string()).await?.into_iter();
+                states.extend(
+                    listed.filter_map(|it| Some((it.metadata.name.clone()?, recorded(&State::of(&it))))),
+                );
+            }
+            let withheld =
+                controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.withheld()));
+            names.extend(
+                states.keys().filter(|name| !withheld.iter().flatten().any(|it| it == *name)).cloned(),
+            );
+        }
+        for (name, state) in states.iter_mut().filter(|(name, it)| it.is_unconfirmed && names.contains(*name))
+        {
+            run.confirm(name).await?;
+            (state.is_unconfirmed, state.needs_values) = (false, true);
+        }
+        Ok(())
     }
 
     fn rotations(&self) -> Result<&Rotations, String> {

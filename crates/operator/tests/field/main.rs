@@ -44,6 +44,7 @@ mod refresh;
 mod remote;
 mod resolver;
 mod role;
+mod rotation;
 mod sharing;
 mod simulation;
 mod standby;

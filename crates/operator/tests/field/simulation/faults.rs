@@ -13,7 +13,7 @@ use crate::world::SECRETS;
 
 /// Each is planted at the operator's boundary, so that the real controllers act as if they had it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Mistake {
+pub(crate) enum Mistake {
     ForgetsProvenance,
     TakesRejectionForDelivery,
     ForgetsHolder,
@@ -24,32 +24,32 @@ pub(super) enum Mistake {
 }
 
 #[derive(Default)]
-pub(super) struct Weather {
+pub(crate) struct Weather {
     /// The number of calls after which the process is killed.
-    pub(super) fuse: Option<u64>,
+    pub(crate) fuse: Option<u64>,
     /// Counts the processes. The calls of earlier ones have no effect.
-    pub(super) process: u64,
-    pub(super) killed: bool,
-    pub(super) rejects_secrets: bool,
-    pub(super) flaky: bool,
+    pub(crate) process: u64,
+    pub(crate) killed: bool,
+    pub(crate) rejects_secrets: bool,
+    pub(crate) flaky: bool,
     /// The backend that is down.
-    pub(super) outage: Option<&'static str>,
+    pub(crate) outage: Option<&'static str>,
     /// Whether a call failed or a process died since this was last cleared.
-    pub(super) disturbed: bool,
+    pub(crate) disturbed: bool,
 }
 
 /// The connections of one process.
 #[derive(Clone)]
-pub(super) struct Link {
-    pub(super) process: u64,
-    pub(super) weather: Arc<Mutex<Weather>>,
-    pub(super) random: Arc<SeededRandom>,
-    pub(super) mistake: Option<Mistake>,
+pub(crate) struct Link {
+    pub(crate) process: u64,
+    pub(crate) weather: Arc<Mutex<Weather>>,
+    pub(crate) random: Arc<SeededRandom>,
+    pub(crate) mistake: Option<Mistake>,
 }
 
 impl Link {
     /// The fate of one call to `backend`, or to the API server.
-    pub(super) fn call(&self, backend: &str) -> Fault {
+    pub(crate) fn call(&self, backend: &str) -> Fault {
         let weather = &mut *self.weather.lock();
         let fault = match &mut weather.fuse {
             _ if weather.killed || weather.process != self.process => return Fault::Hang { applied: false },
@@ -71,7 +71,7 @@ impl Link {
         fault
     }
 
-    pub(super) fn request(&self, method: &Method, place: &Place, body: &mut Json) -> Fault {
+    pub(crate) fn request(&self, method: &Method, place: &Place, body: &mut Json) -> Fault {
         let annotations = body.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut);
         match (self.mistake, annotations) {
             (Some(Mistake::ForgetsProvenance), Some(annotations)) => {

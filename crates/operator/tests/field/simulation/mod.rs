@@ -3,8 +3,9 @@
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario; the
 //! order of concurrent tasks can still vary.
 
-mod faults;
+pub(crate) mod faults;
 mod outside;
+mod rotation;
 mod scenario;
 
 use faults::Mistake;
@@ -14,12 +15,12 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 /// Each run has its own runtime, which ends the tasks of its killed operators.
+fn block_on<T>(run: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run)
+}
+
 fn run(seed: u64, mistake: Option<Mistake>) -> Result<scenario::Counts, String> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap()
-        .block_on(scenario::run(seed, mistake))
+    block_on(scenario::run(seed, mistake))
 }
 
 #[test]

@@ -1,0 +1,336 @@
+//! Credentials that expire, and their rotation.
+
+pub(crate) mod outside;
+pub(crate) mod site;
+
+use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, Stage, UNDO};
+use serde_json::{Value as Json, json};
+
+use self::outside::{SERVER, VALUE, value};
+use self::site::{COMPANION, NAME, Site, leased, rotated, with_password};
+use crate::generators::STATES;
+use crate::world::{ES, SECRETS, encode, external_secret, seconds, with};
+
+/// A lifetime that plays no part.
+const LONG: (u64, u64) = (36_000, 360_000);
+const READY: &str = "True SecretSynced";
+
+impl Site {
+    /// With an operator and two workloads.
+    async fn running(object: Json, lifetime: (u64, u64)) -> Self {
+        let mut site = Self::new(object, lifetime, 0, None);
+        site.start().await;
+        site.deploy(2);
+        site
+    }
+
+    /// Fails if a credential was revoked while somebody held it.
+    async fn pass(&self, time: u64) {
+        self.world.pass(seconds(time)).await;
+        assert_eq!(self.outside().violations, [""; 0]);
+    }
+
+    async fn rotate_and_pass(&mut self, time: u64) {
+        self.rotate();
+        self.pass(time).await;
+    }
+
+    fn pin(&self, is_pinned: bool) {
+        self.outside().workloads[1].is_pinned = is_pinned;
+    }
+
+    /// The lease in the target, the valid ones, and the stage.
+    fn state(&self) -> (usize, Vec<usize>, Stage) {
+        let delivered = self.services.delivered().and_then(|it| outside::number(&it));
+        (delivered.unwrap_or_default(), self.live(), self.record().stage)
+    }
+}
+
+#[tokio::test]
+async fn a_periodic_refresh_precedes_the_expiry_and_keeps_the_other_generated_value() {
+    for (share, due) in [(Json::Null, 402), (json!("20%"), 120)] {
+        let mut site = Site::new(with_password(leased("24h")), (600, 6000), 0, None);
+        site.annotate(REFRESH_AT, share);
+        site.start().await;
+        let password = site.world.secret(NAME).unwrap()["password"].clone();
+        for lease in 1..=3 {
+            site.pass(due - 1).await;
+            assert_eq!(site.state().0, lease);
+            site.pass(1).await;
+            assert_eq!((site.state().0, site.ready().as_str()), (lease + 1, READY));
+        }
+        assert!(site.world.secret(NAME).unwrap()["password"] == password);
+    }
+}
+
+#[tokio::test]
+async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
+    let mut site = Site::running(with(leased("1h"), "refreshPolicy", json!("OnChange")), (600, 6000)).await;
+    site.pass(599).await;
+    assert_eq!(site.ready(), READY);
+    site.pass(1).await;
+    assert_eq!((site.state().0, site.ready().as_str()), (1, "False CredentialExpired"));
+    site.rotate_and_pass(1).await;
+    assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
+}
+
+#[tokio::test]
+async fn an_invalid_annotation_stops_the_refreshes_and_is_named() {
+    for (name, text, valid) in [(RETIRE, "always", "when-unused"), (REFRESH_AT, "95%", "50%")] {
+        let site = Site::running(rotated(leased("1m")), LONG).await;
+        site.annotate(name, text.into());
+        site.pass(200).await;
+        assert!(site.ready().starts_with("False") && site.message().contains(name), "{}", site.message());
+        assert_eq!(site.live(), [1]);
+        site.annotate(name, valid.into());
+        site.pass(1).await;
+        assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
+    }
+}
+
+#[tokio::test]
+async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
+    let mut site = Site::running(leased("24h"), (3600, 36_000)).await;
+    for _ in 0..3 {
+        site.rotate_and_pass(500).await;
+    }
+    site.world.api.delete_object(ES, "ns", NAME);
+    site.world.pass_collecting(seconds(500)).await;
+    assert_eq!((site.live(), site.world.secret(NAME)), (vec![1, 2, 3, 4], None));
+    assert_eq!(site.outside().renewals, 0);
+    let is_record = |place: &crate::api::Place| place.0 == STATES || place.2 == COMPANION;
+    assert!(!site.world.api.take().iter().any(|it| it.writes() && is_record(&it.place)));
+}
+
+#[tokio::test]
+async fn the_annotation_adopts_the_lease_that_the_target_has() {
+    let site = Site::running(leased("24h"), LONG).await;
+    site.pass(60).await;
+    site.annotate(RETIRE, "when-unused".into());
+    site.pass(120).await;
+    assert_eq!(site.state(), (2, vec![2], Stage::Finished));
+}
+
+#[tokio::test]
+async fn a_credential_is_renewed_while_a_pod_or_a_copy_holds_it_and_then_revoked() {
+    let mut site = Site::running(rotated(leased("24h")), (120, 36_000)).await;
+    site.pin(true);
+    site.outside().copy = Some(value(1));
+    site.rotate_and_pass(300).await;
+    assert_eq!(site.state(), (2, vec![1, 2], Stage::Rolling));
+    site.pin(false);
+    site.pass(300).await;
+    assert_eq!(site.state(), (2, vec![1, 2], Stage::Verifying));
+    site.outside().copy = None;
+    site.pass(29).await;
+    assert_eq!(site.live(), [1, 2]);
+    site.pass(100).await;
+    assert_eq!(site.state(), (2, vec![2], Stage::Finished));
+    assert!(site.outside().leases[0].is_revoked);
+    assert!(site.world.secret(COMPANION).unwrap().values().eq([&value(2)]));
+}
+
+#[tokio::test]
+async fn an_emergency_revokes_a_held_credential_but_only_after_its_successor_is_delivered() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.pin(true);
+    site.weather().outage = Some(SERVER);
+    site.emergency();
+    site.pass(20).await;
+    site.weather().outage = None;
+    site.weather().rejects_secrets = true;
+    site.pass(60).await;
+    assert_eq!((site.state().0, site.live()[0]), (1, 1));
+    site.weather().rejects_secrets = false;
+    site.pass(200).await;
+    assert_eq!(site.state(), (2, vec![2], Stage::Rolling));
+    assert_eq!(site.outside().holder(&value(1)), Some("a pod"));
+}
+
+#[tokio::test]
+async fn an_undo_restores_a_kept_generation_and_revokes_the_bad_one() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.outside().issues_bad_ones = true;
+    site.rotate_and_pass(100).await;
+    assert_eq!((site.state(), site.record().stuck), ((2, vec![1, 2], Stage::Rolling), true));
+    site.undo(1);
+    site.pass(100).await;
+    assert_eq!((site.state(), site.ready().as_str()), ((1, vec![1], Stage::Finished), READY));
+}
+
+#[tokio::test]
+async fn an_undo_is_refused_once_the_revocation_is_ordered() {
+    for outage in [None, Some(SERVER)] {
+        let mut site = Site::running(rotated(leased("24h")), LONG).await;
+        site.rotate_and_pass(1).await;
+        site.weather().outage = outage;
+        site.pass(100).await;
+        assert_eq!(site.record().previous()[0].fate, outage.map_or(Fate::Revoked, |_| Fate::Retiring));
+        site.undo(1);
+        site.pass(10).await;
+        assert_eq!(site.state().0, 2);
+        assert!(site.world.events(NAME).contains("was not restored"));
+        assert!(
+            site.world.api.get(SECRETS, "ns", COMPANION).unwrap()["metadata"]["annotations"][UNDO].is_null()
+        );
+    }
+}
+
+#[tokio::test]
+async fn after_a_halt_nothing_is_revoked_until_a_pod_works() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.outside().issues_bad_ones = true;
+    site.rotate_and_pass(20).await;
+    site.outside().workloads.fill_with(Default::default);
+    site.start().await;
+    site.pass(200).await;
+    assert_eq!((site.live(), site.record().stuck), (vec![1, 2], true));
+    site.outside().issues_bad_ones = false;
+    site.rotate_and_pass(200).await;
+    assert_eq!(site.live(), [1, 2, 3]);
+    site.deploy(1);
+    site.pass(100).await;
+    assert_eq!(site.state(), (3, vec![3], Stage::Finished));
+}
+
+#[tokio::test]
+async fn a_refresh_waits_while_four_credentials_are_valid() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.pin(true);
+    for _ in 0..6 {
+        site.rotate_and_pass(60).await;
+    }
+    assert_eq!(site.live(), [1, 2, 3, 4]);
+    assert!(site.ready().starts_with("False") && site.message().contains("4 credentials are valid"));
+    site.emergency();
+    site.pass(10).await;
+    assert_eq!(site.live(), [1, 2, 3, 5]);
+    site.rotate_and_pass(10).await;
+    site.pin(false);
+    site.pass(300).await;
+    assert_eq!((site.state(), site.ready().as_str()), ((6, vec![6], Stage::Finished), READY));
+}
+
+#[tokio::test]
+async fn a_foreign_secret_with_the_name_of_the_companion_is_never_changed() {
+    let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
+    site.world.api.put(SECRETS, "ns", COMPANION, json!({"data": {"token": encode("theirs")}}));
+    let foreign = site.world.api.get(SECRETS, "ns", COMPANION);
+    site.start().await;
+    site.deploy(1);
+    let delivered = site.live();
+    site.rotate_and_pass(200).await;
+    assert_eq!(site.live(), delivered);
+    assert!(site.message().contains("belongs to somebody else"), "{}", site.message());
+    site.annotate(RETIRE, Json::Null);
+    site.pass(100).await;
+    site.world.api.delete_object(ES, "ns", NAME);
+    site.outside().workloads.clear();
+    site.world.pass_collecting(seconds(100)).await;
+    assert_eq!(site.world.api.get(SECRETS, "ns", COMPANION), foreign);
+}
+
+#[tokio::test]
+async fn a_write_that_keeps_failing_issues_one_credential() {
+    // A credential that has waited for most of its first lifetime is replaced.
+    for (lifetime, last) in [(LONG, 2), ((120, 36_000), 3)] {
+        let mut site = Site::running(rotated(leased("24h")), lifetime).await;
+        site.weather().rejects_secrets = true;
+        site.rotate_and_pass(1000).await;
+        assert_eq!((site.state().0, site.outside().leases.len()), (1, 2), "{lifetime:?}");
+        site.weather().rejects_secrets = false;
+        site.pass(600).await;
+        assert_eq!(site.state(), (last, vec![last], Stage::Finished));
+    }
+}
+
+#[tokio::test]
+async fn a_rotation_continues_when_its_companion_can_be_written_again() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.rotate_and_pass(0).await;
+    site.weather().rejects_secrets = true;
+    site.pass(100).await;
+    assert_eq!(site.live(), [1, 2]);
+    site.weather().rejects_secrets = false;
+    site.pass(200).await;
+    assert_eq!(site.state(), (2, vec![2], Stage::Finished));
+}
+
+#[tokio::test]
+async fn a_delivery_that_a_kill_has_interrupted_is_not_revoked_while_a_copy_holds_it() {
+    for calls in 5..12 {
+        for lost in [NAME, COMPANION] {
+            let mut site = Site::running(rotated(leased("24h")), LONG).await;
+            site.weather().fuse = Some(calls);
+            site.rotate_and_pass(0).await;
+            site.weather().fuse = None;
+            let delivered = site.services.delivered();
+            site.outside().copy = delivered;
+            if lost == NAME {
+                site.world.api.delete_object(SECRETS, "ns", NAME);
+            }
+            site.start().await;
+            site.rotate_and_pass(0).await;
+            if lost == COMPANION {
+                site.world.api.delete_object(SECRETS, "ns", COMPANION);
+            }
+            site.world.pass(seconds(70)).await;
+            assert_eq!(site.outside().violations, [""; 0], "{calls} calls, {lost} is deleted");
+        }
+    }
+}
+
+#[tokio::test]
+async fn values_appear_only_in_the_target_and_the_companion() {
+    let mut site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
+    let (mut values, mut shown) = (vec![VALUE.to_owned()], String::new());
+    for step in 0..5 {
+        values.extend(site.world.secret(NAME).unwrap().into_values());
+        site.outside().issues_bad_ones = step == 0;
+        match step {
+            1 | 4 => site.undo(1),
+            3 => site.emergency(),
+            _ => site.rotate(),
+        }
+        for time in [1, 100] {
+            site.pass(time).await;
+            let objects = ["events", ES, STATES, SECRETS].into_iter().flat_map(|it| site.world.api.all(it));
+            for mut object in objects {
+                if [NAME, COMPANION].iter().any(|name| object["metadata"]["name"] == *name) {
+                    object["data"].take();
+                }
+                shown += &object.to_string();
+            }
+            shown += &site.metrics.render();
+        }
+    }
+    for expected in
+        ["RotationStuck", "RotationUndone", "RotationFinished", "UndoRefused", "coffer_rotation_stage"]
+    {
+        assert!(shown.contains(expected), "{expected}");
+    }
+    assert!(!values.iter().any(|value| shown.contains(value) || shown.contains(&encode(value))));
+}
+
+#[tokio::test]
+async fn a_value_from_a_store_is_rolled_out_and_verified() {
+    let mut site = Site::new(rotated(external_secret("store", "1h", &["token=key"])), LONG, 0, None);
+    site.world.store("store", json!({}));
+    site.world.remote.set("key", "old");
+    site.start().await;
+    site.pass(20).await;
+    site.deploy(2);
+    site.pin(true);
+    site.world.remote.set("key", "new");
+    site.rotate_and_pass(100).await;
+    assert_eq!(
+        (site.record().stage, &*site.world.secret(COMPANION).unwrap()["token"]),
+        (Stage::Rolling, "old")
+    );
+    site.pin(false);
+    site.pass(100).await;
+    let record = site.record();
+    assert_eq!((record.stage, record.previous()[0].fate), (Stage::Finished, Fate::Unused));
+    assert_eq!(site.outside().holder("old"), None);
+    assert!(site.world.secret(COMPANION).unwrap().values().eq(["new"]));
+}

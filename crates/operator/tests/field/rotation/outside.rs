@@ -1,0 +1,309 @@
+//! A server that issues leases, and the pods and copies that hold them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Sighting};
+use coffer_providers::contract::{Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError};
+use coffer_sim::clock::SimClock;
+use coffer_types::time::Clock as _;
+use http::Method;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use super::site::{COMPANION, NAME};
+use crate::api::{Fault, Place, Server};
+use crate::generators::STATES;
+use crate::simulation::faults::Link;
+use crate::world::{ES, SECRETS, data, encode, seconds};
+
+/// The start of every value.
+pub(crate) const VALUE: &str = "s3cret-";
+/// The backends that can be down.
+pub(crate) const SERVER: &str = "server";
+pub(crate) const SEARCH: &str = "search";
+/// More calls than this at one instant are a loop.
+const MAX_CALLS: u64 = 600;
+
+/// Each is planted at the operator's boundary, so that the real controllers act as if they had it.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Mistake {
+    SkipsSettling,
+    ForgetsEarlierValues,
+    TakesFailureForNobody,
+    RenewsForNoTime,
+    LosesRetirement,
+    ForgetsRefresh,
+}
+
+/// Its times are monotonic, because the server has its own clock.
+pub(crate) struct Lease {
+    pub(crate) granted: Duration,
+    pub(crate) ends: Duration,
+    pub(crate) limit: Duration,
+    pub(crate) is_revoked: bool,
+    works: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Workload {
+    /// The value of its ready pod.
+    pub(crate) running: Option<String>,
+    /// The value of a pod that does not get ready.
+    pub(crate) failing: Option<String>,
+    /// Whether it cannot restart.
+    pub(crate) is_pinned: bool,
+    /// Until then, no search sees that its pod has started.
+    pub(crate) hidden_until: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Outside {
+    /// Lease N has the index N - 1.
+    pub(crate) leases: Vec<Lease>,
+    /// What an issue or a renewal grants, and the maximum lifetime.
+    pub(crate) lifetime: (Duration, Duration),
+    pub(crate) issues_bad_ones: bool,
+    pub(crate) renewals: u64,
+    pub(crate) workloads: Vec<Workload>,
+    /// The value in a hand-made copy.
+    pub(crate) copy: Option<String>,
+    /// The values of emergencies.
+    pub(crate) leaked: BTreeSet<String>,
+    pub(crate) violations: Vec<String>,
+    /// An instant, and the calls in it.
+    calls: (Duration, u64),
+}
+
+impl Outside {
+    /// The numbers of the valid leases.
+    pub(crate) fn live(&self, now: Duration) -> Vec<usize> {
+        (1..).zip(&self.leases).filter(|(_, it)| !it.is_revoked && now < it.ends).map(|(id, _)| id).collect()
+    }
+
+    pub(crate) fn works(&self, value: &str, now: Duration) -> bool {
+        number(value).is_none_or(|id| self.leases[id - 1].works && self.live(now).contains(&id))
+    }
+
+    pub(crate) fn holder(&self, value: &str) -> Option<&'static str> {
+        let has = |it: &Option<String>| it.as_deref() == Some(value);
+        let is_in_pod = self.workloads.iter().any(|it| has(&it.running) || has(&it.failing));
+        is_in_pod.then_some("a pod").or(has(&self.copy).then_some("a copy"))
+    }
+
+    /// Starts a pod of a workload. The old one stays unless the new one gets ready.
+    pub(crate) fn start_pod(&mut self, index: usize, value: String, now: Duration) -> bool {
+        let works = self.works(&value, now);
+        let workload = &mut self.workloads[index];
+        match works {
+            true => (workload.running, workload.failing) = (Some(value), None),
+            false => workload.failing = Some(value),
+        }
+        works
+    }
+}
+
+pub(crate) fn value(lease: usize) -> String {
+    format!("{VALUE}{lease}")
+}
+
+/// The lease of a value, unless it is from a store.
+pub(crate) fn number(value: &str) -> Option<usize> {
+    value.strip_prefix(VALUE)?.parse().ok()
+}
+
+/// What one operator process can reach.
+#[derive(Clone)]
+pub(crate) struct Services {
+    pub(crate) link: Link,
+    pub(crate) outside: Arc<Mutex<Outside>>,
+    pub(crate) api: Arc<Server>,
+    pub(crate) clock: SimClock,
+    pub(crate) mistake: Option<Mistake>,
+}
+
+impl Services {
+    /// The value in the target.
+    pub(crate) fn delivered(&self) -> Option<String> {
+        data(&self.api.get(SECRETS, "ns", NAME)?).remove("token")
+    }
+
+    pub(crate) fn request(&self, method: &Method, place: &Place, body: &mut Json) -> Fault {
+        let (outside, now) = (&mut *self.outside.lock(), self.clock.monotonic());
+        outside.calls = (now, if outside.calls.0 == now { outside.calls.1 + 1 } else { 0 });
+        if MAX_CALLS < outside.calls.1 {
+            outside.violations.push(format!("a loop of calls, such as {method} {place:?}"));
+            return Fault::Hang { applied: false };
+        }
+        let is_companion = body["metadata"]["name"] == COMPANION;
+        match self.mistake {
+            Some(Mistake::ForgetsEarlierValues) if is_companion => {
+                let current = encode(&self.delivered().unwrap_or_default());
+                let is_kept = |key: &str, value: &Json| !key.ends_with("token") || *value == current;
+                body["data"]
+                    .as_object_mut()
+                    .into_iter()
+                    .for_each(|all| all.retain(|key, it| is_kept(key, it)));
+            }
+            Some(Mistake::LosesRetirement) if place.0 == STATES && *method == Method::PATCH => {
+                body.as_object_mut().unwrap().remove("spec");
+            }
+            Some(Mistake::ForgetsRefresh) if place.0 == ES && body["status"].is_object() => {
+                body["status"]["syncedResourceVersion"] = "0-lost".into();
+            }
+            Some(Mistake::ForgetsRefresh) if place.0 == SECRETS && *method != Method::GET => {
+                let annotations = body.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut);
+                annotations.into_iter().for_each(|all| all.retain(|key, _| !key.contains("provenance")));
+            }
+            _ => {}
+        }
+        self.link.request(method, place, body)
+    }
+
+    async fn call<T>(
+        &self,
+        backend: &str,
+        effect: impl FnOnce(&mut Outside, Duration) -> T,
+    ) -> Result<T, ProviderError> {
+        let fault = self.link.call(backend);
+        let applies = matches!(fault, Fault::None | Fault::LoseResponse | Fault::Hang { applied: true });
+        let result = applies.then(|| effect(&mut self.outside.lock(), self.clock.monotonic()));
+        if matches!(fault, Fault::Hang { .. }) {
+            std::future::pending::<()>().await;
+        }
+        result
+            .filter(|_| fault == Fault::None)
+            .ok_or_else(|| ProviderError::Retryable("unavailable".to_owned()))
+    }
+
+    /// The wall time of a monotonic time that is ahead.
+    fn wall(&self, time: Duration) -> coffer_types::time::Timestamp {
+        self.clock.now().checked_add(time.saturating_sub(self.clock.monotonic())).unwrap()
+    }
+
+    fn look(&self, outside: &Outside, now: Duration) -> Sighting {
+        let found = |obstacle: &str| Sighting::Holders { obstacle: obstacle.to_owned(), names: Vec::new() };
+        let Some(current) = self.delivered() else { return found("the Secret is missing") };
+        let visible = Vec::from_iter(outside.workloads.iter().filter(|it| it.hidden_until <= now));
+        let earlier = self.api.get(SECRETS, "ns", COMPANION).map(|it| data(&it)).unwrap_or_default();
+        if visible.iter().any(|it| is_stale(it, &current)) {
+            found("a pod is stale or not ready")
+        } else if earlier.values().any(|it| *it != current && outside.copy.as_ref() == Some(it)) {
+            found("a copy has an earlier value")
+        } else {
+            Sighting::Nobody { is_in_use: visible.iter().any(|it| it.running.is_some()) }
+        }
+    }
+}
+
+fn is_stale(workload: &Workload, current: &str) -> bool {
+    workload.failing.is_some() || workload.running.as_ref().is_some_and(|it| it != current)
+}
+
+fn index(lease: &Json) -> usize {
+    usize::try_from(lease.as_u64().unwrap()).unwrap() - 1
+}
+
+#[async_trait]
+impl Generator for Services {
+    fn kind(&self) -> &'static str {
+        "Token"
+    }
+
+    async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
+        Ok(self.issue(spec, context).await?.generated)
+    }
+
+    async fn issue(&self, _: &Json, _: &ProviderContext) -> Result<Issued, ProviderError> {
+        let issue = |outside: &mut Outside, now: Duration| {
+            let (ends, limit) = (now + outside.lifetime.0, now + outside.lifetime.1);
+            let works = !outside.issues_bad_ones;
+            outside.leases.push(Lease { granted: now, ends, limit, is_revoked: false, works });
+            let id = outside.leases.len();
+            let mut issued = Issued::default();
+            issued.generated.data.insert("token".to_owned(), value(id).into());
+            // Only a renewal tells the maximum lifetime.
+            issued.lifetime = Some(Lifetime::new(self.wall(ends), None));
+            issued.lease = Some(json!(id));
+            issued
+        };
+        self.call(SERVER, issue).await
+    }
+
+    async fn renew(
+        &self,
+        _: &Json,
+        lease: &Json,
+        _: Lifetime,
+        _: &ProviderContext,
+    ) -> Result<Option<Lifetime>, ProviderError> {
+        let renew = |outside: &mut Outside, now: Duration| {
+            outside.renewals += 1;
+            let lease =
+                Some(&mut outside.leases[index(lease)]).filter(|it| !it.is_revoked && now < it.ends)?;
+            let ends = lease.limit.min(now + outside.lifetime.0);
+            lease.granted = now;
+            if self.mistake != Some(Mistake::RenewsForNoTime) {
+                lease.ends = ends;
+            }
+            Some(Lifetime::new(self.wall(ends), Some(self.wall(lease.limit))))
+        };
+        self.call(SERVER, renew).await
+    }
+
+    async fn cleanup(&self, _: &Json, lease: &Json, _: &ProviderContext) -> Result<(), ProviderError> {
+        let revoke = |outside: &mut Outside, now: Duration| {
+            let id = index(lease) + 1;
+            let holder = outside.holder(&value(id)).filter(|_| !outside.leaked.contains(&value(id)));
+            let holder = holder.or((self.delivered() == Some(value(id))).then_some("the target"));
+            if let Some(holder) = holder.filter(|_| outside.live(now).contains(&id)) {
+                outside.violations.push(format!("lease {id} was revoked while {holder} held it"));
+            }
+            outside.leases[id - 1].is_revoked = true;
+        };
+        self.call(SERVER, revoke).await
+    }
+}
+
+impl Holders for Services {
+    fn inspect(&self, _: Inquiry) -> Box<dyn Inspection> {
+        Box::new(self.clone())
+    }
+}
+
+#[async_trait]
+impl Inspection for Services {
+    async fn search(&mut self) -> Sighting {
+        let sighting = self.call(SEARCH, |outside, now| self.look(outside, now)).await;
+        // The result is older than its report.
+        self.clock.sleep(seconds(1)).await;
+        sighting.unwrap_or_else(|error| match self.mistake {
+            Some(Mistake::TakesFailureForNobody) => Sighting::Nobody { is_in_use: true },
+            _ => Sighting::Holders { obstacle: error.to_string(), names: Vec::new() },
+        })
+    }
+
+    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
+        let (mut rollout, count) = (Rollout::Complete, self.outside.lock().workloads.len());
+        for index in 0..count {
+            let restart = |outside: &mut Outside, now: Duration| {
+                let workload = &outside.workloads[index];
+                let is_due = |current: &String| workload.hidden_until <= now && is_stale(workload, current);
+                let current = self.delivered().filter(is_due)?;
+                Some((!workload.is_pinned).then(|| outside.start_pod(index, current, now)))
+            };
+            match self.call(SEARCH, restart).await {
+                Ok(None) => {}
+                Ok(Some(Some(true))) => {
+                    progress(&format!("workload {index} has restarted"));
+                    self.clock.sleep(seconds(5)).await;
+                }
+                Ok(Some(Some(false))) => return Rollout::Failed(format!("workload {index} is not ready")),
+                _ => rollout = Rollout::Incomplete(format!("workload {index} cannot restart")),
+            }
+        }
+        rollout
+    }
+}

@@ -310,6 +310,8 @@ impl Provenance {
         let is_synced = Self::of(replaced, owner).is_some_and(|it| it.has_spec(spec));
         record.version = if is_synced { owner.current() } else { owner.status.synced.clone() };
         record.inputs = inputs(owner, spec).filter(|_| is_synced);
+        // A record from before the last refresh counts as superseded, and a clock can go back.
+        let time = time.max(owner.status.refresh_time.unwrap_or(time));
         (record.uid, record.time) = (owner.uid.clone(), time.to_string());
         Self(record).annotate(owner, secret);
     }

@@ -38,7 +38,8 @@ use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
 use crate::{expiry, generator};
 
-/// The first values of a younger Secret have replaced none, so nothing is restarted for them.
+/// The first values of a younger Secret have replaced none, unless an earlier credential shows that, so nothing
+/// is restarted for them.
 const NEW: Duration = Duration::from_secs(10);
 
 /// The result of one step.
@@ -175,7 +176,9 @@ struct Case<'a> {
 impl Case<'_> {
     async fn step(&self, mut companion: Companion, mut target: Option<Secret>) -> Result<Step, Failure> {
         let Self { controller, object, spec, .. } = *self;
-        let (before, is_missing) = (companion.record.clone(), target.is_none());
+        let before = companion.record.clone();
+        let created = target.as_ref().and_then(|it| it.metadata.creation_timestamp.as_ref());
+        let is_new = created.is_some_and(|at| expiry::span(at.0, controller.shared.clock.now()) < NEW);
         let own = controller.remember(object, |memory| memory.own.clone());
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| target::is_intact(object, spec, it, own.as_ref()));
@@ -199,10 +202,17 @@ impl Case<'_> {
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
         let mut states = self.states(&companion.record, credentials.as_ref()).await?;
         self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;
-        if !self.is_traced && !states.values().any(|state| state.needs_values || state.term.is_some()) {
+        // A mistyped value is no request to forget the earlier values.
+        let is_wanted = object.annotations.contains_key(RETIRE);
+        if !is_wanted && !states.values().any(|state| state.needs_values || state.term.is_some()) {
             return self.end(credentials.unwrap_or_default()).await;
         }
         let record = &mut companion.record;
+        if let Some(first) = record.current().filter(|_| is_new && before.generations.is_empty())
+            && states.iter().all(|(name, state)| !state.needs_values || first.states.contains(name))
+        {
+            record.verified = first.number;
+        }
         (record.target, record.synced) = (object.target().name, object.status.synced.clone());
         let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
         let (waiting, report) = (waiting.unwrap_or_default(), self.report(record));
@@ -225,7 +235,8 @@ impl Case<'_> {
             self.retire(proof).await.map_err(Failure::Passing)?;
         }
         self.visit(Some(&companion.record).filter(|_| orders.search));
-        let hold = (machine::is_full(&companion.record) && !is_missing && !awaits_successor).then(|| {
+        // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
+        let hold = (machine::is_full(&companion.record) && is_delivered && !awaits_successor).then(|| {
             format!("{} credentials are valid already, and {}", machine::MAX_LIVE, companion.record.obstacle)
         });
         Ok(Step {
@@ -277,12 +288,7 @@ impl Case<'_> {
         let annotations =
             names.into_iter().filter_map(|name| Some((target.annotation(&name)?.to_owned(), name)));
         let annotations = annotations.map(|(text, name)| (name, text)).collect();
-        let (now, created) = (shared.clock.now(), target.metadata.creation_timestamp.as_ref());
-        if companion.record.generations.is_empty() && created.is_some_and(|at| expiry::span(at.0, now) < NEW)
-        {
-            companion.record.verified = 1;
-        }
-        companion.follow(Delivered { values, states, annotations }, now);
+        companion.follow(Delivered { values, states, annotations }, shared.clock.now());
         Ok(())
     }
 
@@ -368,7 +374,7 @@ impl Case<'_> {
     fn rotations(&self) -> Result<&Rotations, String> {
         let rotations = self.controller.shared.settings.rotations.as_ref();
         match rotations.filter(|it| it.covers(&self.object.key.namespace)) {
-            _ if !self.is_traced => Err(format!("the annotation {RETIRE} was removed")),
+            _ if !self.is_traced => Err(format!("the annotation {RETIRE} was removed or is invalid")),
             Some(rotations) => Ok(rotations),
             None => Err("the operator's --rotation-namespaces does not include this namespace".to_owned()),
         }

@@ -4,6 +4,7 @@ pub(crate) mod outside;
 pub(crate) mod site;
 
 use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, Stage, UNDO};
+use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
 use self::outside::{SERVER, VALUE, value};
@@ -159,6 +160,29 @@ async fn an_undo_restores_a_kept_generation_and_revokes_the_bad_one() {
 }
 
 #[tokio::test]
+async fn an_undo_finishes_after_the_clock_went_back() {
+    let mut site =
+        Site::running(with(rotated(leased("24h")), "refreshPolicy", json!("OnChange")), LONG).await;
+    site.pin(true);
+    site.rotate_and_pass(20).await;
+    site.world.clock.set_wall(site.world.clock.now().checked_sub(seconds(600)).unwrap());
+    site.undo(1);
+    site.pass(100).await;
+    assert_eq!(site.state(), (1, vec![1], Stage::Finished));
+}
+
+#[tokio::test]
+async fn pods_are_restarted_after_the_target_and_the_companion_were_deleted() {
+    let site = Site::running(rotated(leased("24h")), LONG).await;
+    site.pass(60).await;
+    [NAME, COMPANION].iter().for_each(|name| site.world.api.delete_object(SECRETS, "ns", name));
+    site.pass(100).await;
+    assert_eq!(site.live(), [1, 2]);
+    assert_eq!(site.outside().holder(&value(1)), None);
+    assert!(site.record().stuck && site.record().obstacle.contains("lacks the values"));
+}
+
+#[tokio::test]
 async fn an_undo_is_refused_once_the_revocation_is_ordered() {
     for outage in [None, Some(SERVER)] {
         let mut site = Site::running(rotated(leased("24h")), LONG).await;
@@ -281,6 +305,31 @@ async fn a_delivery_that_a_kill_has_interrupted_is_not_revoked_while_a_copy_hold
 }
 
 #[tokio::test]
+async fn a_kill_after_any_call_of_a_refresh_leaves_one_recorded_credential() {
+    for (calls, is_first) in (0..12).flat_map(|calls| [(calls, false), (calls, true)]) {
+        let mut site = Site::new(rotated(leased("24h")), LONG, calls, None);
+        if !is_first {
+            site.start().await;
+            site.deploy(2);
+            site.rotate();
+        }
+        site.weather().fuse = Some(calls);
+        if is_first {
+            site.start().await;
+        }
+        site.pass(0).await;
+        site.weather().fuse = None;
+        site.start().await;
+        site.pass(70).await;
+        let record = site.record();
+        // Nothing shows that a target which is missing has never had the first credential.
+        if !(is_first && record.stuck && record.obstacle.contains("lacks the values")) {
+            assert_eq!((record.stage, site.world.api.count(STATES, "ns")), (Stage::Finished, 1), "{calls}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn values_appear_only_in_the_target_and_the_companion() {
     let mut site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
     let (mut values, mut shown) = (vec![VALUE.to_owned()], String::new());
@@ -327,6 +376,12 @@ async fn a_value_from_a_store_is_rolled_out_and_verified() {
         (site.record().stage, &*site.world.secret(COMPANION).unwrap()["token"]),
         (Stage::Rolling, "old")
     );
+    // A mistyped annotation only interrupts it.
+    for text in ["when-unusde", "when-unused"] {
+        site.annotate(RETIRE, text.into());
+        site.pass(10).await;
+        assert_eq!(site.world.secret(COMPANION).unwrap()["token"], "old");
+    }
     site.pin(false);
     site.pass(100).await;
     let record = site.record();

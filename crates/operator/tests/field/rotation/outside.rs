@@ -17,7 +17,7 @@ use super::site::{COMPANION, NAME};
 use crate::api::{Fault, Place, Server};
 use crate::generators::STATES;
 use crate::simulation::faults::Link;
-use crate::world::{ES, SECRETS, data, encode, seconds};
+use crate::world::{SECRETS, data, encode, seconds};
 
 /// The start of every value.
 pub(crate) const VALUE: &str = "s3cret-";
@@ -35,7 +35,7 @@ pub(crate) enum Mistake {
     TakesFailureForNobody,
     RenewsForNoTime,
     LosesRetirement,
-    ForgetsRefresh,
+    MisreadsLifetime,
 }
 
 /// Its times are monotonic, because the server has its own clock.
@@ -150,13 +150,6 @@ impl Services {
             Some(Mistake::LosesRetirement) if place.0 == STATES && *method == Method::PATCH => {
                 body.as_object_mut().unwrap().remove("spec");
             }
-            Some(Mistake::ForgetsRefresh) if place.0 == ES && body["status"].is_object() => {
-                body["status"]["syncedResourceVersion"] = "0-lost".into();
-            }
-            Some(Mistake::ForgetsRefresh) if place.0 == SECRETS && *method != Method::GET => {
-                let annotations = body.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut);
-                annotations.into_iter().for_each(|all| all.retain(|key, _| !key.contains("provenance")));
-            }
             _ => {}
         }
         self.link.request(method, place, body)
@@ -180,7 +173,8 @@ impl Services {
 
     /// The wall time of a monotonic time that is ahead.
     fn wall(&self, time: Duration) -> coffer_types::time::Timestamp {
-        self.clock.now().checked_add(time.saturating_sub(self.clock.monotonic())).unwrap()
+        let divisor = if self.mistake == Some(Mistake::MisreadsLifetime) { 100 } else { 1 };
+        self.clock.now().checked_add(time.saturating_sub(self.clock.monotonic()) / divisor).unwrap()
     }
 
     fn look(&self, outside: &Outside, now: Duration) -> Sighting {

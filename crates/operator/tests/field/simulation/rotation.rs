@@ -283,11 +283,18 @@ impl<'a> Run<'a> {
         for _ in 0..CALM / 50 {
             self.pass(50).await?;
             let (record, now) = (self.site.record(), self.site.world.clock.monotonic());
-            let Some(current) = self.site.services.delivered() else { continue };
+            let Some(current) = self.site.services.delivered() else {
+                // Under the policy Orphan, only a refresh creates it again.
+                if self.site.ready() == "False SecretMissing" {
+                    self.explained += 1;
+                    self.site.rotate();
+                }
+                continue;
+            };
             // Somebody runs a pod, and replaces a credential that has halted the rotation.
             self.site.outside().start_pod(0, current.clone(), now);
             let works = self.site.outside().works(&current, now);
-            let needs_repair = !record.halt.is_empty() || !works && record.stage == Stage::Finished;
+            let needs_repair = !record.halt.is_empty() || !works;
             if needs_repair && repairs < 3 {
                 (repairs, self.explained, self.exceptions) =
                     (repairs + 1, self.explained + 1, self.exceptions + 1);
@@ -348,7 +355,7 @@ fn planted_mistakes_are_caught() {
         (Mistake::TakesFailureForNobody, 2, "revoked while a pod"),
         (Mistake::RenewsForNoTime, 2, "was not renewed"),
         (Mistake::LosesRetirement, 0, "did not finish"),
-        (Mistake::ForgetsRefresh, 0, "a loop of"),
+        (Mistake::MisreadsLifetime, 0, "a loop of"),
     ] {
         let catches = |seed: &u64| {
             run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))

@@ -216,3 +216,33 @@ def kept(case: Case) -> None:
 def orphaned(case: Case) -> None:
     case.begin(RETIRE)
     outlast(case, "--cascade=orphan")
+
+
+def recreated(case: Case) -> None:
+    """The pods of a deleted ExternalSecret keep their user, until its successor has restarted them."""
+    case.begin(RETIRE)
+    case.deploy("variable")
+    old, spec = case.current(), case.get("externalsecrets/db", "apis/external-secrets.io/v1")["spec"]
+    case.kubectl("delete", "externalsecret/db")
+    until("the deletion of both Secrets", lambda: not case.current() and not case.record())
+    time.sleep(LIFETIME + 5)
+    case.check("users after the deletion", case.users(), [old])
+    case.create("external-secrets.io/v1", "ExternalSecret", "db", RETIRE, spec=spec)
+    until("the revocation", lambda: old not in case.users())
+    case.check_logins()
+    case.check_one_user()
+
+
+def untried(case: Case) -> None:
+    """While no pod has tried the new user, the last good one stays, and those in between go."""
+    case.begin(RETIRE, HOUR)
+    case.deploy("variable")
+    good = case.current()
+    case.kubectl("scale", "deployment/variable", "--replicas=0")
+    for _ in range(2):
+        case.rotate()
+        case.reach("verifying", "no pod has worked")
+    until("the revocation of the user in between", lambda: case.users() == [good, case.current()])
+    case.kubectl("scale", "deployment/variable", "--replicas=1")
+    case.rotate("--status", "--wait")
+    case.check_one_user()

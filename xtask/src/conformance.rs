@@ -190,6 +190,7 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
         "lang/peers::differential",
         "keys/it::rotation",
         "operator/field::simulation::every_",
+        "operator/field::simulation::rotation::no_seed",
         "trace/coffer_trace::restart::automatic::tests",
     ];
     run(Command::new(std::env::current_exe()?).args(["test", "--only"]).args(tests).envs([

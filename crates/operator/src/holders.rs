@@ -42,12 +42,18 @@ pub struct Inquiry {
     pub rereads_files: bool,
     /// Whether an earlier credential is revoked already, so that no restart waits for its window.
     pub is_urgent: bool,
+    /// The names from the last [`Sighting::Holders`]. A copy among them may have been deleted since.
+    pub known: Vec<String>,
 }
 
 /// Opens inspections.
+#[async_trait]
 pub trait Holders: Send + Sync {
     /// Sends no request.
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection>;
+
+    /// Whether a pod that has not ended uses `secret`, which may have been deleted. A failure counts as one.
+    async fn has_consumers(&self, secret: &ObjectKey) -> bool;
 }
 
 /// The work on one [`Inquiry`]. Its calls can be cancelled and repeated.
@@ -69,6 +75,8 @@ pub enum Sighting {
         /// Whether a pod runs with the current value.
         is_in_use: bool,
     },
+    /// Nobody does, but a workload will need the current value, and no pod has worked with it yet.
+    Untried,
     /// Somebody may.
     Holders {
         /// The first finding.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coffer_model::annotations::rotation::Rotation;
 use serde::Serialize;
 
-use crate::cluster::references::Referrer;
+use crate::cluster::references::{Referrer, Usage};
 use crate::consumers::Holder;
 use crate::consumers::starts::{self, PodStart};
 use crate::copies::OtherCopy;
@@ -83,6 +83,9 @@ pub struct Trace {
     pub credential_expires: String,
     /// The latest rotation of each ExternalSecret that has a companion.
     pub rotations: Vec<Rotation>,
+    /// Whether a pod template names it, and no pod runs or has succeeded since its last change.
+    #[serde(skip)]
+    pub is_untried: bool,
     /// The kind of each item of `life.consumers`.
     #[serde(skip)]
     kinds: Vec<UseKind>,
@@ -92,7 +95,7 @@ pub struct Trace {
 
 impl Trace {
     pub(crate) fn new(
-        Subject { kind, key, secret, .. }: &Subject,
+        Subject { kind, key, secret, timeline, .. }: &Subject,
         facts: Facts<'_>,
         conclusion: Conclusion,
     ) -> Self {
@@ -102,6 +105,11 @@ impl Trace {
         };
         let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
         let starts = starts::of(&facts.holders);
+        let changed = timeline.as_ref().and_then(|it| it.last_change());
+        let has_tried =
+            |it: &Holder<'_>| !it.pod.finished || it.pod.succeeded && changed < Some(it.pod.created);
+        let is_untried = facts.referrers.iter().any(|it| matches!(it.usage, Usage::PodTemplate(..)))
+            && !facts.holders.iter().any(has_tried);
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {
@@ -134,6 +142,7 @@ impl Trace {
         let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
         Self {
             kind: *kind,
+            is_untried,
             credential_expires: lifetimes
                 .and_then(|it| it.expires)
                 .map(crate::text::time)

@@ -109,8 +109,8 @@ pub(crate) fn report(rotation: &Rotation, is_success: bool, now: Timestamp) -> S
             generation.number.to_string(),
             format!("{}{note}", generation.fate.name()),
             span(now.as_second() - generation.delivered.as_second()),
-            expiry(generation.expires, now),
-            expiry(generation.limit, now),
+            expiry(generation.expires.filter(|_| generation.fate != Fate::Revoked), now),
+            expiry(generation.limit.filter(|_| generation.fate != Fate::Revoked), now),
             if is_held { printable(&rotation.holders.join(", ")) } else { String::new() },
         ]
     };
@@ -125,7 +125,6 @@ pub(crate) fn report(rotation: &Rotation, is_success: bool, now: Timestamp) -> S
     }
     let result = match (rotation.stage, revoked(rotation)) {
         (Stage::Finished, _) if !is_success => return columns(&rows, ""),
-        (Stage::Finished, _) if rotation.previous().is_empty() => "No earlier value is known.".to_owned(),
         (Stage::Finished, Some(revoked)) => {
             format!("Nobody holds an earlier value, and the leases and tokens of {revoked} are revoked.")
         }

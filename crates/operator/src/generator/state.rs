@@ -190,7 +190,10 @@ impl Case<'_> {
             None => true,
             Some(Holder::Stores) => false,
             Some(holder) if self.is_wanted(holder).await => false,
-            Some(Holder::Secret(name)) => api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none(),
+            Some(Holder::Secret(name)) => {
+                api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none()
+                    && !self.has_consumers(&key(name)).await
+            }
             Some(Holder::Object { api_version, kind, name }) => {
                 let kind = Manifest::new(api_version, kind);
                 match self.shared.kinds.get(api, &kind, &key(name)).await {
@@ -200,6 +203,15 @@ impl Case<'_> {
             }
         };
         Ok(unused.then_some(Unused(())))
+    }
+
+    /// Whether the credential is retired when unused, and a pod still has the values of `secret`.
+    async fn has_consumers(&self, secret: &ObjectKey) -> bool {
+        let rotations = self.shared.settings.rotations.as_ref().filter(|it| it.covers(&secret.namespace));
+        match rotations.filter(|_| State::of(self.object).is_traced) {
+            Some(rotations) => rotations.holders.has_consumers(secret).await,
+            None => false,
+        }
     }
 
     /// Whether an ExternalSecret will write `holder` again, so that its readers outlast a gap, as in a rename.
@@ -236,6 +248,9 @@ impl Case<'_> {
         let holds = match holder {
             Some(holder) if self.is_wanted(holder).await => {
                 "an ExternalSecret still writes the target, whose readers may hold the credential".to_owned()
+            }
+            Some(Holder::Secret(name)) if State::of(self.object).is_traced => {
+                format!("Secret {name} or one of its pods still holds the credential")
             }
             Some(Holder::Secret(name)) => format!("Secret {name} still holds the credential"),
             Some(Holder::Object { kind, name, .. }) => format!("{kind} {name} still holds the credential"),

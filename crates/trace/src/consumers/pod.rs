@@ -29,6 +29,7 @@ pub(crate) struct Pod {
     /// When it last became ready or stopped being so.
     pub(crate) readiness_changed: Option<i64>,
     pub(crate) finished: bool,
+    pub(crate) succeeded: bool,
     pub(crate) terminating: bool,
     /// The end of its grace period, if it is terminating.
     pub(crate) deadline: Option<i64>,
@@ -95,6 +96,7 @@ impl Pod {
             first_started: first_started(object),
             readiness_changed: second(&object.condition("Ready")["lastTransitionTime"]),
             finished,
+            succeeded: status["phase"] == "Succeeded",
             terminating,
             deadline: second(&metadata.deletion_timestamp),
             health: if finished || terminating { Health::default() } else { Health::new(object) },

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Rotations, Sighting};
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::restart::{self, Action, Request};
 use coffer_trace::text::printable;
 use coffer_trace::{
-    Finding, Input, InputKind, Options, Part, Severity, Trace, ValueSearch, Verdict, gather, wait,
+    Finding, Input, InputKind, Options, Part, Search, Severity, Trace, ValueSearch, Verdict, gather, target,
+    wait,
 };
 use coffer_types::time::Clock;
 use kube::Client;
@@ -67,7 +68,17 @@ pub(crate) fn searching(mut options: Options, secret: &str, rereads_files: bool)
     options
 }
 
+#[async_trait]
 impl Holders for Tracer {
+    async fn has_consumers(&self, secret: &ObjectKey) -> bool {
+        let (names, options) = (std::slice::from_ref(&secret.name), Options::new(self.clock.clone()));
+        let Ok(traces) = gather::report(&self.client, &secret.namespace, names, &options).await else {
+            return true;
+        };
+        let hides_pods = |it: &Search| it.resource == "pods" && it.is_incomplete();
+        traces.items.iter().any(|it| !it.starts.is_empty() || it.life.searched.iter().any(hides_pods))
+    }
+
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
         let mut options = Options::new(self.clock.clone());
         options.kubelet_sync_period = self.kubelet_sync_period;
@@ -76,7 +87,13 @@ impl Holders for Tracer {
         request.inputs = Some(vec![Input::new(InputKind::Secret, &inquiry.secret.name)]);
         (request.namespace, request.wait) = (inquiry.secret.namespace, true);
         (request.asked_at, request.keeps_windows) = (Some(inquiry.since), !inquiry.is_urgent);
-        Box::new(Case { client: self.client.clone(), name: inquiry.secret.name, options, request })
+        Box::new(Case {
+            client: self.client.clone(),
+            name: inquiry.secret.name,
+            options,
+            request,
+            known: inquiry.known,
+        })
     }
 }
 
@@ -86,6 +103,38 @@ struct Case {
     /// They remember the copies that earlier searches have found.
     options: Options,
     request: Request,
+    /// The holders that an earlier process has found, and that these options therefore do not remember.
+    known: Vec<String>,
+}
+
+impl Case {
+    /// The first of those that is a copy with a pod that may still have its earlier values. The others are forgotten.
+    async fn former_copy(&mut self) -> Option<String> {
+        let mut options = Options::new(self.options.clock.clone());
+        (options.files_read_once, options.kubelet_sync_period) =
+            (self.options.files_read_once, self.options.kubelet_sync_period);
+        while let Some(name) = self.known.last() {
+            let (namespace, object) = name.split_once(':').unwrap_or((&self.request.namespace, name));
+            let inputs = Vec::from_iter(
+                target::parse(&[object.to_owned()]).into_iter().flatten().filter_map(|it| it.input()),
+            );
+            let obstacle = match gather::report_on(&self.client, namespace, &inputs, &options).await {
+                Ok(traces) => {
+                    let mut findings = traces.items.iter().flat_map(|it| &it.life.findings);
+                    let of_pods = |it: &&Finding| {
+                        it.severity != Severity::Warning && matches!(it.part, Part::Workload | Part::Pod)
+                    };
+                    findings.find(of_pods).map(|it| it.message.clone())
+                }
+                Err(error) => Some(ApiError::from(error).message),
+            };
+            if let Some(obstacle) = obstacle {
+                return Some(printable(&format!("{name} had an earlier value: {obstacle}")));
+            }
+            self.known.pop();
+        }
+        None
+    }
 }
 
 #[async_trait]
@@ -93,10 +142,22 @@ impl Inspection for Case {
     async fn search(&mut self) -> Sighting {
         let names = std::slice::from_ref(&self.name);
         let failed = |obstacle: String| Sighting::Holders { obstacle, names: Vec::new() };
-        match gather::report(&self.client, &self.request.namespace, names, &self.options).await {
+        let found = match gather::report(&self.client, &self.request.namespace, names, &self.options).await {
             Ok(traces) => traces.items.first().map_or_else(|| failed("no report".to_owned()), sighting),
             Err(error) => failed(format!("the holders are unknown: {}", ApiError::from(error).message)),
-        }
+        };
+        let (obstacle, mut names) = match found {
+            Sighting::Holders { obstacle, names } => (obstacle, names),
+            found => match self.former_copy().await {
+                Some(obstacle) => (obstacle, Vec::new()),
+                None => return found,
+            },
+        };
+        let is_copy = |name: &&String| name.contains("Secret/") || name.contains("ConfigMap/");
+        names.extend(Vec::from_iter(
+            self.known.iter().filter(is_copy).filter(|it| !names.contains(it)).cloned(),
+        ));
+        Sighting::Holders { obstacle, names }
     }
 
     async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
@@ -125,7 +186,13 @@ fn sighting(trace: &Trace) -> Sighting {
     let life = &trace.life;
     let first =
         life.findings_of(Severity::Problem).chain(life.findings_of(Severity::Undetermined)).find(counts);
-    let Some(finding) = first else { return Sighting::Nobody { is_in_use: !trace.starts.is_empty() } };
+    let Some(finding) = first else {
+        return if trace.is_untried {
+            Sighting::Untried
+        } else {
+            Sighting::Nobody { is_in_use: !trace.starts.is_empty() }
+        };
+    };
     let obstacle = match finding.fix.strip_prefix("--acknowledge ") {
         Some(name) => format!(
             "{}; to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}",

@@ -144,6 +144,9 @@ fn conclude(
     ending: &Ending,
 ) -> Result<Exit, Failure> {
     let (watch, secret) = (subject.rotate("--status --wait"), quote(&format!("secret/{}", rotation.target)));
+    let trace = subject
+        .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
+    let undetermined = |failure: Failure| Failure { exit: Exit::Undetermined, ..failure };
     match ending {
         Ending::Finished => Ok(Exit::Done),
         Ending::Delivered => {
@@ -155,7 +158,9 @@ fn conclude(
             Err(Failure::problem("the rotation cannot go on by itself"))
         }
         Ending::Stuck => {
-            let restart = subject.command("restart", &format!("{secret} --files-read-once --wait"));
+            // Only an eviction replaces a pod of a StatefulSet that is not ready.
+            let evict = if rotation.halt.starts_with("StatefulSet/") { " --evict" } else { "" };
+            let restart = subject.command("restart", &format!("{secret} --files-read-once{evict} --wait"));
             let undo = rotation
                 .undoable(subject.clock.now())
                 .map(|_| format!("go back with: {}\n  or ", subject.rotate("--undo --wait")));
@@ -163,16 +168,17 @@ fn conclude(
                 .next(format!("{}repair the workload, and go on with: {restart}", undo.unwrap_or_default())))
         }
         Ending::Unchanged => {
-            let trace = subject.command(
-                "trace",
-                &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"),
-            );
-            let failure = Failure::problem("the refresh has found no new value, so nothing was rotated");
             let check = if rotation.previous().is_empty() { trace } else { watch };
-            let next =
-                format!("change the value in the store first. If it had arrived already, run: {check}");
-            Err(Failure { exit: Exit::Undetermined, ..failure.next(next) })
+            Err(undetermined(
+                Failure::problem("the refresh has found no new value, so nothing was rotated").next(format!(
+                    "change the value in the store first. If it had arrived already, run: {check}"
+                )),
+            ))
         }
+        Ending::Unknown => Err(undetermined(
+            Failure::problem("the operator has seen no earlier value, so it has searched for none")
+                .next(format!("before you revoke one, run: {trace}")),
+        )),
         Ending::Unrevoked => {
             Err(Failure::problem("the operator has no record of the earlier lease, so it is still valid")
                 .next("revoke it at its source"))

@@ -47,6 +47,8 @@ pub(super) enum Ending {
     /// An earlier value has returned since the request was carried out.
     Undone,
     Refused,
+    /// The operator has seen no earlier value, so it has searched for none.
+    Unknown,
     /// The operator has no record of a lease that an emergency names.
     Unrevoked,
 }
@@ -144,6 +146,8 @@ impl Watcher {
             Request::Rotation { revoked, .. } if !revoked.is_empty() => None,
             _ if rotation.stuck => Some(Ending::Stuck),
             Request::Rotation { replaced, .. } if accepted <= *replaced => Some(Ending::Unchanged),
+            Request::Status if is_finished && current.restores.is_some() => Some(Ending::Undone),
+            Request::Status if is_finished && rotation.previous().is_empty() => Some(Ending::Unknown),
             _ if is_finished => Some(Ending::Finished),
             _ if self.waits => None,
             Request::Status => Some(Ending::Unfinished),
@@ -223,6 +227,19 @@ mod tests {
             Watcher::new(rotation(&["old"]), true).look(&synced, record(json!([]))).1,
             Some(Ending::Unrevoked)
         );
+    }
+
+    #[test]
+    fn a_status_is_no_success_after_an_undo_or_without_an_earlier_value() {
+        for (generations, expected) in [
+            (json!([{"number": 1}, {"number": 2}]), Ending::Finished),
+            (json!([{"number": 2}, {"number": 3, "restores": 1}]), Ending::Undone),
+            (json!([{"number": 1}]), Ending::Unknown),
+        ] {
+            let seen = Watcher::new(Request::Status, true)
+                .look(&object(true, "True"), companion("finished", generations));
+            assert_eq!(seen.1, Some(expected));
+        }
     }
 
     #[test]

@@ -6,7 +6,8 @@
 //! | any, while the target is not what was written or does not name its credentials | no |
 //! | named by an emergency, once the target has none that it names | at once |
 //! | of a kept generation, or was never delivered | with a proof for the current generation |
-//! | or may have been delivered, and the companion lacks its values | no, because its copies cannot be found |
+//! | of the oldest good generation, while no pod has tried the current one | no |
+//! | possibly delivered, while the companion lacks its values | no, because its copies cannot be found |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +65,7 @@ pub(super) struct Orders {
 /// Brings `record` up to date.
 pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
     record.generations.iter_mut().for_each(|generation| update_expiry(generation, facts.states));
-    (record.stuck, record.obstacle, record.holders) = Default::default();
+    (record.stuck, record.obstacle) = Default::default();
     if record.generations.is_empty() || !facts.is_delivered {
         record.stage = Stage::Delivering;
         record.obstacle = format!("Secret {} does not have the values of the last refresh", record.target);
@@ -77,7 +78,13 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
     let (unknown, unused): (Vec<_>, Vec<_>) = undecided.partition(|(_, state)| state.needs_values);
     let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept);
     let needs_proof = !record.is_verified() || has_kept || !unused.is_empty();
-    let is_proven = needs_proof && judge(record, facts);
+    let verdict = if needs_proof { judge(record, facts) } else { Verdict::Open };
+    let is_proven = verdict == Verdict::Proven;
+    let is_unheld = |number: u64| match verdict {
+        Verdict::Open => false,
+        Verdict::Untried { fallback } => number != fallback,
+        Verdict::Proven => true,
+    };
     let (verified, mut retire) = (record.verified, BTreeSet::new());
     let previous = record.generations.len() - 1;
     for generation in &mut record.generations[..previous] {
@@ -90,7 +97,9 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
         generation.fate = match generation.fate {
             Fate::Kept | Fate::Retiring if is_gone && !own.is_empty() => Fate::Revoked,
             Fate::Kept | Fate::Retiring if is_gone && generation.number < verified => Fate::Unused,
-            Fate::Kept if is_requested || is_proven => Fate::Retiring,
+            Fate::Kept if is_requested || is_proven || (is_unheld(generation.number) && !is_gone) => {
+                Fate::Retiring
+            }
             fate => fate,
         };
         if generation.fate == Fate::Retiring {
@@ -121,45 +130,65 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
     Orders { retire: retire.into_iter().map(Retirable).collect(), search: search && facts.report.is_ok() }
 }
 
-/// Notes what the search has found. Returns whether it proves that nobody holds an earlier value.
-fn judge(record: &mut Rotation, facts: &Facts<'_>) -> bool {
-    let has_failed = record.previous().iter().any(|it| it.failed && !it.fate.has_ended());
-    let Some(current) = record.generations.last_mut() else { return false };
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// Somebody may hold an earlier value, or want to undo the rotation.
+    Open,
+    /// Nobody holds one, but the current one may not work. The generation of this number stays for an undo.
+    Untried {
+        fallback: u64,
+    },
+    Proven,
+}
+
+/// Notes what the search has found.
+fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
+    let has_failed = record.previous().iter().any(|it| it.failed && record.verified <= it.number);
+    let fallback =
+        record.previous().iter().find(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number);
+    let Some(current) = record.generations.last_mut() else { return Verdict::Open };
     let report = match facts.report {
         Ok(report) => report,
         Err(why) => {
             (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, why.to_owned());
-            return false;
+            return Verdict::Open;
         }
     };
     if let Some(halt) = &report.halt {
         (record.halt, current.failed) = (halt.clone(), true);
     }
     record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
-    (record.obstacle, record.holders) = (report.obstacle.clone(), report.holders.clone());
+    record.obstacle.clone_from(&report.obstacle);
+    if let Some(holders) = &report.holders {
+        record.holders.clone_from(holders);
+    }
     let is_halted = !record.halt.is_empty();
     match &report.proof {
         // Somebody has stopped the failing workload, and may want to undo the rotation.
         Some(proof) if is_halted && !proof.is_in_use => {}
-        Some(proof) if has_failed && !proof.is_in_use => {
-            "an earlier value has failed, and no pod runs with this one yet".clone_into(&mut record.obstacle);
-            return false;
-        }
         Some(_) if facts.in_use.is_none() && !facts.states.is_empty() => {
             record.stuck = true;
             record.obstacle = format!("Secret {} does not name its credentials; refresh it", record.target);
-            return false;
+            return Verdict::Open;
+        }
+        Some(proof)
+            if let Some(fallback) = fallback
+                && (proof.is_untried || has_failed && !proof.is_in_use) =>
+        {
+            record.obstacle =
+                format!("no pod has worked with the new value yet, so generation {fallback} is kept");
+            return Verdict::Untried { fallback };
         }
         Some(_) => {
             (record.verified, current.failed) = (current.number, false);
             (record.halt, record.obstacle) = Default::default();
-            return true;
+            return Verdict::Proven;
         }
         None if is_halted && !report.is_clear => {}
-        None => return false,
+        None => return Verdict::Open,
     }
     (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, record.halt.clone());
-    false
+    Verdict::Open
 }
 
 fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded>) {

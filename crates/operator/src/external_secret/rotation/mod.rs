@@ -9,7 +9,6 @@ mod undo;
 mod visit;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials::{self, Credential, Credentials, Term};
@@ -32,15 +31,10 @@ use self::visit::{Report, Visitor};
 use super::controller::Controller;
 use super::provenance::{self, Provenance};
 use super::target;
-use crate::generator::Run;
+use crate::generator::{self, Run};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
-use crate::{expiry, generator};
-
-/// The first values of a younger Secret have replaced none, unless an earlier credential shows that, so nothing
-/// is restarted for them.
-const NEW: Duration = Duration::from_secs(10);
 
 /// The result of one step.
 #[derive(Default)]
@@ -141,7 +135,8 @@ fn recorded(state: &State) -> Recorded {
         is_doomed: state.deadline.is_some(),
         is_copy: state.is_copy,
         is_unconfirmed: state.is_traced && !state.confirmed && !state.is_copy && state.deadline.is_none(),
-        needs_values: state.is_traced && state.confirmed && !state.is_copy,
+        // The deletion of its ExternalSecret has ordered its revocation, and has taken the companion along.
+        needs_values: state.is_traced && state.confirmed && !state.is_copy && !state.deleting,
     }
 }
 
@@ -177,8 +172,6 @@ impl Case<'_> {
     async fn step(&self, mut companion: Companion, mut target: Option<Secret>) -> Result<Step, Failure> {
         let Self { controller, object, spec, .. } = *self;
         let before = companion.record.clone();
-        let created = target.as_ref().and_then(|it| it.metadata.creation_timestamp.as_ref());
-        let is_new = created.is_some_and(|at| expiry::span(at.0, controller.shared.clock.now()) < NEW);
         let own = controller.remember(object, |memory| memory.own.clone());
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| target::is_intact(object, spec, it, own.as_ref()));
@@ -208,11 +201,6 @@ impl Case<'_> {
             return self.end(credentials.unwrap_or_default()).await;
         }
         let record = &mut companion.record;
-        if let Some(first) = record.current().filter(|_| is_new && before.generations.is_empty())
-            && states.iter().all(|(name, state)| !state.needs_values || first.states.contains(name))
-        {
-            record.verified = first.number;
-        }
         (record.target, record.synced) = (object.target().name, object.status.synced.clone());
         let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
         let (waiting, report) = (waiting.unwrap_or_default(), self.report(record));
@@ -385,6 +373,7 @@ impl Case<'_> {
         let inquiry = Inquiry {
             secret: self.object.target(),
             since: current.delivered,
+            known: Vec::new(),
             rereads_files: rotation::rereads_files(&self.object.annotations),
             is_urgent: record
                 .previous()
@@ -420,7 +409,9 @@ impl Case<'_> {
             return;
         }
         let visitor = Visitor {
-            inspection: rotations.holders.inspect(subject.1.clone()),
+            inspection: rotations
+                .holders
+                .inspect(Inquiry { known: record.holders.clone(), ..subject.1.clone() }),
             clock: controller.shared.clock.clone(),
             searches: controller.searches.clone(),
             settling_time: rotations.settling_time,

@@ -26,6 +26,8 @@ pub(super) struct Unheld {
     at: Duration,
     /// Whether a pod runs with the current value.
     pub(super) is_in_use: bool,
+    /// Whether a workload will need it, and no pod has worked with it.
+    pub(super) is_untried: bool,
 }
 
 #[derive(Clone, Default, PartialEq)]
@@ -35,7 +37,8 @@ pub(super) struct Report {
     /// Whether the last search has found nobody.
     pub(super) is_clear: bool,
     pub(super) obstacle: String,
-    pub(super) holders: Vec<String>,
+    /// `None` until a search has named them or found nobody.
+    pub(super) holders: Option<Vec<String>>,
     /// Why a restart has failed.
     pub(super) halt: Option<String>,
     pub(super) proof: Option<Unheld>,
@@ -116,11 +119,16 @@ impl Visitor {
             let mut pause =
                 (end.saturating_sub(begun) / 10).clamp(PAUSE.0, PAUSE.1).max(end.saturating_sub(start));
             match sighting {
-                Sighting::Nobody { is_in_use } => {
+                Sighting::Nobody { .. } | Sighting::Untried => {
+                    let (is_in_use, is_untried) =
+                        (sighting == Sighting::Nobody { is_in_use: true }, sighting == Sighting::Untried);
                     let settled = clear_since.get_or_insert(end).saturating_add(self.settling_time);
-                    report.proof =
-                        (report.is_clear && settled <= start).then_some(Unheld { at: end, is_in_use });
-                    (report.is_clear, report.has_rolled, report.holders) = (true, true, Vec::new());
+                    report.proof = (report.is_clear && settled <= start).then_some(Unheld {
+                        at: end,
+                        is_in_use,
+                        is_untried,
+                    });
+                    (report.is_clear, report.has_rolled, report.holders) = (true, true, Some(Vec::new()));
                     "nobody holds an earlier value; a second search will confirm that"
                         .clone_into(&mut report.obstacle);
                     pause =
@@ -129,7 +137,8 @@ impl Visitor {
                 }
                 Sighting::Holders { obstacle, mut names } => {
                     names.truncate(MAX_HOLDERS);
-                    (clear_since, report.proof, report.is_clear, report.holders) = (None, None, false, names);
+                    (clear_since, report.proof, report.is_clear) = (None, None, false);
+                    report.holders = Some(names).filter(|names| !names.is_empty()).or(report.holders);
                     report.obstacle = shortened(hindrance.as_ref().unwrap_or(&obstacle));
                     publish(&report);
                     if report.halt.is_none() {

@@ -211,7 +211,7 @@ async fn after_a_halt_nothing_is_revoked_until_a_pod_works() {
     assert_eq!((site.live(), site.record().stuck), (vec![1, 2], true));
     site.outside().issues_bad_ones = false;
     site.rotate_and_pass(200).await;
-    assert_eq!(site.live(), [1, 2, 3]);
+    assert_eq!(site.live(), [1, 3]);
     site.deploy(1);
     site.pass(100).await;
     assert_eq!(site.state(), (3, vec![3], Stage::Finished));
@@ -388,4 +388,26 @@ async fn a_value_from_a_store_is_rolled_out_and_verified() {
     assert_eq!((record.stage, record.previous()[0].fate), (Stage::Finished, Fate::Unused));
     assert_eq!(site.outside().holder("old"), None);
     assert!(site.world.secret(COMPANION).unwrap().values().eq(["new"]));
+}
+
+#[tokio::test]
+async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone_or_restarted() {
+    for is_created_again in [false, true] {
+        let mut site = Site::running(rotated(leased("24h")), (60, 6000)).await;
+        site.pass(100).await;
+        site.world.api.delete_object(ES, "ns", NAME);
+        for _ in 0..3 {
+            site.pass(5).await;
+            site.world.api.collect_garbage();
+        }
+        site.start().await;
+        site.pass(300).await;
+        assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]));
+        match is_created_again {
+            true => site.world.api.put(ES, "ns", NAME, rotated(leased("24h"))),
+            false => site.outside().workloads.clear(),
+        }
+        site.pass(200).await;
+        assert_eq!(site.live(), Vec::from_iter(is_created_again.then_some(2)));
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Sighting};
 use coffer_providers::contract::{Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError};
+use coffer_runtime::api::ObjectKey;
 use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
 use http::Method;
@@ -261,7 +262,14 @@ impl Generator for Services {
     }
 }
 
+#[async_trait]
 impl Holders for Services {
+    async fn has_consumers(&self, _: &ObjectKey) -> bool {
+        self.call(SEARCH, |outside, _| outside.workloads.iter().any(|it| it.running.is_some()))
+            .await
+            .unwrap_or(true)
+    }
+
     fn inspect(&self, _: Inquiry) -> Box<dyn Inspection> {
         Box::new(self.clone())
     }

@@ -1,6 +1,6 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
-use coffer_model::annotations::credentials::Term;
+use coffer_model::annotations::credentials::{self, Term};
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, StateSpec, VERSION};
 use coffer_model::{Object, eso, hash};
@@ -19,7 +19,7 @@ pub(crate) const GENERATOR_STATES: Resource =
 pub(crate) const FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
 const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
 /// Holds a [`Note`].
-pub(crate) const NOTE: &str = "coffer.dev/credential";
+pub(crate) const NOTE: &str = credentials::NOTE;
 /// Present until the credential is known to have reached every destination.
 pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 /// Present if a store that no longer gets new values may still have the credential.
@@ -109,9 +109,7 @@ impl State {
             term,
             owner: owner.map(|owner| (owner.name.clone(), owner.uid.clone())),
             is_traced: note.as_ref().is_some_and(|note| note.traced),
-            is_copy: note
-                .as_ref()
-                .is_some_and(|note| !note.uid.is_empty() && Some(&note.uid) != metadata.uid.as_ref()),
+            is_copy: credentials::is_copy(metadata),
             left: has(LEFT),
             deleting: metadata.deletion_timestamp.is_some(),
             owner_key: object.label(OWNER_KEY_LABEL).to_owned(),

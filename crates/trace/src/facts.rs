@@ -86,6 +86,9 @@ pub struct Trace {
     /// Whether a pod template names it, and no pod runs or has succeeded since its last change.
     #[serde(skip)]
     pub is_untried: bool,
+    /// Whether such a pod uses a key that has changed.
+    #[serde(skip)]
+    pub is_in_use: bool,
     /// The kind of each item of `life.consumers`.
     #[serde(skip)]
     kinds: Vec<UseKind>,
@@ -106,8 +109,13 @@ impl Trace {
         let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
         let starts = starts::of(&facts.holders);
         let changed = timeline.as_ref().and_then(|it| it.last_change());
-        let has_tried =
-            |it: &Holder<'_>| !it.pod.finished || it.pod.succeeded && changed < Some(it.pod.created);
+        let has_tried = |it: &Holder<'_>| {
+            !(it.pod.finished || it.pod.terminating) || it.pod.succeeded && changed < Some(it.pod.created)
+        };
+        let rotated = Vec::from_iter(timeline.iter().flat_map(|it| it.proven_changes()).map(|(key, _)| key));
+        let takes_change =
+            |it: &Holder<'_>| rotated.is_empty() || it.consumer.keys.iter().any(|key| rotated.contains(&key));
+        let is_in_use = facts.holders.iter().any(|it| has_tried(it) && takes_change(it));
         let is_untried = facts.referrers.iter().any(|it| matches!(it.usage, Usage::PodTemplate(..)))
             && !facts.holders.iter().any(has_tried);
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
@@ -143,6 +151,7 @@ impl Trace {
         Self {
             kind: *kind,
             is_untried,
+            is_in_use,
             credential_expires: lifetimes
                 .and_then(|it| it.expires)
                 .map(crate::text::time)

@@ -8,6 +8,7 @@ use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
 use coffer_runtime::clock::SystemClock;
+use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::{Client, Error};
@@ -172,6 +173,13 @@ async fn copied_config_maps(client: &Client, copies: &[Vec<Followed>]) -> Vec<Su
         }
     }
     maps
+}
+
+/// Whether a pod that has not ended uses the Secret, which need not exist. A failed list counts as one.
+pub async fn has_users(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> bool {
+    let inventory = Inventory::read(client, clock, &key.namespace, &[kinds::PODS]).await;
+    inventory.failure(&kinds::PODS).is_some()
+        || inventory.users_of(InputKind::Secret, key).iter().any(|pod| !pod.finished)
 }
 
 /// Like [`report`] for Secrets and ConfigMaps. The reports on the Secrets come first.

@@ -13,6 +13,17 @@ use super::time;
 pub const PREFIX: &str = "coffer.dev/credentials-";
 /// The entry for all leases that were read from stores.
 pub const STORES: &str = "stores";
+/// The annotation of a GeneratorState that names its destination, and the state itself by its `uid`.
+pub const NOTE: &str = "coffer.dev/credential";
+
+/// Whether a GeneratorState was copied or restored. It then revokes nothing.
+pub fn is_copy(state: &ObjectMeta) -> bool {
+    let note: Option<Json> =
+        state.annotations.as_ref().and_then(|all| serde_json::from_str(all.get(NOTE)?).ok());
+    note.is_some_and(|note| {
+        note["uid"].as_str().is_some_and(|uid| !uid.is_empty() && Some(uid) != state.uid.as_deref())
+    })
+}
 
 /// The annotation with the record of the ExternalSecret `name`.
 pub fn annotation(name: &str) -> String {

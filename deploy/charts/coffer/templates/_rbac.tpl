@@ -148,6 +148,7 @@ subjects:
 {{- end }}
 {{- if $v.rotations.namespaces }}
 - {apiGroups: ["*"], resources: ["*"], verbs: [list]}
+- {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], verbs: [get]}
 {{- end }}
 {{- if or $v.restarts.enabled $v.rotations.namespaces }}
 {{ include "coffer.restartRules" $v.restarts }}

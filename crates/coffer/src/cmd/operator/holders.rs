@@ -10,8 +10,7 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::restart::{self, Action, Request};
 use coffer_trace::text::printable;
 use coffer_trace::{
-    Finding, Input, InputKind, Options, Part, Search, Severity, Trace, ValueSearch, Verdict, gather, target,
-    wait,
+    Finding, Input, InputKind, Options, Part, Severity, Trace, ValueSearch, Verdict, gather, target, wait,
 };
 use coffer_types::time::Clock;
 use kube::Client;
@@ -71,12 +70,7 @@ pub(crate) fn searching(mut options: Options, secret: &str, rereads_files: bool)
 #[async_trait]
 impl Holders for Tracer {
     async fn has_consumers(&self, secret: &ObjectKey) -> bool {
-        let (names, options) = (std::slice::from_ref(&secret.name), Options::new(self.clock.clone()));
-        let Ok(traces) = gather::report(&self.client, &secret.namespace, names, &options).await else {
-            return true;
-        };
-        let hides_pods = |it: &Search| it.resource == "pods" && it.is_incomplete();
-        traces.items.iter().any(|it| !it.starts.is_empty() || it.life.searched.iter().any(hides_pods))
+        gather::has_users(&self.client, secret, &*self.clock).await
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
@@ -118,6 +112,8 @@ impl Case {
             let inputs = Vec::from_iter(
                 target::parse(&[object.to_owned()]).into_iter().flatten().filter_map(|it| it.input()),
             );
+            (options.follow_copies, options.awaited) =
+                (true, inputs.iter().map(|it| it.name.clone()).collect());
             let obstacle = match gather::report_on(&self.client, namespace, &inputs, &options).await {
                 Ok(traces) => {
                     let mut findings = traces.items.iter().flat_map(|it| &it.life.findings);
@@ -143,7 +139,12 @@ impl Inspection for Case {
         let names = std::slice::from_ref(&self.name);
         let failed = |obstacle: String| Sighting::Holders { obstacle, names: Vec::new() };
         let found = match gather::report(&self.client, &self.request.namespace, names, &self.options).await {
-            Ok(traces) => traces.items.first().map_or_else(|| failed("no report".to_owned()), sighting),
+            Ok(traces) => {
+                // The trace judges the copies that it lists, and knows their acknowledgements.
+                let listed = Vec::from_iter(traces.items.iter().flat_map(|it| holders(it, |_| true)));
+                self.known.retain(|name| !listed.contains(name));
+                traces.items.first().map_or_else(|| failed("no report".to_owned()), sighting)
+            }
             Err(error) => failed(format!("the holders are unknown: {}", ApiError::from(error).message)),
         };
         let (obstacle, mut names) = match found {
@@ -190,7 +191,7 @@ fn sighting(trace: &Trace) -> Sighting {
         return if trace.is_untried {
             Sighting::Untried
         } else {
-            Sighting::Nobody { is_in_use: !trace.starts.is_empty() }
+            Sighting::Nobody { is_in_use: trace.is_in_use }
         };
     };
     let obstacle = match finding.fix.strip_prefix("--acknowledge ") {

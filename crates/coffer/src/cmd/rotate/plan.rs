@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::Object;
-use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::refresh::Record;
 use coffer_model::annotations::rotation::{self, Fate, RETIRE, Rotation, WHEN_UNUSED};
 use coffer_resolver::spec::CreationPolicy;
@@ -16,6 +16,8 @@ use crate::cli::Global;
 use crate::cmd::operator::holders;
 use crate::cmd::trace;
 use crate::exit::Failure;
+
+const AT_THE_SOURCE: &str = "rotate without --emergency, and revoke the old value at its source";
 
 /// The report of a dry run.
 #[derive(Default, Serialize)]
@@ -70,18 +72,31 @@ impl Plan {
         let mut revokes: BTreeSet<String> = live.flat_map(|it| it.states.clone()).collect();
         revokes.extend(credentials.states().map(str::to_owned));
         if emergency {
+            let states = subject.states().await?;
+            let is_revocable = |name: &String| {
+                states
+                    .iter()
+                    .any(|it| it.metadata.name.as_ref() == Some(name) && !credentials::is_copy(&it.metadata))
+            };
+            if credentials
+                .entries
+                .values()
+                .any(|it| it.lease.is_none() && !it.state.is_empty() && !is_revocable(&it.state))
+            {
+                let message = "the GeneratorState of the present credential is missing or was restored, so Coffer cannot revoke it";
+                return Err(Failure::problem(message).next(AT_THE_SOURCE));
+            }
             let is_own = |it: &Object| {
                 it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == object.uid)
             };
-            revokes
-                .extend(subject.states().await?.into_iter().filter(is_own).filter_map(|it| it.metadata.name));
+            revokes.extend(states.into_iter().filter(is_own).filter_map(|it| it.metadata.name));
         }
         if emergency && revokes.is_empty() {
             return Err(Failure::problem(format!(
                 "ExternalSecret {} has no credential that Coffer can revoke",
                 object.key
             ))
-            .next("rotate without --emergency, and revoke the old value at its source"));
+            .next(AT_THE_SOURCE));
         }
         Ok(Self {
             target: object.target().name,

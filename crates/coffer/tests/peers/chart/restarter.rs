@@ -45,6 +45,20 @@ fn the_restarter_is_off_by_default_and_has_only_the_permissions_of_its_values() 
 }
 
 #[test]
+fn only_rotations_let_the_operator_list_every_kind() {
+    let lists_all = |objects: &[Value]| {
+        let rules = items(&find(objects, "ClusterRole", "coffer-controller")["rules"]);
+        rules.iter().any(|rule| rule["resources"][0] == "*" && rule["verbs"] == serde_json::json!(["list"]))
+    };
+    assert!(!lists_all(&render("")));
+    let objects = render("--set=rotations.namespaces={shop,web},restarts.evict=true");
+    assert!(lists_all(&objects));
+    let flags = arguments(find(&objects, "Deployment", "coffer")).join(" ");
+    assert!(flags.contains("--rotation-namespaces=shop,web") && flags.contains("--restart-evict"), "{flags}");
+    assert!(!flags.contains("--enable-restarts") && !flags.contains("--rotation-settling-time"), "{flags}");
+}
+
+#[test]
 fn restart_flags_without_effect_or_with_a_bad_url_are_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, format!("ftp://127.0.0.1/{TOKEN}")).expect("written");

@@ -424,7 +424,9 @@ impl Command<'_> {
         let mut witnesses = BTreeMap::<_, Vec<_>>::new();
         for member in members.values().filter(|it| !self.excludes(&it.controller.object)) {
             let witness = Witness::new(member, &evidence.inventory.revisions);
-            for input in witness.inputs().into_iter().filter(|it| !self.repairs(evidence, member, it)) {
+            // A workload without pods cannot try the value again.
+            let is_retried = |it: &Input| 0 < member.controller.wanted && self.repairs(evidence, member, it);
+            for input in witness.inputs().into_iter().filter(|it| !is_retried(it)) {
                 witnesses.entry(input).or_default().push(witness);
             }
         }

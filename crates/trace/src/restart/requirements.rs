@@ -37,6 +37,13 @@ pub(super) async fn check<'a>(
     let (namespace, mut versions) = (member.controller.key().namespace, BTreeMap::new());
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
+            Ok(Some(found)) if member.stale.contains(&input) && has_cached_predecessor(&found, member) => {
+                let why = format!(
+                    "{input} is immutable and was created again, so a node gives new pods the earlier values while any \
+                     of its pods uses that name; give it a new name"
+                );
+                return Err((Hindrance::Blocked, why));
+            }
             Ok(Some(found)) => {
                 versions.insert(input.clone(), found.version().to_owned());
                 let absent =
@@ -54,6 +61,12 @@ pub(super) async fn check<'a>(
         }
     }
     Ok(Startable { controller: member.controller, versions })
+}
+
+/// A kubelet stops watching an immutable object. A restart would then seem to work, without having tried the value.
+fn has_cached_predecessor(object: &Secret, member: &Member<'_>) -> bool {
+    let created = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
+    object.immutable == Some(true) && member.live().any(|pod| Some(pod.created) < created)
 }
 
 /// An optional input has `None`, and has to be readable if it exists.

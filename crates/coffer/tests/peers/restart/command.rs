@@ -86,6 +86,8 @@ pub(super) fn a_rollout_past_its_progress_deadline_has_failed(ns: &Namespace<'_>
     ns.rotate(UNREADY);
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a restarted"]);
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a inProgress"]);
+    // A pod that is created late would be progress.
+    until("the new pod", || (ns.pods("a").len() == 2).then_some(()));
     ns.patch("deployments/a", &json!({"spec": {"progressDeadlineSeconds": 5}}));
     // The Deployment controller does not always report it.
     until("the deadline", || {
@@ -474,4 +476,27 @@ pub(super) fn a_workload_with_downtime_does_not_try_a_value_first(ns: &Namespace
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
     assert_eq!(ns.turns(start), ["b", "a", "c"]);
+}
+
+pub(super) fn a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_command(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({}));
+    ns.rotate(BAD);
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a failed", "Deployment/b blocked"]);
+    ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
+    until("the end of its pods", || ns.pods("a").is_empty().then_some(()));
+    assert!(ns.actions("secret/db", 1).contains(&"Deployment/b blocked".to_owned()));
+    assert_eq!(ns.restarted(), ["a"]);
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    ns.wait_for(&["b"], NEW);
+}
+
+pub(super) fn an_immutable_secret_that_was_created_again_restarts_nothing(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    ns.patch("secrets/db", &json!({"immutable": true}));
+    super::namespace::next_second();
+    ns.delete("secrets/db");
+    ns.add("secrets/db", json!({"immutable": true, "stringData": {"a": NEW}}));
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked"]);
+    assert!(ns.restarted().is_empty());
 }

@@ -32,6 +32,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("in-place", command::a_container_that_restarts_and_fails_on_the_value_stops_the_rollout),
     ("chronic", command::a_pod_that_was_crashing_before_stops_nothing_but_is_no_success),
     ("unseen", automatic::a_secret_that_is_created_again_while_no_operator_runs_resumes_the_change),
+    ("parked", command::a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_command),
+    ("immutable", command::an_immutable_secret_that_was_created_again_restarts_nothing),
     ("removed", command::removing_a_key_repairs_the_restart_that_it_broke),
     ("added", automatic::a_key_that_is_added_and_removed_restarts_only_its_holder),
     ("returned", automatic::a_value_that_returns_with_a_new_secret_restarts_only_the_failed_workload),

@@ -1,5 +1,7 @@
 //! The credentials inside a longer text, such as a URL, a connection string or a configuration file. Pure.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
@@ -9,6 +11,8 @@ use crate::holders::table::names_inner_credential;
 /// The logins and the assignments that are taken from one text.
 const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
+/// The words that precede a password in `.netrc` and `redis.conf`.
+const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
 const QUOTES: [u8; 2] = *b"\"'";
 /// How a shell's single quotes are interrupted for a single quote.
 pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
@@ -18,7 +22,51 @@ pub(super) fn within(text: &[u8]) -> Vec<(String, SecretBytes)> {
     let starts = [0].into_iter().chain(memmem::find_iter(text, b"://").map(|at| at + 3));
     let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (String::new(), it));
     let assignments = memchr::memchr2_iter(b'=', b':', text).filter_map(|at| assignment(text, at));
-    logins.take(MAX_EACH).chain(assignments.take(MAX_EACH)).collect()
+    let assignments = Vec::from_iter(assignments.take(MAX_EACH));
+    let registries = assignments.iter().filter(|(name, _)| name == "auth");
+    let registries =
+        Vec::from_iter(registries.filter_map(|(_, it)| Some(("registry".to_owned(), basic_password(it)?))));
+    let elements = memchr::memchr_iter(b'>', text).filter_map(|at| element(text, at)).take(MAX_EACH);
+    let directives = DIRECTIVES.into_iter().flat_map(|name| {
+        memmem::find_iter(text, name)
+            .filter_map(move |at| Some((name.to_owned(), directive(text, at, name)?)))
+    });
+    logins
+        .take(MAX_EACH)
+        .chain(assignments)
+        .chain(registries)
+        .chain(elements)
+        .chain(directives.take(MAX_EACH))
+        .collect()
+}
+
+/// The password of `USER:PASSWORD` in base64.
+fn basic_password(encoded: &SecretBytes) -> Option<SecretBytes> {
+    let login = SecretBytes::new(STANDARD.decode(encoded).ok()?);
+    Some(login.expose()[memchr::memchr(b':', login.expose())? + 1..].to_vec().into())
+}
+
+/// The text of the XML element whose start tag ends at `at`.
+fn element(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
+    let before = &text[at.saturating_sub(MAX_NAME_BYTES)..at];
+    let name = str::from_utf8(&before[memchr::memrchr(b'<', before)? + 1..]).ok();
+    let name = name.filter(|name| !name.contains(['/', ' ']) && names_inner_credential(name))?;
+    let value = until(&text[at + 1..], b"<").trim_ascii();
+    (!value.is_empty() && !is_indirect(value)).then(|| (name.to_owned(), value.to_vec().into()))
+}
+
+/// The word after the directive `name` at `at`.
+fn directive(text: &[u8], at: usize, name: &str) -> Option<SecretBytes> {
+    let rest = text[at + name.len()..]
+        .strip_prefix(b" ")
+        .filter(|_| text[..at].last().is_none_or(u8::is_ascii_whitespace))?;
+    let value = in_quotes(rest).unwrap_or_else(|| until(rest, b" \r\n"));
+    (!matches!(value, [] | [b'=' | b':', ..]) && !is_indirect(value)).then(|| value.to_vec().into())
+}
+
+/// Whether it is the place of a credential, or a template for it.
+fn is_indirect(value: &[u8]) -> bool {
+    matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..])
 }
 
 fn until<'a>(text: &'a [u8], ends: &[u8]) -> &'a [u8] {
@@ -50,8 +98,7 @@ fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
             until(rest, &Vec::from_iter(QUOTES.into_iter().filter(is_open).chain(*b";& \n")))
         }
     };
-    // The place of a credential, or a template for it.
-    let is_indirect = matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..]);
+    let is_indirect = is_indirect(value);
     let value = match rest {
         [b'"', ..] => unescaped(value),
         _ => in_single_quotes(rest).unwrap_or_else(|| value.to_vec().into()),
@@ -98,7 +145,18 @@ mod tests {
             ("password='open", "'open"),
             ("[default]\naws_secret_access_key = one\n", "one"),
             ("db:\n  host: h\n  password: one # comment\n  apiKey: 'two'", "one two"),
-            (r#"{"auths":{"r":{"username":"u","password":"o\"ne","auth":"dTpvbmU="}}}"#, "o\"ne dTpvbmU="),
+            (
+                r#"{"auths":{"r":{"username":"u","password":"o\"ne","auth":"dTpvbmU="}}}"#,
+                "o\"ne dTpvbmU= one",
+            ),
+            (
+                r#"{"private_key":"BEGIN\nEND","private_key_id":"7","universe_domain":"a.example"}"#,
+                "BEGIN\nEND",
+            ),
+            ("<server><id>a</id><password>one</password><password>${PW}</password></server>", "one"),
+            ("machine h password one login u", "one"),
+            ("port 6379\nrequirepass \"o ne\"\nmasterauth two\nsave 1", "o ne two"),
+            ("password = one\ncredentials: two", "one two"),
             ("topologyKey: zone\nkey: name\nsecretName: db\ntoken: /run/token\npassword: ${DB}", ""),
             (r#"{"password": "${DB}", "token": "/run/token"}"#, ""),
             ("=:", ""),

@@ -84,7 +84,11 @@ fn in_release(
                 && metadata["name"] == key.name
                 && filled(&metadata["namespace"]).unwrap_or(&location.namespace) == key.namespace
         })?;
-    compare(copy, "this Helm revision", &manifest, secret)
+    let mut copy = compare(copy, "this Helm revision", &manifest, secret)?;
+    if copy.verdict == Verdict::Stale && release.info["status"] == "deployed" {
+        copy.message += ", which the next upgrade can bring back; change the release's values";
+    }
+    Some(copy)
 }
 
 /// Helm stores JSON, normally gzipped, in a second layer of base64.

@@ -126,7 +126,12 @@ impl Needle {
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
         let parts =
             forms.iter().flat_map(Self::parts).flat_map(|(_, part)| [part.decoded(), Some(part)]).flatten();
-        Ok((parts.chain(text.last_field()).chain(forms.iter().cloned()).collect(), lines))
+        // Whoever gives a file has no use for a guess that its password is too plain to search for.
+        let plain = forms.iter().flat_map(|form| credentials::within(form.0.expose()));
+        let plain = plain
+            .filter(|(_, it)| Self::distinctive(it).is_none())
+            .filter_map(|(_, it)| Self::new(it.expose()).ok());
+        Ok((parts.chain(plain).chain(text.last_field()).chain(forms.iter().cloned()).collect(), lines))
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -514,6 +519,13 @@ mod tests {
             for file in [quoted, &script] {
                 assert!(forms(file.as_bytes()).unwrap().contains(&value("it's a secret")), "{file}");
             }
+        }
+    }
+
+    #[test]
+    fn a_plain_password_inside_a_given_value_is_searched_for() {
+        for file in ["postgres://app:kqzvmwhtrbxa@db/x", r#"{"user":"app","password":"kqzvmwhtrbxa"}"#] {
+            assert!(forms(file.as_bytes()).unwrap().contains(&value("kqzvmwhtrbxa")), "{file}");
         }
     }
 

@@ -258,8 +258,11 @@ pub(crate) fn names_credential(key: &str) -> bool {
 /// Like [`names_credential`] for a field of a file, where most keys are no credentials.
 pub(crate) fn names_inner_credential(name: &str) -> bool {
     match words::split(name).as_slice() {
-        [.., kind, last] if last == "key" => ["api", "access", "secret", "account"].contains(&kind.as_str()),
+        [.., kind, last] if last == "key" => {
+            ["api", "access", "secret", "account", "private"].contains(&kind.as_str())
+        }
         [last] if last == "key" || last == "auth" => last == "auth",
+        [.., last] if last == "credentials" => true,
         _ => names_credential(name),
     }
 }

@@ -57,16 +57,20 @@ fn element(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
 
 /// The word after the directive `name` at `at`.
 fn directive(text: &[u8], at: usize, name: &str) -> Option<SecretBytes> {
-    let rest = text[at + name.len()..]
-        .strip_prefix(b" ")
-        .filter(|_| text[..at].last().is_none_or(u8::is_ascii_whitespace))?;
-    let value = in_quotes(rest).unwrap_or_else(|| until(rest, b" \r\n"));
+    let after = &text[at + name.len()..];
+    let rest = Some(without_blanks(after))
+        .filter(|rest| rest.len() < after.len() && text[..at].last().is_none_or(u8::is_ascii_whitespace))?;
+    let value = in_quotes(rest).unwrap_or_else(|| until(rest, b" \t\r\n"));
     (!matches!(value, [] | [b'=' | b':', ..]) && !is_indirect(value)).then(|| value.to_vec().into())
 }
 
 /// Whether it is the place of a credential, or a template for it.
 fn is_indirect(value: &[u8]) -> bool {
     matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..])
+}
+
+fn without_blanks(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| b" \t".contains(byte)).count()..]
 }
 
 fn until<'a>(text: &'a [u8], ends: &[u8]) -> &'a [u8] {
@@ -87,7 +91,7 @@ fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     let name = name.strip_suffix(b"\"").unwrap_or(name);
     let name = name.rsplit(|byte| !(byte.is_ascii_alphanumeric() || b"_.-".contains(byte))).next()?;
     let name = str::from_utf8(name).ok().filter(|name| names_inner_credential(name))?.to_owned();
-    let rest = &rest[rest.iter().take_while(|byte| b" \t".contains(byte)).count()..];
+    let rest = Some(without_blanks(rest)).filter(|rest| !is_indirect(rest))?;
     let value = match in_quotes(rest) {
         Some(quoted) => quoted,
         None if text[at] == b':' => until(rest, b" \n"),
@@ -142,6 +146,8 @@ mod tests {
             ("Password='a; b';Server=h", "a; b"),
             ("DSN=\"host=h password=one\"", "one"),
             ("password=it's", "it's"),
+            ("machine h password\tone\tlogin u", "one"),
+            ("requirepass  one", "one"),
             ("password='open", "'open"),
             ("[default]\naws_secret_access_key = one\n", "one"),
             ("db:\n  host: h\n  password: one # comment\n  apiKey: 'two'", "one two"),

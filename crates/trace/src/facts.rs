@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
 use serde::Serialize;
 
@@ -83,10 +84,10 @@ pub struct Trace {
     pub credential_expires: String,
     /// The latest rotation of each ExternalSecret that has a companion.
     pub rotations: Vec<Rotation>,
-    /// Whether a pod template names it, and no pod runs or has succeeded since its last change.
+    /// Whether it is not in use, and the pod template of a workload without a working pod names it.
     #[serde(skip)]
     pub is_untried: bool,
-    /// Whether such a pod uses a key that has changed.
+    /// Whether a pod that uses a changed key has succeeded since the change, or runs and is no Job's.
     #[serde(skip)]
     pub is_in_use: bool,
     /// The kind of each item of `life.consumers`.
@@ -110,14 +111,24 @@ impl Trace {
         let starts = starts::of(&facts.holders);
         let changed = timeline.as_ref().and_then(|it| it.last_change());
         let has_tried = |it: &Holder<'_>| {
-            !(it.pod.finished || it.pod.terminating) || it.pod.succeeded && changed < Some(it.pod.created)
+            // A Job that runs may be retrying its login, or may not have come to it.
+            let is_batch = ["Job", "CronJob"].contains(&it.pod.workload.kind.as_str());
+            let serves = !(it.pod.finished || it.pod.terminating || is_batch);
+            serves || it.pod.succeeded && changed < Some(it.pod.created)
         };
         let rotated = Vec::from_iter(timeline.iter().flat_map(|it| it.proven_changes()).map(|(key, _)| key));
         let takes_change =
             |it: &Holder<'_>| rotated.is_empty() || it.consumer.keys.iter().any(|key| rotated.contains(&key));
         let is_in_use = facts.holders.iter().any(|it| has_tried(it) && takes_change(it));
-        let is_untried = facts.referrers.iter().any(|it| matches!(it.usage, Usage::PodTemplate(..)))
-            && !facts.holders.iter().any(has_tried);
+        let is_idle = |workload: &ObjectRef| {
+            let mut pods = facts.holders.iter().filter(|it| has_tried(it)).map(|it| it.pod);
+            !pods.any(|pod| pod.workload == *workload || pod.deployment.as_ref() == Some(workload))
+        };
+        let is_untried = !is_in_use
+            && facts
+                .referrers
+                .iter()
+                .any(|it| matches!(it.usage, Usage::PodTemplate(..)) && is_idle(it.object));
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {

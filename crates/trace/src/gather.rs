@@ -383,7 +383,9 @@ impl Tracer<'_> {
             };
             let found = containers::search(client, options, &scan.drift, &scope, needles).boxed().await;
             in_containers = found.stale;
-            holders.extend(found.unverified);
+            holders.extend(
+                found.unverified.into_iter().chain(secret.into_iter().flat_map(unchecked::weak_keys)),
+            );
             facts.not_checked.push("copies in other built-in kinds".to_owned());
             facts.not_checked.extend(found.gaps.into_iter().map(str::to_owned));
         }

@@ -271,6 +271,11 @@ impl fmt::Debug for Needle {
     }
 }
 
+/// Whether the copies of `value` are searched for.
+pub(crate) fn is_searchable(value: &SecretBytes) -> bool {
+    Needle::distinctive(value).is_some()
+}
+
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
 pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     match Needle::new(value.expose()) {

@@ -101,6 +101,14 @@ fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres) {
     ns.cluster.send(Method::POST, EXTERNAL_SECRET, &object);
 }
 
+/// Its log continues that of the earlier ones.
+fn operator_of(ns: &Namespace<'_>, home: &TempDir) -> Process {
+    let mut command = crate::quiet();
+    command.args(["operator", "-vv", "--live-addr=0", "--metrics-addr=0", "--restart-probation=0s"]);
+    command.args(["--rotation-namespaces=shop", "--rotation-settling-time=1s"]);
+    Process::start("operator", command.env("KUBECONFIG", &ns.kubeconfig), home.path())
+}
+
 struct Shop<'a> {
     ns: Namespace<'a>,
     postgres: &'a Postgres,
@@ -108,14 +116,6 @@ struct Shop<'a> {
 }
 
 impl Shop<'_> {
-    /// Its log continues that of the earlier ones.
-    fn operator(&self) -> Process {
-        let mut command = crate::quiet();
-        command.args(["operator", "-vv", "--live-addr=0", "--metrics-addr=0", "--restart-probation=0s"]);
-        command.args(["--rotation-namespaces=shop", "--rotation-settling-time=1s"]);
-        Process::start("operator", command.env("KUBECONFIG", &self.ns.kubeconfig), self.home.path())
-    }
-
     /// The password and the user of each pod that has started and still exists, by UID.
     fn credentials(&self) -> Vec<(String, Vec<String>)> {
         let (pods, given) = (self.ns.get("pods"), self.ns.cluster.kubelet.given.lock());
@@ -175,7 +175,7 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
     let home = tempfile::tempdir().expect("a directory");
     let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
-    let (ns, mut operator) = (&shop.ns, shop.operator());
+    let (ns, mut operator) = (&shop.ns, operator_of(&shop.ns, &shop.home));
     configure(ns, &bao, &postgres);
     until("the Secret", || {
         items(&ns.get("secrets")["items"]).any(|it| it["metadata"]["name"] == "db").then_some(())
@@ -192,7 +192,7 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     // Nothing restarts the bare pod, so both leases and their logins have to be renewed, by two operators.
     shop.rotate(&[], 0);
     operator.kill();
-    operator = shop.operator();
+    operator = operator_of(&shop.ns, &shop.home);
     shop.logging_in(|| std::thread::sleep(LIFETIME + Duration::from_secs(1)));
     until("the restarts", || (shop.rotate(&["--status"], 1)["holders"] == json!(["Pod/bare"])).then_some(()));
     assert_eq!((postgres.users().len(), shop.log_in().len()), (2, 2));
@@ -207,4 +207,53 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
         shop.assert_no_password(path, &cluster.send(Method::GET, path, &Value::Null).to_string());
     }
     shop.assert_no_password("the operator's log", &operator.log());
+}
+
+#[test]
+fn neither_a_plain_password_nor_a_running_job_is_taken_for_proof() {
+    let (cluster, home) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
+    let ns = Namespace::create(&cluster, "shop");
+    let _operator = operator_of(&ns, &home);
+    let stores = "/apis/external-secrets.io/v1/namespaces/shop/secretstores";
+    for (name, value) in [("old", "supersecret"), ("new", "Longer-and-0dder")] {
+        let store = json!({"apiVersion": "external-secrets.io/v1", "kind": "SecretStore", "metadata": {"name": name},
+            "spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
+        cluster.send(Method::POST, stores, &store);
+    }
+    let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
+        "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "when-unused"}},
+        "spec": {"secretStoreRef": {"name": "old"}, "data": [{"secretKey": "password", "remoteRef": {"key": "db"}}]}});
+    cluster.send(Method::POST, EXTERNAL_SECRET, &object);
+    let status = |what: &str, field: &str| {
+        until(what, || {
+            let mut command = crate::quiet();
+            command.args(["rotate", "es/db", "-n", "shop", "-o", "json", "--status"]);
+            let report: Value =
+                serde_json::from_str(&run(command.env("KUBECONFIG", &ns.kubeconfig)).stdout).ok()?;
+            report[field].as_str()?.contains(what).then_some(())
+        });
+    };
+    status("finished", "stage");
+
+    let change = json!({"spec": {"secretStoreRef": {"name": "new"}}});
+    cluster.send(Method::PATCH, &format!("{EXTERNAL_SECRET}/db"), &change);
+    status("add Key/password to the annotation", "obstacle");
+
+    next_second();
+    let variable =
+        json!({"name": "PASSWORD", "valueFrom": {"secretKeyRef": {"name": "db", "key": "password"}}});
+    let spec =
+        json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "app", "env": [variable]}]});
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "report"},
+        "spec": {"template": {"spec": spec}}});
+    cluster.send(Method::POST, "/apis/batch/v1/namespaces/shop/jobs", &job);
+    until("the Job's pod", || (cluster.kubelet.given.lock().len() == 1).then_some(()));
+    ns.patch(
+        "secrets/db",
+        &json!({"metadata": {"annotations": {"coffer.dev/acknowledged-holders": "Key/password"}}}),
+    );
+    status("no pod has worked with the new value yet", "obstacle");
+
+    ns.workload("deployments/web", &["secrets/db/password"], json!({}));
+    status("finished", "stage");
 }

@@ -43,10 +43,7 @@ impl Gauges {
     pub(crate) fn set(&self, key: &ObjectKey, expires: Option<Timestamp>, record: Option<&Rotation>) {
         let labels = [key.name.as_str(), &key.namespace];
         let open = record.filter(|it| it.stage != Stage::Finished);
-        let held = open
-            .filter(|it| !it.is_verified() && (it.stage != Stage::Verifying || !it.holders.is_empty()))
-            .into_iter()
-            .flat_map(Rotation::previous);
+        let held = open.filter(|it| !it.is_verified() && !it.clear).into_iter().flat_map(Rotation::previous);
         let deadline = held.filter(|it| it.fate == Fate::Kept).filter_map(|it| it.limit.or(it.expires)).min();
         let seconds = |time: Timestamp| time.as_duration().as_secs_f64();
         for (family, value) in [

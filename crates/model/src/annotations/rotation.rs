@@ -148,6 +148,9 @@ pub struct Generation {
     /// Whether a workload has failed with it, or it was undone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failed: bool,
+    /// Whether it was replaced while workloads still ran with an earlier one, so that it may never have worked.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
@@ -209,6 +212,9 @@ pub struct Rotation {
     /// The objects that may hold an earlier value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<String>,
+    /// Whether the last search has found no holder. A search that has failed names none either.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub clear: bool,
     /// The last generation that was proven to be the only one in use, or 0.
     pub verified: u64,
     /// The oldest comes first, and the current one last.
@@ -251,6 +257,9 @@ impl Rotation {
 
     /// The generation that an undo restores.
     pub fn undoable(&self, now: Timestamp) -> Option<&Generation> {
-        self.previous().iter().rfind(|it| it.is_restorable(now))
+        self.previous()
+            .iter()
+            .filter(|it| it.is_restorable(now))
+            .max_by_key(|it| (!it.interrupted, it.number))
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation};
+use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget;
 use coffer_resolver::spec::ExternalSecret;
@@ -65,7 +65,10 @@ impl Companion {
         let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
         new.restores =
             record.generations.iter().rfind(|it| it.fate == Fate::Kept && is_same(it)).map(|it| it.number);
+        let was_rolling =
+            record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
         if let Some(replaced) = record.generations.last_mut() {
+            replaced.interrupted = was_rolling;
             replaced.fate = Fate::Kept;
             replaced.failed |= new.restores.is_some();
         }

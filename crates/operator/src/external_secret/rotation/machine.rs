@@ -65,7 +65,7 @@ pub(super) struct Orders {
 /// Brings `record` up to date.
 pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
     record.generations.iter_mut().for_each(|generation| update_expiry(generation, facts.states));
-    (record.stuck, record.obstacle) = Default::default();
+    (record.stuck, record.clear, record.obstacle) = Default::default();
     if record.generations.is_empty() || !facts.is_delivered {
         record.stage = Stage::Delivering;
         record.obstacle = format!("Secret {} does not have the values of the last refresh", record.target);
@@ -115,7 +115,8 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
         _ if search => {}
         (Some(name), _) => {
             record.stage = Stage::Retiring;
-            record.obstacle = format!("GeneratorState {name} is not revoked yet; its condition says why");
+            record.obstacle =
+                format!("GeneratorState {name} is being revoked; if that fails, its condition says why");
         }
         (None, Some((name, _))) => {
             (record.stage, record.stuck) = (Stage::Verifying, true);
@@ -159,6 +160,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
     }
     record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
     record.obstacle.clone_from(&report.obstacle);
+    record.clear = report.is_clear;
     if let Some(holders) = &report.holders {
         record.holders.clone_from(holders);
     }
@@ -181,7 +183,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
         }
         Some(_) => {
             (record.verified, current.failed) = (current.number, false);
-            (record.halt, record.obstacle) = Default::default();
+            (record.halt, record.clear, record.obstacle) = Default::default();
             return Verdict::Proven;
         }
         None if is_halted && !report.is_clear => {}

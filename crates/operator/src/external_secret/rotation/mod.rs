@@ -135,8 +135,7 @@ fn recorded(state: &State) -> Recorded {
         is_doomed: state.deadline.is_some(),
         is_copy: state.is_copy,
         is_unconfirmed: state.is_traced && !state.confirmed && !state.is_copy && state.deadline.is_none(),
-        // The deletion of its ExternalSecret has ordered its revocation, and has taken the companion along.
-        needs_values: state.is_traced && state.confirmed && !state.is_copy && !state.deleting,
+        needs_values: state.is_traced && state.confirmed && !state.is_copy,
     }
 }
 

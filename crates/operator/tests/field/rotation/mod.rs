@@ -160,6 +160,17 @@ async fn an_undo_restores_a_kept_generation_and_revokes_the_bad_one() {
 }
 
 #[tokio::test]
+async fn an_undo_passes_over_a_generation_whose_rollout_was_interrupted() {
+    for (is_pinned, expected) in [(true, 1), (false, 2)] {
+        let mut site = Site::running(rotated(leased("24h")), LONG).await;
+        site.pin(is_pinned);
+        site.rotate_and_pass(25).await;
+        site.rotate_and_pass(1).await;
+        assert_eq!(site.record().undoable(site.world.clock.now()).map(|it| it.number), Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn an_undo_finishes_after_the_clock_went_back() {
     let mut site =
         Site::running(with(rotated(leased("24h")), "refreshPolicy", json!("OnChange")), LONG).await;
@@ -391,7 +402,7 @@ async fn a_value_from_a_store_is_rolled_out_and_verified() {
 }
 
 #[tokio::test]
-async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone_or_restarted() {
+async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone() {
     for is_created_again in [false, true] {
         let mut site = Site::running(rotated(leased("24h")), (60, 6000)).await;
         site.pass(100).await;
@@ -408,6 +419,18 @@ async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone_or_restar
             false => site.outside().workloads.clear(),
         }
         site.pass(200).await;
+        if is_created_again {
+            // The companion has gone, so the copies of the first value cannot be found.
+            assert_eq!((site.live(), site.record().stuck), (vec![1, 2], true));
+            assert_eq!(site.outside().holder(&value(1)), None);
+            let obstacle = site.record().obstacle;
+            let name = obstacle.split([' ', ',']).find(|word| word.starts_with("gen-")).unwrap();
+            site.world.api.edit(STATES, "ns", name, |state| {
+                state["spec"]["garbageCollectionDeadline"] = "2000-01-01T00:00:00Z".into();
+            });
+            site.pass(100).await;
+            assert_eq!(site.record().stage, Stage::Finished);
+        }
         assert_eq!(site.live(), Vec::from_iter(is_created_again.then_some(2)));
     }
 }

@@ -653,7 +653,7 @@ mod tests {
             "Bearer s3cret-001",
             "h:5432:db:app:s3cret-001",
             "id,key\nA1,s3cret-001",
-            "Key  Needle\npassword  s3cret-001\n",
+            "Key  Needle\nsecret_id  s3cret-001\n",
         ] {
             let found = forms(file.as_bytes()).unwrap();
             assert!(

@@ -219,7 +219,7 @@ def orphaned(case: Case) -> None:
 
 
 def recreated(case: Case) -> None:
-    """The pods of a deleted ExternalSecret keep their user, until its successor has restarted them."""
+    """The pods of a deleted ExternalSecret keep their user. Its successor restarts them, and revokes nothing."""
     case.begin(RETIRE)
     case.deploy("variable")
     old, spec = case.current(), case.get("externalsecrets/db", "apis/external-secrets.io/v1")["spec"]
@@ -228,6 +228,11 @@ def recreated(case: Case) -> None:
     time.sleep(LIFETIME + 5)
     case.check("users after the deletion", case.users(), [old])
     case.create("external-secrets.io/v1", "ExternalSecret", "db", RETIRE, spec=spec)
+    case.reach("verifying", "lacks the values")
+    case.check("users without a search for copies", case.users(), [old, case.current()])
+    state = next(it["metadata"]["name"] for it in case.states() if "deletionTimestamp" in it["metadata"])
+    deadline = '{"spec": {"garbageCollectionDeadline": "2000-01-01T00:00:00Z"}}'
+    case.kubectl("patch", f"generatorstate/{state}", "--type=merge", "-p", deadline)
     until("the revocation", lambda: old not in case.users())
     case.check_logins()
     case.check_one_user()

@@ -30,6 +30,8 @@ pub const COMPANION_TYPE: &str = "coffer.dev/previous-values";
 
 const SUFFIX: &str = ".previous";
 const MAX_NAME: usize = 253;
+/// The lifetime that a credential needs for an undo to prefer it to a later one.
+const UNDO_MARGIN_SECONDS: i64 = 600;
 
 /// The name of the companion of the ExternalSecret `name`.
 pub fn companion(name: &str) -> String {
@@ -257,9 +259,14 @@ impl Rotation {
 
     /// The generation that an undo restores.
     pub fn undoable(&self, now: Timestamp) -> Option<&Generation> {
-        self.previous()
-            .iter()
-            .filter(|it| it.is_restorable(now))
-            .max_by_key(|it| (!it.interrupted, it.number))
+        let restorable = || self.previous().iter().rev().filter(|it| it.is_restorable(now));
+        // A person may have disabled an older value of a store, but the operator keeps its own credentials valid.
+        let lasts = |it: &Generation| {
+            let end = it.limit.or(it.expires);
+            !it.states.is_empty()
+                && end.is_none_or(|end| UNDO_MARGIN_SECONDS < end.as_second() - now.as_second())
+        };
+        let latest = restorable().next()?;
+        restorable().find(|it| latest.interrupted && !it.interrupted && lasts(it)).or(Some(latest))
     }
 }

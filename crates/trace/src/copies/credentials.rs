@@ -13,6 +13,8 @@ const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
 /// The words that precede a password in `.netrc` and `redis.conf`.
 const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
+/// Starts the name of what follows a directive. The text may as well be a table with other credentials.
+pub(super) const GUESS: char = '?';
 const QUOTES: [u8; 2] = *b"\"'";
 /// How a shell's single quotes are interrupted for a single quote.
 pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
@@ -29,7 +31,7 @@ pub(super) fn within(text: &[u8]) -> Vec<(String, SecretBytes)> {
     let elements = memchr::memchr_iter(b'>', text).filter_map(|at| element(text, at)).take(MAX_EACH);
     let directives = DIRECTIVES.into_iter().flat_map(|name| {
         memmem::find_iter(text, name)
-            .filter_map(move |at| Some((name.to_owned(), directive(text, at, name)?)))
+            .filter_map(move |at| Some((format!("{GUESS}{name}"), directive(text, at, name)?)))
     });
     logins
         .take(MAX_EACH)

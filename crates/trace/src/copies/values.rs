@@ -170,7 +170,7 @@ impl Needle {
         let text = self.0.expose();
         text.iter().any(|byte| FIELD_SEPARATORS.contains(byte))
             && !text.ends_with(b"-----")
-            && self.parts().is_empty()
+            && self.parts().iter().all(|(name, _)| name.starts_with(credentials::GUESS))
     }
 
     /// Its lines, if it is only a list of values.
@@ -271,9 +271,14 @@ impl fmt::Debug for Needle {
     }
 }
 
-/// Whether the copies of `value` are searched for.
-pub(crate) fn is_searchable(value: &SecretBytes) -> bool {
-    Needle::distinctive(value).is_some()
+/// Whether `new` has replaced a credential of `old`, the value of `key`, whose copies are not searched for.
+pub(crate) fn replaces_weak(key: &str, old: &SecretBytes, new: Option<&SecretBytes>) -> bool {
+    let all = |value: &SecretBytes| {
+        let inner = credentials::within(value.expose()).into_iter().map(|(_, it)| it);
+        Vec::from_iter(inner.chain(names_credential(key).then(|| value.clone())))
+    };
+    let kept = new.map(all).unwrap_or_default();
+    all(old).iter().any(|it| !it.is_empty() && !kept.contains(it) && Needle::distinctive(it).is_none())
 }
 
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
@@ -653,13 +658,28 @@ mod tests {
             "Bearer s3cret-001",
             "h:5432:db:app:s3cret-001",
             "id,key\nA1,s3cret-001",
-            "Key  Needle\nsecret_id  s3cret-001\n",
+            "Key  Needle\npassword  s3cret-001\n",
+            "password  Other-002\nsecret_id  s3cret-001\n",
         ] {
             let found = forms(file.as_bytes()).unwrap();
             assert!(
                 found.contains(&value("s3cret-001")) && found.iter().any(Needle::has_unnamed_fields),
                 "{file}"
             );
+        }
+    }
+
+    #[test]
+    fn a_weak_credential_counts_only_if_it_was_replaced() {
+        for (key, old, new, expected) in [
+            ("password", "supersecret", "s3cret-002", true),
+            ("url", "pg://app:supersecret@h", "pg://app:s3cret-002@h", true),
+            ("url", "pg://app:supersecret@h", "pg://app:supersecret@other", false),
+            ("password", "s3cret-001", "weak", false),
+            ("port", "5432", "5433", false),
+        ] {
+            let (old, new) = (SecretBytes::from(old.to_owned()), SecretBytes::from(new.to_owned()));
+            assert_eq!(replaces_weak(key, &old, Some(&new)), expected, "{key}");
         }
     }
 

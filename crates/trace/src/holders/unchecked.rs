@@ -6,11 +6,10 @@ use std::str::FromStr;
 use coffer_model::ObjectRef;
 use serde::Serialize;
 
-use super::table::names_credential;
 use super::{Confidence, Match};
 use crate::cluster::kinds;
 use crate::cluster::references::{Referrer, Usage};
-use crate::copies::values::is_searchable;
+use crate::copies::values::replaces_weak;
 use crate::secret::Secret;
 use crate::{Options, Search, SearchResult, judge, text};
 
@@ -195,12 +194,10 @@ pub(crate) fn among<'a>(referrers: &'a [Referrer<'_>]) -> impl Iterator<Item = M
 /// The credentials that a rotation has replaced and that no search can find, as `Key/NAME`.
 pub(crate) fn weak_keys(secret: &Secret) -> impl Iterator<Item = Match> + '_ {
     let replaced = secret.lifetimes.retained.iter().flatten();
-    let weak = replaced.filter(|(key, old)| {
-        names_credential(key) && secret.data.get(*key) != Some(*old) && !old.is_empty() && !is_searchable(old)
-    });
+    let weak = replaced.filter(|(key, old)| replaces_weak(key, old, secret.data.get(*key)));
     weak.map(|(key, _)| Match {
         object: ObjectRef::new("Key", "", key),
-        usage: "its earlier value is too short or too plain to search for its copies".to_owned(),
+        usage: "its earlier credential is too short or too plain to search for its copies".to_owned(),
         confidence: Confidence::Certain,
         holds: true,
     })

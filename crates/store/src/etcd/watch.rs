@@ -17,7 +17,7 @@ use super::error::CallError;
 use super::wire::{
     self, WatchCreateRequest, WatchKind, WatchProgressRequest, WatchRequest, WatchResponse, revision,
 };
-use crate::kv::{self, KvError, KvEvent, RangeRequest, RangeResponse, WatchMessage, WatchStream};
+use crate::kv::{self, KvError, KvEvent, RangeRequest, RangeResponse, Revision, WatchMessage, WatchStream};
 
 /// A watch's own requests on their way: its creation, and progress requests. When it is full, a
 /// progress request is on its way already.
@@ -72,9 +72,10 @@ pub(super) fn run(
     first: WatchMessage,
     responses: Streaming<WatchResponse>,
     endpoint: Arc<Endpoint>,
-    &kv::WatchRequest { progress, previous, .. }: &kv::WatchRequest,
+    &kv::WatchRequest { from, progress, previous, .. }: &kv::WatchRequest,
     asker: Arc<Asker>,
 ) -> WatchStream {
+    let next = first_revision(from, &first);
     let state = Some((responses, asker, endpoint));
     let rest = stream::unfold(state, move |state| async move {
         let (mut responses, asker, endpoint) = state?;
@@ -83,6 +84,10 @@ pub(super) fn run(
                 Ok(Some(response)) if response.canceled => cancelled(&response),
                 Ok(Some(response)) if !response.events.is_empty() => {
                     let mut events = Vec::from_iter(response.events.into_iter().map(KvEvent::from));
+                    events.retain(|event| next <= event.kv.mod_revision);
+                    if events.is_empty() {
+                        continue;
+                    }
                     let read = |request| range(&endpoint, request);
                     if previous && let Err(error) = add_previous(&mut events, read).await {
                         return Some((Err(error), None));
@@ -101,6 +106,15 @@ pub(super) fn run(
         }
     });
     Box::pin(stream::iter([Ok(first)]).chain(rest).fuse())
+}
+
+/// The revision of the first change to report. etcd starts a watch before it reads the revision for its response, so a
+/// watch from the present can get changes that this revision has already.
+fn first_revision(from: Revision, first: &WatchMessage) -> Revision {
+    match first {
+        WatchMessage::Created(revision) if from == 0 => revision + 1,
+        _ => from,
+    }
 }
 
 async fn range(endpoint: &Endpoint, request: RangeRequest) -> Result<RangeResponse, KvError> {
@@ -163,6 +177,11 @@ mod tests {
             version,
             lease: 0,
         }
+    }
+
+    #[test]
+    fn a_watch_from_the_present_starts_after_the_revision_of_its_creation() {
+        assert_eq!([0, 2, 9].map(|from| first_revision(from, &WatchMessage::Created(4))), [5, 2, 9]);
     }
 
     #[tokio::test]

@@ -1,5 +1,7 @@
 //! The credentials inside a longer text, such as a URL, a connection string or a configuration file. Pure.
 
+use std::fmt;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
@@ -13,33 +15,50 @@ const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
 /// The words that precede a password in `.netrc` and `redis.conf`.
 const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
-/// Starts the name of what follows a directive. The text may as well be a table with other credentials.
-pub(super) const GUESS: char = '?';
 const QUOTES: [u8; 2] = *b"\"'";
 /// How a shell's single quotes are interrupted for a single quote.
 pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
 
-/// Each with the name that it is assigned to, or "" for the password of a login.
-pub(super) fn within(text: &[u8]) -> Vec<(String, SecretBytes)> {
+/// Why a part of a text is taken for a credential.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Clue {
+    /// It is the password of `USER:PASSWORD@`.
+    Login,
+    /// It is assigned to this name.
+    Name(String),
+    /// It follows this word. The text may as well be a table with other credentials.
+    Directive(&'static str),
+    /// It is the whole text without its quotes.
+    Quotes,
+}
+
+impl fmt::Display for Clue {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Login => Ok(()),
+            Self::Name(name) => formatter.write_str(name),
+            Self::Directive(word) => write!(formatter, "({word})"),
+            Self::Quotes => formatter.write_str("quoted"),
+        }
+    }
+}
+
+pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
     let starts = [0].into_iter().chain(memmem::find_iter(text, b"://").map(|at| at + 3));
-    let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (String::new(), it));
+    let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (Clue::Login, it));
     let assignments = memchr::memchr2_iter(b'=', b':', text).filter_map(|at| assignment(text, at));
     let assignments = Vec::from_iter(assignments.take(MAX_EACH));
     let registries = assignments.iter().filter(|(name, _)| name == "auth");
     let registries =
         Vec::from_iter(registries.filter_map(|(_, it)| Some(("registry".to_owned(), basic_password(it)?))));
     let elements = memchr::memchr_iter(b'>', text).filter_map(|at| element(text, at)).take(MAX_EACH);
+    let named =
+        assignments.into_iter().chain(registries).chain(elements).map(|(name, it)| (Clue::Name(name), it));
     let directives = DIRECTIVES.into_iter().flat_map(|name| {
         memmem::find_iter(text, name)
-            .filter_map(move |at| Some((format!("{GUESS}{name}"), directive(text, at, name)?)))
+            .filter_map(move |at| Some((Clue::Directive(name), directive(text, at, name)?)))
     });
-    logins
-        .take(MAX_EACH)
-        .chain(assignments)
-        .chain(registries)
-        .chain(elements)
-        .chain(directives.take(MAX_EACH))
-        .collect()
+    logins.take(MAX_EACH).chain(named).chain(directives.take(MAX_EACH)).collect()
 }
 
 /// The password of `USER:PASSWORD` in base64.
@@ -68,7 +87,12 @@ fn directive(text: &[u8], at: usize, name: &str) -> Option<SecretBytes> {
 
 /// Whether it is the place of a credential, or a template for it.
 fn is_indirect(value: &[u8]) -> bool {
-    matches!(value, [b'/', ..] | [b'$' | b'{', b'{' | b'(', ..])
+    // A key in base64 can start with a slash too, but two in five of its characters are capitals.
+    let is_path = || {
+        value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(byte))
+            && 6 * value.iter().filter(|byte| byte.is_ascii_uppercase()).count() < value.len()
+    };
+    matches!(value, [b'$' | b'{', b'{' | b'(', ..]) || (value.starts_with(b"/") && is_path())
 }
 
 fn without_blanks(text: &[u8]) -> &[u8] {
@@ -93,7 +117,7 @@ fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     let name = name.strip_suffix(b"\"").unwrap_or(name);
     let name = name.rsplit(|byte| !(byte.is_ascii_alphanumeric() || b"_.-".contains(byte))).next()?;
     let name = str::from_utf8(name).ok().filter(|name| names_inner_credential(name))?.to_owned();
-    let rest = Some(without_blanks(rest)).filter(|rest| !is_indirect(rest))?;
+    let rest = without_blanks(rest);
     let value = match in_quotes(rest) {
         Some(quoted) => quoted,
         None if text[at] == b':' => until(rest, b" \n"),
@@ -167,6 +191,11 @@ mod tests {
             ("password = one\ncredentials: two", "one two"),
             ("topologyKey: zone\nkey: name\nsecretName: db\ntoken: /run/token\npassword: ${DB}", ""),
             (r#"{"password": "${DB}", "token": "/run/token"}"#, ""),
+            ("token: /var/run/secrets/My-App/token_1.txt\npassword=/pw", ""),
+            (
+                "secret_access_key = /JalrXUtnFEMI/K7MDENG/bPxRfiCY\npassword=/k3#x!9a",
+                "/JalrXUtnFEMI/K7MDENG/bPxRfiCY /k3#x!9a",
+            ),
             ("=:", ""),
         ] {
             let found = within(text.as_bytes());

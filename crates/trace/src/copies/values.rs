@@ -13,7 +13,7 @@ use coffer_types::SecretBytes;
 use memchr::memmem;
 use parking_lot::Mutex;
 
-use super::credentials::{self, SHELL_QUOTES};
+use super::credentials::{self, Clue, SHELL_QUOTES};
 use super::manifests;
 use super::views::{Views, unescaped, unindented};
 use crate::ReferenceTable;
@@ -124,14 +124,11 @@ impl Needle {
         }
         forms.dedup();
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
-        let parts =
-            forms.iter().flat_map(Self::parts).flat_map(|(_, part)| [part.decoded(), Some(part)]).flatten();
         // Whoever gives a file has no use for a guess that its password is too plain to search for.
-        let plain = forms.iter().flat_map(|form| credentials::within(form.0.expose()));
-        let plain = plain
-            .filter(|(_, it)| Self::distinctive(it).is_none())
-            .filter_map(|(_, it)| Self::new(it.expose()).ok());
-        Ok((parts.chain(plain).chain(text.last_field()).chain(forms.iter().cloned()).collect(), lines))
+        let inner = forms.iter().flat_map(Self::inner).filter_map(|(_, it)| Self::new(it.expose()).ok());
+        let inner =
+            inner.flat_map(|it| [Self::distinctive(&it.0).and_then(|it| it.decoded()), Some(it)]).flatten();
+        Ok((inner.chain(text.last_field()).chain(forms.iter().cloned()).collect(), lines))
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -147,16 +144,19 @@ impl Needle {
         Self::new(SecretBytes::new(bytes).expose()).ok()
     }
 
-    /// The distinctive credentials inside it, and itself without its quotes. Each has a name that a later version of
-    /// the text gives to its successor.
+    /// The credentials inside it, and itself without its quotes.
+    fn inner(&self) -> impl Iterator<Item = (Clue, SecretBytes)> {
+        let unquoted = self.unquoted().map(|inner| (Clue::Quotes, inner.to_vec().into()));
+        credentials::within(self.0.expose()).into_iter().chain(unquoted)
+    }
+
+    /// The distinctive ones of these. Each has a name that a later version of the text gives to its successor.
     fn parts(&self) -> Vec<(String, Self)> {
-        let unquoted = self.unquoted().map(|inner| ("quoted".to_owned(), inner.to_vec().into()));
         let mut counts = BTreeMap::<_, usize>::new();
-        let numbered =
-            credentials::within(self.0.expose()).into_iter().chain(unquoted).map(|(name, bytes)| {
-                let number = counts.entry(name.clone()).and_modify(|it| *it += 1).or_default();
-                (format!("{name} {number}"), bytes)
-            });
+        let numbered = self.inner().map(|(clue, bytes)| {
+            let number = counts.entry(clue.clone()).and_modify(|it| *it += 1).or_default();
+            (format!("{clue} {number}"), bytes)
+        });
         numbered.filter_map(|(name, bytes)| Some((name, Self::distinctive(&bytes)?))).collect()
     }
 
@@ -170,7 +170,9 @@ impl Needle {
         let text = self.0.expose();
         text.iter().any(|byte| FIELD_SEPARATORS.contains(byte))
             && !text.ends_with(b"-----")
-            && self.parts().iter().all(|(name, _)| name.starts_with(credentials::GUESS))
+            && self
+                .inner()
+                .all(|(clue, it)| matches!(clue, Clue::Directive(_)) || Self::distinctive(&it).is_none())
     }
 
     /// Its lines, if it is only a list of values.

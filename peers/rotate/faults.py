@@ -65,6 +65,18 @@ def undo(case: Case) -> None:
     case.check_one_user()
 
 
+def revoked(case: Case) -> None:
+    """`--undo` does not bring back a user that somebody has revoked by hand."""
+    case.begin(RETIRE, HOUR)
+    case.add_bare_pod()
+    (old,) = case.states()
+    case.rotate()
+    new = case.current()
+    case.bao.write("sys/leases/revoke", lease_id=old["spec"]["state"]["leaseId"], sync=True)
+    case.check("the undo is refused", "no longer valid" in case.run("--undo", "--wait", code=1).stderr, True)
+    case.check("the user in the target", case.current(), new)
+
+
 def block_delivery(case: Case) -> None:
     """Lets nobody change the target."""
     rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["secrets"]}

@@ -18,10 +18,11 @@ use coffer_model::annotations::credentials::Term;
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{StateSpec, StateStatus};
 use coffer_model::{Object, eso};
-use coffer_providers::contract::Lifetime;
+use coffer_providers::contract::{Lifetime, ProviderError};
 use coffer_resolver::spec::{CreationPolicy, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::queue::{Outcome, Work};
+use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
@@ -64,6 +65,20 @@ async fn step(shared: &Shared, key: &ObjectKey) -> Result<Outcome, ApiError> {
         (false, true) => case.maintain().await,
         (true, true) => case.finalize().await,
     }
+}
+
+/// Whether the service says that the lease of the GeneratorState `object` has ended, which is then recorded.
+pub(crate) async fn is_lost(shared: &Shared, key: &ObjectKey, object: &Object) -> Result<bool, ApiError> {
+    let case = Case { shared, key, object, spec: eso::decode_partly(&object.spec) };
+    let Some((term, resolved)) = case.lease() else { return Ok(false) };
+    if !matches!(case.extend(term, &resolved).await, Ok(None)) {
+        return Ok(false);
+    }
+    case.patch(generator_state::with_term(json!({}), ended(shared.clock.now()))).await.map(|()| true)
+}
+
+fn ended(now: Timestamp) -> Term {
+    Term::new(now, Some(now), Some(now))
 }
 
 struct Case<'a> {
@@ -121,32 +136,34 @@ impl Case<'_> {
 
     /// Renews a lease if that is due. Only its service can say that it has ended, because a clock may be wrong.
     async fn renew(&self) -> Result<Renewal, ApiError> {
-        let resolved = self.generator().filter(|it| it.is_ours(self.shared));
-        let Some((term, resolved)) = State::of(self.object).term.zip(resolved) else {
-            return Ok(Renewal::Wait(None));
-        };
+        let Some((term, resolved)) = self.lease() else { return Ok(Renewal::Wait(None)) };
         let now = self.shared.clock.now();
         let wait = expiry::renewal(term, now);
         if !wait.is_zero() {
             return Ok(Renewal::Wait(Some(wait)));
         }
-        let (_, context) = self.shared.resolver.connections.generator_context(&self.key.namespace);
-        let known = Lifetime::new(term.expires, term.limit);
-        let new = match resolved
-            .generator
-            .renew(&resolved.resource["spec"], &self.spec.state, known, &context)
-            .await
-        {
+        let new = match self.extend(term, &resolved).await {
             Ok(Some(lifetime)) => Term::new(lifetime.expires, lifetime.limit, Some(now)),
             // A replica that lags does not know a new lease either, so nothing is revoked, and it is asked twice.
-            Ok(None) if now < term.expires => Term::new(now, Some(now), Some(now)),
+            Ok(None) if now < term.expires => ended(now),
             Ok(None) => return self.forget().await.map(|()| Renewal::Written),
-            Err(error) => {
-                tracing::warn!(state = %self.key, %error, "cannot renew a lease");
-                return Ok(Renewal::Wait(Some(expiry::retry(term, now))));
-            }
+            Err(_) => return Ok(Renewal::Wait(Some(expiry::retry(term, now)))),
         };
         self.patch(generator_state::with_term(json!({}), new)).await.map(|()| Renewal::Written)
+    }
+
+    /// `None` unless the state is that of a lease which this operator renews.
+    fn lease(&self) -> Option<(Term, Resolved)> {
+        State::of(self.object).term.zip(self.generator().filter(|it| it.is_ours(self.shared)))
+    }
+
+    /// `None` if the service no longer has the lease. A failure is logged.
+    async fn extend(&self, term: Term, resolved: &Resolved) -> Result<Option<Lifetime>, ProviderError> {
+        let (_, context) = self.shared.resolver.connections.generator_context(&self.key.namespace);
+        let known = Lifetime::new(term.expires, term.limit);
+        let result =
+            resolved.generator.renew(&resolved.resource["spec"], &self.spec.state, known, &context).await;
+        result.inspect_err(|error| tracing::warn!(state = %self.key, %error, "cannot renew a lease"))
     }
 
     /// Deletes the record of a lease that has ended.

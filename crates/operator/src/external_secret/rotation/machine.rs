@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::Term;
 use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
+use coffer_types::time::Timestamp;
 
 use super::visit::Report;
 use crate::expiry;
@@ -200,6 +201,12 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded
     let terms = Vec::from_iter(terms);
     generation.expires = terms.iter().map(|term| term.expires).min();
     generation.limit = terms.iter().filter_map(|term| term.limit).min();
+}
+
+/// Whether a value has failed, none has been proven since, and an undo could restore one.
+pub(super) fn awaits_undo(record: &Rotation, now: Timestamp) -> bool {
+    record.generations.iter().any(|it| it.failed && record.verified <= it.number)
+        && record.undoable(now).is_some()
 }
 
 /// Whether one more credential would exceed [`MAX_LIVE`].

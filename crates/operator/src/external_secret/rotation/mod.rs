@@ -196,7 +196,9 @@ impl Case<'_> {
         self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;
         // A mistyped value is no request to forget the earlier values.
         let is_wanted = object.annotations.contains_key(RETIRE);
-        if !is_wanted && !states.values().any(|state| state.needs_values || state.term.is_some()) {
+        let is_needed = states.values().any(|state| state.needs_values || state.term.is_some())
+            || machine::awaits_undo(&companion.record, controller.shared.clock.now());
+        if !is_wanted && !is_needed {
             return self.end(credentials.unwrap_or_default()).await;
         }
         let record = &mut companion.record;

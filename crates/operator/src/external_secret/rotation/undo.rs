@@ -13,6 +13,7 @@ use coffer_runtime::events::Severity;
 use super::companion::Companion;
 use crate::external_secret::controller::Controller;
 use crate::external_secret::provenance::{self, Provenance};
+use crate::generator;
 use crate::generator_state::{GENERATOR_STATES, State};
 
 /// The proof that a generation is still valid, and that the companion has the values which it replaces.
@@ -38,7 +39,7 @@ impl Controller {
         }
         let Some(proof) = self.prove_restorable(object, companion, number).await? else {
             let text =
-                "the requested generation was not restored, because it has failed, expired or been retired";
+                "the requested generation was not restored, because it has failed, expired or been revoked";
             self.event(object, Severity::Warning, "UndoRefused", text);
             return Ok(None);
         };
@@ -58,9 +59,15 @@ impl Controller {
         let Some(generation) = generation else { return Ok(None) };
         for name in &generation.states {
             let key = ObjectKey::new(&object.key.namespace, name);
-            let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?.as_ref().map(State::of);
-            let is_valid = |it: State| it.deadline.is_none() && it.term.is_none_or(|term| now < term.expires);
-            if !state.is_some_and(is_valid) {
+            let Some(object) = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await? else {
+                return Ok(None);
+            };
+            let State { deadline, term, .. } = State::of(&object);
+            // A service that cannot be asked must not prolong the outage that the undo is to end.
+            if deadline.is_some()
+                || term.is_some_and(|term| term.expires <= now)
+                || Box::pin(generator::state::is_lost(&self.shared, &key, &object)).await?
+            {
                 return Ok(None);
             }
         }

@@ -7,7 +7,7 @@ use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, Stage, UNDO}
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use self::outside::{SERVER, VALUE, value};
+use self::outside::{SERVER, VALUE, WRONG, value};
 use self::site::{COMPANION, NAME, Site, leased, rotated, with_password};
 use crate::generators::STATES;
 use crate::world::{ES, SECRETS, encode, external_secret, seconds, with};
@@ -157,6 +157,49 @@ async fn an_undo_restores_a_kept_generation_and_revokes_the_bad_one() {
     site.undo(1);
     site.pass(100).await;
     assert_eq!((site.state(), site.ready().as_str()), ((1, vec![1], Stage::Finished), READY));
+}
+
+#[tokio::test]
+async fn an_undo_does_not_restore_a_lease_that_its_server_has_lost() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.pin(true);
+    site.rotate_and_pass(20).await;
+    site.outside().leases[0].is_revoked = true;
+    site.undo(1);
+    site.pass(1).await;
+    assert_eq!((site.state().0, site.record().undoable(site.world.clock.now())), (2, None));
+    assert!(site.world.events(NAME).contains("was not restored"));
+}
+
+#[tokio::test]
+async fn an_undo_trusts_the_recorded_expiry_while_the_server_is_down() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    site.outside().issues_bad_ones = true;
+    site.rotate_and_pass(20).await;
+    site.weather().outage = Some(SERVER);
+    site.undo(1);
+    site.pass(1).await;
+    assert_eq!(site.state().0, 1);
+}
+
+#[tokio::test]
+async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
+    let mut site = Site::new(rotated(external_secret("store", "1h", &["token=key"])), LONG, 0, None);
+    site.world.store("store", json!({}));
+    site.world.remote.set("key", "old");
+    site.start().await;
+    site.pass(20).await;
+    site.deploy(2);
+    site.world.remote.set("key", WRONG);
+    site.rotate_and_pass(20).await;
+    site.annotate(RETIRE, Json::Null);
+    site.pass(20).await;
+    assert_eq!(site.record().undoable(site.world.clock.now()).map(|it| it.number), Some(1));
+    site.annotate(RETIRE, "when-unused".into());
+    site.pass(5).await;
+    site.undo(1);
+    site.pass(100).await;
+    assert_eq!((site.services.delivered().as_deref(), site.record().stage), (Some("old"), Stage::Finished));
 }
 
 #[tokio::test]

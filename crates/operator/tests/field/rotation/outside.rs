@@ -22,6 +22,8 @@ use crate::world::{SECRETS, data, encode, seconds};
 
 /// The start of every value.
 pub(crate) const VALUE: &str = "s3cret-";
+/// A value of a store that does not work.
+pub(crate) const WRONG: &str = "wrong";
 /// The backends that can be down.
 pub(crate) const SERVER: &str = "server";
 pub(crate) const SEARCH: &str = "search";
@@ -85,7 +87,7 @@ impl Outside {
     }
 
     pub(crate) fn works(&self, value: &str, now: Duration) -> bool {
-        number(value).is_none_or(|id| self.leases[id - 1].works && self.live(now).contains(&id))
+        number(value).map_or(value != WRONG, |id| self.leases[id - 1].works && self.live(now).contains(&id))
     }
 
     pub(crate) fn holder(&self, value: &str) -> Option<&'static str> {

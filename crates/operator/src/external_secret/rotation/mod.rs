@@ -1,38 +1,36 @@
 //! Retires the earlier credentials of an ExternalSecret once nobody holds them.
 //!
 //! A step runs inside the ExternalSecret's reconcile, so no refresh or undo comes between its reads and its writes.
-//! `companion` keeps the values, `visit` gathers the evidence, and `machine` decides.
+//! `companion` keeps the values, `states` the GeneratorStates, `visit` gathers the evidence, and `machine` decides.
 
 mod companion;
 mod machine;
+mod states;
 mod undo;
 mod visit;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_model::Object;
-use coffer_model::annotations::credentials::{self, Credential, Credentials, Term};
+use coffer_model::annotations::credentials::{self, Credentials, Term};
 use coffer_model::annotations::key_changes;
 use coffer_model::annotations::rotation::{self, RETIRE, REVOKE, Rotation, Stage, UNDO};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::managed;
 use coffer_resolver::spec::{ExternalSecret, Spec};
-use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::api::{ApiError, Preconditions, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::queue::Urgency;
-use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
 pub(super) use self::companion::key as companion_key;
 use self::companion::{Companion, Delivered};
-use self::machine::{Facts, Recorded, Retirable};
+use self::machine::Facts;
+use self::states::{States, terms};
 pub(super) use self::visit::Visit;
 use self::visit::{Report, Visitor};
 use super::controller::Controller;
 use super::provenance::{self, Provenance};
 use super::target;
-use crate::generator::{self, Run};
-use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
 
@@ -49,8 +47,6 @@ pub(super) struct Step {
     /// Whether the companion cannot be written. No event tells when it can.
     pub(super) is_blocked: bool,
 }
-
-type States = BTreeMap<String, Recorded>;
 
 impl Controller {
     /// Only reads the terms.
@@ -104,43 +100,6 @@ impl Controller {
             }
         }
     }
-
-    /// Reads the states that the cache lacks or shows as unconfirmed, because an absent one counts as ended.
-    async fn add_states(
-        &self,
-        object: &ExternalSecret,
-        names: BTreeSet<String>,
-        states: &mut States,
-    ) -> Result<(), ApiError> {
-        for name in names {
-            let key = ObjectKey::new(&object.key.namespace, &name);
-            let cached = self.shared.caches.generator_states.get(&key).map(|it| recorded(&it));
-            let state = match cached.filter(|it| !it.is_unconfirmed) {
-                Some(state) => Some(state),
-                None if name.is_empty() => None,
-                None => {
-                    let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?;
-                    state.map(|it| recorded(&State::of(&it)))
-                }
-            };
-            states.extend(state.map(|state| (name, state)));
-        }
-        Ok(())
-    }
-}
-
-fn recorded(state: &State) -> Recorded {
-    Recorded {
-        term: state.term,
-        is_doomed: state.deadline.is_some(),
-        is_copy: state.is_copy,
-        is_unconfirmed: state.is_traced && !state.confirmed && !state.is_copy && state.deadline.is_none(),
-        needs_values: state.is_traced && state.confirmed && !state.is_copy,
-    }
-}
-
-fn terms(states: &States) -> BTreeMap<String, Term> {
-    states.iter().filter_map(|(name, state)| Some((name.clone(), state.term?))).collect()
 }
 
 enum Failure {
@@ -281,85 +240,6 @@ impl Case<'_> {
         Ok(())
     }
 
-    /// Creates the GeneratorState of a lease that was issued before the annotation. Returns whether it has one now.
-    async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
-        let (shared, object) = (&self.controller.shared, self.object);
-        let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
-        let Some((_, reference)) = reference.filter(|_| self.is_traced && shared.settings.generator_state)
-        else {
-            return Ok(false);
-        };
-        let resolved = generator::resolve(shared, &object.key.namespace, reference).await;
-        let resolved = resolved.map_err(|error| Failure::Lasting(error.to_string()))?;
-        let Some(state) = resolved.adoption(&object.reference(), Holder::target_of(object), key, credential)
-        else {
-            return Ok(false);
-        };
-        match shared.api.create::<IgnoredAny>(&GENERATOR_STATES, &object.key, "", &state, FIELD_MANAGER).await
-        {
-            Err(error) if error.is_not_found() => Ok(false),
-            Err(error) if !error.is_already_exists() => Err(error.into()),
-            _ => Ok(true),
-        }
-    }
-
-    /// The states of the ExternalSecret, and those that a deleted predecessor has left in a target that is now its own.
-    async fn states(&self, record: &Rotation, credentials: Option<&Credentials>) -> Result<States, ApiError> {
-        let (object, holder) = (self.object, Holder::target_of(self.object));
-        let inherits = !self.spec.target.creation.keeps_foreign_keys();
-        let cached =
-            self.controller.shared.caches.generator_states.select(&object.key.namespace, |key, state| {
-                let is_own = state.owner.as_ref().is_some_and(|(_, uid)| *uid == object.uid);
-                let is_inherited = inherits
-                    && (state.deleting || state.owner.is_none())
-                    && state.holder.as_ref() == Some(&holder);
-                (is_own || is_inherited).then(|| (key.name.clone(), recorded(state)))
-            });
-        let live = record.generations.iter().filter(|it| !it.fate.has_ended());
-        let mut names = BTreeSet::from_iter(live.flat_map(|it| it.states.clone()));
-        names.extend(credentials.into_iter().flat_map(Credentials::states).map(str::to_owned));
-        // The cache may lack a confirmation, and what was never delivered is revoked without its values.
-        let (unconfirmed, cached): (States, States) =
-            cached.into_iter().partition(|(_, it)| it.is_unconfirmed);
-        names.extend(unconfirmed.into_keys());
-        let mut states = cached;
-        self.controller.add_states(object, names, &mut states).await?;
-        Ok(states)
-    }
-
-    /// Confirms the states that the target has or may have had, so that only undelivered ones stay unconfirmed. A
-    /// refresh cannot, if it is killed or gets no response. Unless the target `is_followed`, any may have been in it.
-    async fn confirm(
-        &self,
-        credentials: Option<&Credentials>,
-        is_followed: bool,
-        states: &mut States,
-    ) -> Result<(), ApiError> {
-        let Self { controller, object, .. } = *self;
-        let run = Run::new(&controller.shared, object.reference(), Holder::target_of(object));
-        let mut names =
-            BTreeSet::from_iter(credentials.into_iter().flat_map(Credentials::states).map(str::to_owned));
-        if !is_followed {
-            for (index, _) in self.spec.generators() {
-                let listed = run.states(&index.to_string()).await?.into_iter();
-                states.extend(
-                    listed.filter_map(|it| Some((it.metadata.name.clone()?, recorded(&State::of(&it))))),
-                );
-            }
-            let withheld =
-                controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.withheld()));
-            names.extend(
-                states.keys().filter(|name| !withheld.iter().flatten().any(|it| it == *name)).cloned(),
-            );
-        }
-        for (name, state) in states.iter_mut().filter(|(name, it)| it.is_unconfirmed && names.contains(*name))
-        {
-            run.confirm(name).await?;
-            (state.is_unconfirmed, state.needs_values) = (false, true);
-        }
-        Ok(())
-    }
-
     fn rotations(&self) -> Result<&Rotations, String> {
         let rotations = self.controller.shared.settings.rotations.as_ref();
         match rotations.filter(|it| it.covers(&self.object.key.namespace)) {
@@ -444,17 +324,6 @@ impl Case<'_> {
             None => api.create(&SECRETS, &key, "", &wanted, FIELD_MANAGER).await?,
         };
         Ok(())
-    }
-
-    async fn retire(&self, proof: Retirable) -> Result<(), ApiError> {
-        // No jump of the clock can put this deadline into the future.
-        let patch = generator_state::deadline_patch(Timestamp::UNIX_EPOCH);
-        let (api, key) =
-            (&self.controller.shared.api, ObjectKey::new(&self.object.key.namespace, proof.name()));
-        match api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => Ok(()),
-        }
     }
 
     /// Deletes the companion of an ExternalSecret that has no use for one any more.

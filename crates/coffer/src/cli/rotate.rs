@@ -32,6 +32,10 @@ pub(crate) struct Rotate {
     #[arg(long, group = "mode")]
     pub(crate) undo: bool,
 
+    /// The generation that --undo restores; --status lists them
+    #[arg(long, value_name = "NUMBER", requires = "undo")]
+    pub(crate) to_generation: Option<u64>,
+
     /// Revoke the earlier credentials as soon as the new one is delivered, whoever holds them
     #[arg(long, group = "mode")]
     pub(crate) emergency: bool,

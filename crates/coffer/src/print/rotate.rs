@@ -61,12 +61,11 @@ pub(crate) struct Display {
 }
 
 impl Display {
-    pub(crate) fn update(&mut self, rotation: &Rotation) -> Vec<String> {
+    /// An obstacle that `is_routine` is left out.
+    pub(crate) fn update(&mut self, rotation: &Rotation, is_routine: bool) -> Vec<String> {
         let ended = Stage::ALL.into_iter().filter(|it| (self.stage..rotation.stage).contains(it));
         let mut lines = Vec::from_iter(ended.filter_map(|stage| ended_line(stage, rotation)));
         self.stage = rotation.stage;
-        let is_routine =
-            rotation.stage <= Stage::Delivering && rotation.obstacle.starts_with("the operator has not");
         lines.extend(self.waiting(if is_routine || rotation.stuck { "" } else { &rotation.obstacle }));
         lines
     }

@@ -108,13 +108,13 @@ impl Case {
         (options.files_read_once, options.kubelet_sync_period) =
             (self.options.files_read_once, self.options.kubelet_sync_period);
         while let Some(name) = self.known.last() {
-            let (namespace, object) = name.split_once(':').unwrap_or((&self.request.namespace, name));
-            let inputs = Vec::from_iter(
-                target::parse(&[object.to_owned()]).into_iter().flatten().filter_map(|it| it.input()),
-            );
-            (options.follow_copies, options.awaited) =
-                (true, inputs.iter().map(|it| it.name.clone()).collect());
-            let obstacle = match gather::report_on(&self.client, namespace, &inputs, &options).await {
+            let Some((namespace, input)) = as_copy(name) else {
+                self.known.pop();
+                continue;
+            };
+            (options.follow_copies, options.awaited) = (true, vec![input.name.clone()]);
+            let namespace = namespace.unwrap_or(&self.request.namespace);
+            let obstacle = match gather::report_on(&self.client, namespace, &[input], &options).await {
                 Ok(traces) => {
                     let mut findings = traces.items.iter().flat_map(|it| &it.life.findings);
                     let of_pods = |it: &&Finding| {
@@ -154,7 +154,7 @@ impl Inspection for Case {
                 None => return found,
             },
         };
-        let is_copy = |name: &&String| name.contains("Secret/") || name.contains("ConfigMap/");
+        let is_copy = |name: &&String| as_copy(name).is_some();
         names.extend(Vec::from_iter(
             self.known.iter().filter(is_copy).filter(|it| !names.contains(it)).cloned(),
         ));
@@ -219,4 +219,10 @@ pub(crate) fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String>
     let unchecked = trace.unchecked_holders.iter().filter(|it| !it.acknowledged);
     let all = workloads.chain(copies).chain(unchecked.map(|it| name(&it.object, &it.namespace)));
     Vec::from_iter(BTreeSet::from_iter(all))
+}
+
+/// The Secret or ConfigMap that a name from [`holders`] stands for, with its namespace if that is another.
+fn as_copy(name: &str) -> Option<(Option<&str>, Input)> {
+    let (namespace, object) = name.split_once(':').map_or((None, name), |(it, object)| (Some(it), object));
+    Some((namespace, target::parse(&[object.to_owned()]).ok()?.first()?.input()?))
 }

@@ -57,7 +57,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
         let companion = subject.companion().await?;
         let mut plan = match &companion {
             Some(_) if flags.status => return Ok(Some(Request::Status)),
-            Some(companion) if flags.undo => Plan::for_undo(subject, &companion.record)?,
+            Some(companion) if flags.undo => Plan::for_undo(subject, &companion.record, flags.to_generation)?,
             None if flags.status || flags.undo => {
                 return Err(Failure::problem(format!(
                     "no rotation of ExternalSecret {} is recorded",
@@ -123,7 +123,10 @@ async fn watch(
         match seen.await {
             Ok((object, companion)) => {
                 let (progress, ending) = watcher.look(&object, companion);
-                display.update(&progress.rotation).iter().filter(|_| shows).for_each(|line| say(line));
+                // Such a record has ended its stages, but not for this request.
+                let is_void = matches!(ending, Some(Ending::Unchanged | Ending::Unknown | Ending::Refused));
+                let lines = display.update(&progress.rotation, progress.is_routine);
+                lines.iter().filter(|_| shows && !is_void).for_each(|line| say(line));
                 *last = Some(progress);
                 if let Some(ending) = ending {
                     return Ok(ending);
@@ -185,7 +188,8 @@ fn conclude(
         }
         Ending::Undone => Err(Failure::problem("an earlier value is in the Secret again; do not revoke it")),
         Ending::Refused => {
-            Err(Failure::problem("the operator has refused the undo, because that value is no longer valid"))
+            Err(Failure::problem("the operator has refused the undo, because that value is no longer valid")
+                .next(format!("see what is left with: {}", subject.rotate("--status"))))
         }
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use coffer_model::Object;
 use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::refresh::Record;
-use coffer_model::annotations::rotation::{self, Fate, RETIRE, Rotation, WHEN_UNUSED};
-use coffer_resolver::spec::CreationPolicy;
+use coffer_model::annotations::rotation::{self, Fate, Generation, RETIRE, Rotation, WHEN_UNUSED};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_trace::gather;
-use coffer_types::time::Clock as _;
+use coffer_types::time::{Clock as _, Timestamp};
 use serde::Serialize;
 
 use super::subject::Subject;
@@ -100,7 +100,7 @@ impl Plan {
         }
         Ok(Self {
             target: object.target().name,
-            adds_annotation: object.annotations.get(RETIRE).is_none_or(|value| value != WHEN_UNUSED),
+            adds_annotation: !is_annotated(object),
             generators: spec.generators().map(|(_, it)| format!("{}/{}", it.kind, it.name)).collect(),
             reads_stores: spec.reads_stores(),
             revokes,
@@ -115,11 +115,31 @@ impl Plan {
         })
     }
 
-    /// Fails if no earlier generation can be restored.
-    pub(super) fn for_undo(subject: &Subject, record: &Rotation) -> Result<Self, Failure> {
-        let restored = record.undoable(subject.clock.now()).ok_or_else(|| {
-            Failure::problem("no earlier value can be restored: each has failed, has expired or was retired")
-                .next(format!("see: {}", subject.rotate("--status")))
+    /// Fails if no earlier generation can be restored, or a person has to choose one.
+    pub(super) fn for_undo(
+        subject: &Subject,
+        record: &Rotation,
+        wanted: Option<u64>,
+    ) -> Result<Self, Failure> {
+        if !is_annotated(&subject.object) {
+            return Err(Failure::problem(
+                "without its annotation, the operator restarts nothing for this ExternalSecret",
+            )
+            .next(format!("annotate it with {RETIRE}={WHEN_UNUSED} first")));
+        }
+        let status = format!("see: {}", subject.rotate("--status"));
+        let restored = choose(record, wanted, subject.clock.now()).map_err(|refusal| match refusal {
+            Refusal::NoneLeft => Failure::problem(
+                "no earlier value can be restored: each has failed, has expired or was retired",
+            )
+            .next(status),
+            Refusal::Unavailable(number) => {
+                Failure::problem(format!("generation {number} is no earlier value that can be restored")).next(status)
+            }
+            Refusal::Ambiguous { latest, older } => Failure::problem(format!(
+                "generation {latest} was replaced before every workload had worked with it, and generation {older} may no longer be valid"
+            ))
+            .next(format!("choose one with: {}", subject.rotate("--undo --wait --to-generation NUMBER"))),
         })?;
         let others = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
         Ok(Self {
@@ -147,5 +167,56 @@ impl Plan {
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }
         Ok(())
+    }
+}
+
+fn is_annotated(object: &ExternalSecret) -> bool {
+    object.annotations.get(RETIRE).is_some_and(|value| value == WHEN_UNUSED)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Refusal {
+    NoneLeft,
+    Unavailable(u64),
+    Ambiguous { latest: u64, older: u64 },
+}
+
+/// The generation that an undo restores.
+fn choose(record: &Rotation, wanted: Option<u64>, now: Timestamp) -> Result<&Generation, Refusal> {
+    let mut restorable = record.previous().iter().rev().filter(|it| it.is_restorable(now));
+    if let Some(number) = wanted {
+        return restorable.find(|it| it.number == number).ok_or(Refusal::Unavailable(number));
+    }
+    let chosen = record.undoable(now).ok_or(Refusal::NoneLeft)?;
+    match restorable.find(|it| chosen.interrupted && !it.interrupted) {
+        Some(older) => Err(Refusal::Ambiguous { latest: chosen.number, older: older.number }),
+        None => Ok(chosen),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_person_chooses_between_an_untried_value_and_an_older_one_of_a_store() {
+        for (interrupted, states, wanted, expected) in [
+            (false, vec![], None, Ok(2)),
+            (true, vec![], None, Err(Refusal::Ambiguous { latest: 2, older: 1 })),
+            (true, vec!["lease"], None, Ok(1)),
+            (true, vec![], Some(1), Ok(1)),
+            (true, vec![], Some(2), Ok(2)),
+            (true, vec![], Some(3), Err(Refusal::Unavailable(3))),
+        ] {
+            let record = json!({"generations": [
+                {"number": 1, "fate": "kept", "states": states},
+                {"number": 2, "fate": "kept", "interrupted": interrupted},
+                {"number": 3},
+            ]});
+            let record = serde_json::from_value(record).unwrap();
+            assert_eq!(choose(&record, wanted, Timestamp::UNIX_EPOCH).map(|it| it.number), expected);
+        }
     }
 }

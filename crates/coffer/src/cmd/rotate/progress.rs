@@ -4,7 +4,7 @@ use coffer_model::annotations::rotation::{Rotation, Stage};
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
-use super::subject::{self, Companion};
+use super::subject::{self, Companion, Pending};
 
 /// The report of `rotate`.
 #[derive(Clone, Serialize)]
@@ -14,6 +14,9 @@ pub(super) struct Progress {
     pub(super) external_secret: String,
     #[serde(flatten)]
     pub(super) rotation: Rotation,
+    /// Whether its obstacle is one that every request meets.
+    #[serde(skip)]
+    pub(super) is_routine: bool,
 }
 
 /// What the command has asked for.
@@ -83,9 +86,10 @@ impl Watcher {
         let has_request = companion.as_ref().is_some_and(|it| it.has_request);
         let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
         let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());
-        let ending = match pending {
-            Some((stage, obstacle)) => {
-                (rotation.stage, rotation.obstacle, rotation.stuck) = (stage, obstacle, false);
+        let ending = match &pending {
+            Some(pending) => {
+                (rotation.stage, rotation.obstacle, rotation.stuck) =
+                    (pending.stage(), pending.to_string(), false);
                 (matches!(self.request, Request::Status) && !self.waits).then_some(Ending::Unfinished)
             }
             None => self.ending(&rotation),
@@ -95,38 +99,30 @@ impl Watcher {
                 namespace: object.key.namespace.clone(),
                 external_secret: object.key.name.clone(),
                 rotation,
+                is_routine: pending.is_some_and(|it| it.is_routine()),
             },
             ending,
         )
     }
 
     /// Why the record does not reflect the request yet.
-    fn pending(
-        &self,
-        object: &ExternalSecret,
-        rotation: &Rotation,
-        has_request: bool,
-    ) -> Option<(Stage, String)> {
+    fn pending(&self, object: &ExternalSecret, rotation: &Rotation, has_request: bool) -> Option<Pending> {
         let unsynced = match &self.request {
-            _ if has_request => {
-                return Some((Stage::Delivering, "the operator has not undone it yet".to_owned()));
-            }
+            _ if has_request => return Some(Pending::Undo),
             Request::Undo(_) => return None,
             // A refresh that waits for an unfinished rotation must not hide it.
             Request::Status if (Stage::Rolling..Stage::Finished).contains(&rotation.stage) => return None,
             Request::Rotation { synced, .. } if *synced == object.status.synced => {
-                subject::unsynced(object).or(Some("the operator has not synced yet".to_owned()))
+                subject::unsynced(object).or(Some(Pending::Sync))
             }
             _ => subject::unsynced(object),
         };
         let is_recorded = rotation.synced == object.status.synced && Stage::Delivering < rotation.stage;
         let unrecorded = match rotation.stage {
-            Stage::Delivering => rotation.obstacle.clone(),
-            _ => "the operator has not recorded the rotation yet; it has to be Coffer's".to_owned(),
+            Stage::Delivering => Pending::Delivery(rotation.obstacle.clone()),
+            _ => Pending::Record,
         };
-        unsynced
-            .map(|why| (Stage::Issuing, why))
-            .or((!is_recorded).then_some((Stage::Delivering, unrecorded)))
+        unsynced.or((!is_recorded).then_some(unrecorded))
     }
 
     fn ending(&mut self, rotation: &Rotation) -> Option<Ending> {

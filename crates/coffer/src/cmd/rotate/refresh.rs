@@ -4,7 +4,7 @@ use coffer_model::annotations::rotation::REVOKE;
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
-use super::subject::{self, POLL, Subject};
+use super::subject::{self, POLL, Pending, Subject};
 use crate::cli::Global;
 use crate::cli::rotate::Refresh;
 use crate::exit::{Exit, Failure};
@@ -15,17 +15,16 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
     subject.refreshable()?;
     subject.require_active().await?;
     subject.request_refresh(json!({REVOKE: null})).await?;
-    let (key, mut obstacle) = (&subject.object.key, String::new());
+    let (key, mut obstacle) = (&subject.object.key, Pending::Sync);
     let wait = async {
         loop {
             subject.clock.sleep(POLL).await;
             let now = subject.current().await?;
             // A tool that takes the annotation away again would make the old status look current.
             let is_undone = now.status.synced == subject.object.status.synced;
-            let why =
-                subject::unsynced(&now).or(is_undone.then(|| "the operator has not synced yet".to_owned()));
+            let why = subject::unsynced(&now).or(is_undone.then_some(Pending::Sync));
             let Some(why) = why else { return Ok::<_, Failure>(()) };
-            if std::mem::replace(&mut obstacle, why) != obstacle && now.status.ready() == "False" {
+            if std::mem::replace(&mut obstacle, why) != obstacle && !obstacle.is_routine() {
                 say(&format!("coffer: waiting: {obstacle}"));
             }
         }

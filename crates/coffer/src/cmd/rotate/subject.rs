@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coffer_model::Object;
-use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Rotation};
+use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Rotation, Stage};
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::{GROUP, VERSION};
 use coffer_model::secret::Secret;
@@ -167,16 +167,43 @@ fn follows_edits(spec: &Spec) -> bool {
     spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
 }
 
+/// Why the cluster does not reflect a request yet.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Pending {
+    #[error("the operator has not synced yet")]
+    Sync,
+    #[error("the ExternalSecret is not ready: {}", printable(.0))]
+    Readiness(String),
+    #[error("{0}")]
+    Delivery(String),
+    #[error("the operator has not recorded the rotation yet; it has to be Coffer's")]
+    Record,
+    #[error("the operator has not undone it yet")]
+    Undo,
+}
+
+impl Pending {
+    /// Whether every request waits for this.
+    pub(super) fn is_routine(&self) -> bool {
+        matches!(self, Self::Sync | Self::Record | Self::Undo)
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        match self {
+            Self::Sync | Self::Readiness(_) => Stage::Issuing,
+            Self::Delivery(_) | Self::Record | Self::Undo => Stage::Delivering,
+        }
+    }
+}
+
 /// Why the last edit of `object` has not reached its target.
-pub(super) fn unsynced(object: &ExternalSecret) -> Option<String> {
+pub(super) fn unsynced(object: &ExternalSecret) -> Option<Pending> {
     let is_edited =
         object.status.synced != object.current() && object.spec.as_deref().is_ok_and(follows_edits);
     match Condition::ready(&object.status.conditions) {
-        Some(ready) if !ready.holds() => {
-            Some(printable(&format!("the ExternalSecret is not ready: {}", ready.message)))
-        }
+        Some(ready) if !ready.holds() => Some(Pending::Readiness(ready.message.clone())),
         Some(_) if !is_edited => None,
-        _ => Some("the operator has not synced yet".to_owned()),
+        _ => Some(Pending::Sync),
     }
 }
 

@@ -68,6 +68,18 @@ pub(super) async fn retract_if_present(
     receipt: &Receipt,
     is_reachable: impl Fn(&Address) -> bool + Send,
 ) -> Result<Option<Leftover>> {
+    if is_gone(writer, receipt, is_reachable).await? {
+        return Ok(None);
+    }
+    writer.delete_at(&receipt.destination).await
+}
+
+/// The check of [`retract_if_present`]: whether nothing is left to delete. Fails if the entry leads elsewhere.
+pub(super) async fn is_gone(
+    writer: &dyn SecretWriter,
+    receipt: &Receipt,
+    is_reachable: impl Fn(&Address) -> bool + Send,
+) -> Result<bool> {
     let address = writer.address_of(&receipt.destination).await?;
     if address != receipt.address && is_reachable(&address) {
         let (Destination { remote, secret_key, metadata }, secret) =
@@ -75,9 +87,8 @@ pub(super) async fn retract_if_present(
         if writer.inspect(&Push { secret, secret_key, remote, metadata: metadata.as_ref() }).await?
             == Found::Absent
         {
-            return Ok(None);
+            return Ok(true);
         }
     }
-    receipt.confirm(&address)?;
-    writer.delete_at(&receipt.destination).await
+    receipt.confirm(&address).map(|()| false)
 }

@@ -93,7 +93,9 @@ impl Suite<'_> {
 
     async fn a_version_shows_a_later_write(&self, clients: &Clients) {
         let entry = self.entry(clients, &self.new_name());
-        let Some(prefix) = entry.writer.version_prefix() else { return };
+        let Some(prefix) = entry.writer.version_prefix() else {
+            return assert!(!matches!(self.subject.key(), "ovh" | "scaleway"), "the store has versions");
+        };
         let key = &entry.destination.remote.key;
         let fetch = async |version: String| {
             clients.reader.fetch(&RemoteKey { key: key.clone(), version, metadata: false }).await
@@ -104,10 +106,15 @@ impl Suite<'_> {
         assert_eq!(first.version, written);
         entry.deliver(b"canary-later").await.unwrap();
         assert_ne!(fetch(String::new()).await.unwrap().version, written);
-        let earlier = fetch(format!("{prefix}{written}")).await.unwrap();
-        // Kubernetes keeps no earlier version, and returns the current one.
-        let is_kept = self.subject.key() != "kubernetes";
-        assert_eq!((earlier.version == written, earlier.content == first.content), (is_kept, is_kept));
+        let earlier = fetch(format!("{prefix}{written}")).await;
+        if self.subject.key() == "scaleway" {
+            // The push has disabled it. A transient error would hold the deletion.
+            assert!(matches!(earlier, Err(ProviderError::Config(_))), "{:?}", earlier.err());
+        } else {
+            // Kubernetes keeps no earlier version, and returns the current one.
+            let (earlier, is_kept) = (earlier.unwrap(), self.subject.key() != "kubernetes");
+            assert_eq!((earlier.version == written, earlier.content == first.content), (is_kept, is_kept));
+        }
         entry.writer.retract(&receipt).await.unwrap();
         // A transient error would hold a repeated deletion. Secrets Manager rejects a read in its recovery window.
         let gone = fetch(String::new()).await.err();
@@ -130,7 +137,9 @@ impl Suite<'_> {
             // Azure and Secrets Manager can recover a deleted secret, and Kubernetes has no history.
             let expected = match self.subject.key() {
                 _ if values.len() == 1 => None,
-                "vault" | "gcpsm" | "aws" if first == "1" => Some(Leftover::Irrecoverable),
+                "vault" | "gcpsm" | "aws" | "ovh" | "scaleway" if first == "1" => {
+                    Some(Leftover::Irrecoverable)
+                }
                 _ => None,
             };
             assert_eq!(entry.writer.retract(&receipt).await, Ok(expected));
@@ -138,7 +147,8 @@ impl Suite<'_> {
             assert_eq!(is_absent, expected.is_none());
             let earlier =
                 RemoteKey { key: key.clone(), version: format!("{prefix}{first}"), metadata: false };
-            assert_eq!(clients.reader.fetch(&earlier).await.is_ok(), expected.is_some());
+            let is_readable = expected.is_some() && self.subject.key() != "scaleway";
+            assert_eq!(clients.reader.fetch(&earlier).await.is_ok(), is_readable);
         }
     }
 

@@ -45,6 +45,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         r"^coffer: request GET \S+/secrets\?name=whole&",
         "Coffer resolves an address before it rejects a push",
     );
+    scenario.differs(
+        r"^coffer: request GET \S+/versions/(latest_enabled|1/access)",
+        "Coffer records the version of a pushed secret, and compares it before a deletion",
+    );
     vec![scenario]
 }
 

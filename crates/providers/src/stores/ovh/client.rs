@@ -10,8 +10,8 @@ use serde_json::{Map, Value as Json};
 use super::api::Api;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::stores::cloud::{is_json, malformed, name_pattern, read_all, utf8};
@@ -100,18 +100,16 @@ impl SecretWriter for Api {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let _writing = self.writing.lock().await;
-        if !remote.property.is_empty() {
-            let Some((mut members, number)) = self.current(&remote.key).await? else { return Ok(()) };
-            if members.remove(&remote.property).is_none() {
-                return Ok(());
-            }
-            if !members.is_empty() {
-                return self.update(&remote.key, &encode(&members), number).await;
-            }
-        }
-        let response = self.try_call("DeleteSecret", self.secret(Method::DELETE, &remote.key)?).await?;
-        response.as_ref().map_or(Ok(()), confirm)
+        self.delete_value(remote, false).await.map(drop)
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
+        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
+        self.delete_value(&receipt.destination.remote, receipt.moved).await
+    }
+
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("")
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -133,6 +131,27 @@ impl SecretWriter for Api {
 }
 
 impl Api {
+    /// A secret whose value has `moved` keeps its earlier versions.
+    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
+        let _writing = self.writing.lock().await;
+        if moved || !remote.property.is_empty() {
+            let Some((mut members, number)) = self.current(&remote.key).await? else { return Ok(None) };
+            if !remote.property.is_empty() {
+                if members.remove(&remote.property).is_none() {
+                    return Ok(None);
+                }
+                if !members.is_empty() {
+                    return self.update(&remote.key, &encode(&members), number).await.map(|()| None);
+                }
+            }
+            if moved && number != Some(1) {
+                return Ok(Some(Leftover::Irrecoverable));
+            }
+        }
+        let response = self.try_call("DeleteSecret", self.secret(Method::DELETE, &remote.key)?).await?;
+        response.as_ref().map_or(Ok(()), confirm).map(|()| None)
+    }
+
     /// The members, whose numbers keep their precision, and the number of the current version.
     async fn current(&self, path: &str) -> Result<Option<(Members, Option<u64>)>> {
         let Some((document, number)) = self.read(path, None, Numbers::Raw).await? else { return Ok(None) };

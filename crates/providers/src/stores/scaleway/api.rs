@@ -67,7 +67,13 @@ impl Api {
         if response.status == 404 && body["type"] == "not_found" && is_secret {
             return Ok(None);
         }
-        Err(response.error(body["message"].as_str().unwrap_or_default()))
+        Err(match response.error(body["message"].as_str().unwrap_or_default()) {
+            // A version that is disabled stays so.
+            ProviderError::Retryable(text) if body["type"] == "precondition_failed" => {
+                ProviderError::Config(text)
+            }
+            error => error,
+        })
     }
 
     pub(super) async fn call(&self, call: &'static str, request: Request) -> Result<Response> {

@@ -16,7 +16,7 @@ use crate::stores::cloud::{
     inspect_property, members, name_pattern, or, property_part, property_value, with_property,
     without_property,
 };
-use crate::stores::location::{backend, retract_if_present};
+use crate::stores::location::{backend, is_gone};
 use crate::{json, property};
 
 const LATEST_ENABLED: &str = "latest_enabled";
@@ -124,22 +124,11 @@ impl SecretWriter for Api {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let _writing = self.writing.lock().await;
-        let Some(Secret { id, .. }) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(()) };
-        if !remote.property.is_empty() {
-            let (previous, current) = self.latest(&id).await?;
-            match without_property(current.as_ref(), &remote.property)? {
-                Rest::Unchanged => return Ok(()),
-                Rest::Document(rest) => return self.add_version(&id, &rest.into(), previous).await,
-                Rest::Nothing => {}
-            }
-        }
-        match self.try_call("DeleteSecret", self.request(Method::DELETE, &[&id])?).await? {
-            Some(response) if !matches!(response.body.expose().trim_ascii(), b"" | b"{}") => {
-                Err(response.malformed())
-            }
-            _ => Ok(()),
-        }
+        self.delete_value(remote, false).await.map(drop)
+    }
+
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("")
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -170,11 +159,39 @@ impl SecretWriter for Api {
     }
 
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
-        retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
+        if is_gone(self, receipt, |address| address.backend == receipt.address.backend).await? {
+            return Ok(None);
+        }
+        self.delete_value(&receipt.destination.remote, receipt.moved).await
     }
 }
 
 impl Api {
+    /// A secret whose value has `moved` keeps its earlier versions.
+    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
+        let _writing = self.writing.lock().await;
+        let Some(Secret { id, .. }) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(None) };
+        if !remote.property.is_empty() {
+            let (previous, current) = self.latest(&id).await?;
+            match without_property(current.as_ref(), &remote.property)? {
+                Rest::Unchanged => return Ok(None),
+                Rest::Document(rest) => {
+                    return self.add_version(&id, &rest.into(), previous).await.map(|()| None);
+                }
+                Rest::Nothing => {}
+            }
+        }
+        if moved && self.revision(&id, "latest").await?.is_some_and(|number| number != "1") {
+            return Ok(Some(Leftover::Irrecoverable));
+        }
+        match self.try_call("DeleteSecret", self.request(Method::DELETE, &[&id])?).await? {
+            Some(response) if !matches!(response.body.expose().trim_ascii(), b"" | b"{}") => {
+                Err(response.malformed())
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// The first secret with exactly this name.
     async fn locate(&self, &Name { folder, name }: &Name<'_>) -> Result<Option<Secret>> {
         let mut filters = vec![("name", name)];

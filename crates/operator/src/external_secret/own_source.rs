@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use coffer_model::eso::store::StoreKey;
 use coffer_model::secret::Secret;
-use coffer_providers::contract::{Destination, PushRef};
+use coffer_providers::contract::{Destination, Find, PushRef, RemoteKey, RemoteRef};
+use coffer_providers::strategies::compile_name;
 use coffer_resolver::managed::Owned;
 use coffer_resolver::spec::{ExternalSecret, Source, Spec};
 
@@ -24,14 +25,22 @@ impl OwnSource {
         target: Option<&Secret>,
     ) -> Result<Self, String> {
         let Some(target) = target else { return Ok(Self::default()) };
+        let (name, mut known, mut properties) = (owner.target().name, HashMap::new(), Vec::new());
+        let whole = RemoteRef {
+            remote: RemoteKey { key: name.clone(), ..RemoteKey::default() },
+            property: String::new(),
+        };
         let mut reads: Vec<_> =
             spec.data.iter().map(|entry| (entry.store.as_deref(), &entry.remote)).collect();
         for entry in &spec.data_from {
-            if let Source::Extract(remote) = &entry.source {
-                reads.push((entry.store.as_ref(), remote));
+            match &entry.source {
+                Source::Extract(remote) => reads.push((entry.store.as_ref(), remote)),
+                Source::Find(find) if finds(find, &name, target) => {
+                    reads.push((entry.store.as_ref(), &whole))
+                }
+                _ => {}
             }
         }
-        let (name, mut known, mut properties) = (owner.target().name, HashMap::new(), Vec::new());
         reads.retain(|(_, read)| read.remote.key == name && !read.remote.metadata);
         for (store, read) in reads {
             let Some(store) = store.or(spec.store.as_ref()) else { continue };
@@ -72,6 +81,19 @@ impl OwnSource {
         });
         lost.map(|(key, _)| key.clone()).collect()
     }
+}
+
+/// Whether the `kubernetes` provider would find `secret`. With tags, it ignores the pattern.
+fn finds(find: &Find, name: &str, secret: &Secret) -> bool {
+    if find.tags.is_empty() {
+        return finds_name(find, name);
+    }
+    find.tags.iter().all(|(label, value)| secret.label(label) == Some(value))
+}
+
+/// Whether the pattern of `find`, if it has one, matches `name`.
+pub(crate) fn finds_name(find: &Find, name: &str) -> bool {
+    find.name.as_ref().is_none_or(|pattern| compile_name(pattern).is_ok_and(|it| it.is_match(name)))
 }
 
 /// A server's URL does not show whether it is this cluster, but the UID of the Secret there does.

@@ -26,9 +26,18 @@ async fn synced(is_same: bool, object: Json) -> Pushing {
 async fn a_secret_that_is_its_own_source_loses_no_value() {
     let whole = external_secret("s", "1h", &["a=es#a", "b=es#b"]);
     let template = json!({"template": {"mergePolicy": "Merge", "data": {"b": "x{{ .b }}"}}});
-    for (edited, copied) in [
-        (external_secret("s", "1h", &["a=es#a"]), "a=1"),
-        (with(whole.clone(), "target", template), "a=1 b=x2"),
+    let [by_name, by_tag] =
+        [json!({"name": {"regexp": "es"}}), json!({"tags": {"name": "es"}})].map(|find| {
+            let entry = json!([{"find": find, "rewrite": [{"merge": {}}]}]);
+            let mut object = with(external_secret("s", "1h", &[]), "dataFrom", entry);
+            object["metadata"] = json!({"labels": {"name": "es"}});
+            object
+        });
+    for (whole, edited, copied) in [
+        (&whole, external_secret("s", "1h", &["a=es#a"]), "a=1"),
+        (&whole, with(whole.clone(), "target", template.clone()), "a=1 b=x2"),
+        (&by_name, with(by_name.clone(), "target", template.clone()), "a=1 b=x2"),
+        (&by_tag, with(by_tag.clone(), "target", template), "a=1 b=x2"),
     ] {
         for is_same in [true, false] {
             let test = synced(is_same, whole.clone()).await;

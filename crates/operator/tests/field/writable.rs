@@ -269,8 +269,10 @@ impl SecretsClient for Writer {
         }
     }
 
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap, ProviderError> {
-        Ok(SecretMap::new())
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError> {
+        let Some(key) = find.name.as_ref().or(find.tags.get("name")) else { return Ok(SecretMap::new()) };
+        let document = self.fetch(&RemoteKey { key: key.clone(), ..RemoteKey::default() }).await?;
+        Ok([(key.clone(), (*document.content).clone())].into())
     }
 
     async fn validate(&self) -> Result<Validation, ProviderError> {

@@ -13,7 +13,7 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::{Reference, Severity};
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
+use coffer_runtime::queue::{Outcome, Remark, Urgency, WorkQueue};
 use coffer_types::time::rfc3339;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -514,6 +514,7 @@ impl Controller {
             json!({})
         } else {
             tracing::warn!(push_secret = %object.meta.key(), error = message, "a PushSecret failed");
+            Remark::Failed.record();
             // The message lists only the first errors, so it may or may not show the limit already.
             let limit =
                 Budget::current().exceeded().map(String::from).filter(|limit| !message.contains(limit));

@@ -147,3 +147,15 @@ async fn a_legacy_status_without_room_for_receipts_keeps_working() {
     assert_eq!((test.standings("p").as_str(), test.backends.objects.lock().len()), ("", 70));
     assert_eq!(test.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn an_invalid_spec_counts_as_an_error() {
+    let test = Pushing::new();
+    test.world.api.put(PUSHES, "ns", "p", with(push_secret(&["a>k"]), "refreshInterval", json!("soon")));
+    let config = test.config("operator");
+    let metrics = config.metrics.clone();
+    test.world.start("operator", |it| *it = config).await;
+    let (text, series) = (metrics.render(), r#"reconcile_errors_total{controller="pushsecret"} "#);
+    let count = text.lines().find_map(|line| Some(line.split_once(series)?.1));
+    assert!(count.is_some_and(|count| count != "0"), "{count:?}");
+}

@@ -15,19 +15,23 @@ impl View {
         resource: &Resource,
         key: &ObjectKey,
     ) -> Result<Option<Object>, ApiError> {
+        let mut path = resource.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
+        percent_encode(&key.name, &mut path);
+        Ok(self.list(path).await?.into_iter().find(|item| item.metadata.name.as_ref() == Some(&key.name)))
+    }
+
+    /// The objects of the list at `path`. A kind that is not installed has none.
+    pub(crate) async fn list(&self, path: String) -> Result<Vec<Object>, ApiError> {
         #[derive(Deserialize)]
         struct List {
             items: Vec<Object>,
         }
-        let mut path = resource.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
-        percent_encode(&key.name, &mut path);
         let request = http::Request::get(path).body(Vec::new());
         let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
-        let items = match self.api.request::<List>(request).await {
-            Err(error) if error.is_not_found() => return Ok(None),
-            result => result?.items,
-        };
-        Ok(items.into_iter().find(|item| item.metadata.name.as_ref() == Some(&key.name)))
+        match self.api.request::<List>(request).await {
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            result => Ok(result?.items),
+        }
     }
 
     /// Whether nothing can be created in `namespace` any more. False if that cannot be determined.

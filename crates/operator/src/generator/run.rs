@@ -2,7 +2,7 @@
 //!
 //! | delivery | the new credential | older ones |
 //! |---|---|---|
-//! | complete | confirmed | retired, except the last confirmed one and any after it |
+//! | complete | confirmed | retired, except the last confirmed one, any after it, and those that a PushSecret has copied |
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::Resolved;
 use crate::expiry::{self, Share};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
+use crate::push_secret::Copies;
 use crate::schedule;
 use crate::shared::{FIELD_MANAGER, Shared};
 
@@ -376,13 +377,17 @@ impl Run {
     }
 
     async fn confirm_and_retire(&self) -> Result<(), ApiError> {
-        let retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
+        let mut retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
         for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
             self.confirm(name).await?;
         }
+        if retired.iter().any(|(state, ..)| self.secret_of(state).is_some()) {
+            let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
+            retired.retain(|(state, ..)| !self.secret_of(state).is_some_and(|it| copies.hold(it, state)));
+        }
         let deadline = self.shared.clock.now().checked_add(self.shared.settings.generator_gc_grace_period);
         let mut patch = generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX));
-        for (name, version) in retired {
+        for (_, name, version) in retired {
             patch["metadata"]["resourceVersion"] = version.into();
             match self.patch(&name, &patch).await {
                 Err(error) if !error.is_conflict() => return Err(error),
@@ -393,9 +398,17 @@ impl Run {
         Ok(())
     }
 
-    /// The names and versions of the states of `key` before the last confirmed one, which pods may still use. A state whose holder
-    /// is another object that still exists has no successor there, and stays.
-    fn retired(&self, key: &str) -> Vec<(String, String)> {
+    /// The Secret that the credential of `state` was delivered to.
+    fn secret_of<'a>(&'a self, state: &'a State) -> Option<&'a str> {
+        match state.holder.as_ref().unwrap_or(&self.holder) {
+            Holder::Secret(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The states of `key` before the last confirmed one, which pods may still use, with their names and versions. A
+    /// state whose holder is another object that still exists has no successor there, and stays.
+    fn retired(&self, key: &str) -> Vec<(Arc<State>, String, String)> {
         let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
         let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
         let owner_key = generator_state::owner_key(&self.owner, key);
@@ -422,11 +435,8 @@ impl Run {
         });
         let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
         let last = confirmed.filter_map(|(state, ..)| state.issued).max();
+        earlier.retain(|(state, ..)| state.issued < last);
         earlier
-            .into_iter()
-            .filter(|(state, ..)| state.issued < last)
-            .map(|(_, name, version)| (name, version))
-            .collect()
     }
 
     async fn discard_all(&mut self) {

@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | passed | any | any | revoked and deleted |
 //! | none or ahead | alive | any | kept |
-//! | none or ahead | being deleted | gone, and no ExternalSecret will create it | revoked |
+//! | none or ahead | being deleted | gone, no ExternalSecret will create it, and no PushSecret has a copy | revoked |
 //! | none or ahead | being deleted | there or unknown | kept, with a condition |
 //!
 //! A lease is renewed for as long as its state is kept.
@@ -30,7 +30,7 @@ use super::{Resolved, implementation};
 use crate::expiry;
 use crate::external_secret::status::set_condition;
 use crate::generator_state::{self, FINALIZER, GENERATOR_STATES, Holder, NOTE, Note, State};
-use crate::push_secret::PUSH_SECRETS;
+use crate::push_secret::{Copies, PUSH_SECRETS};
 use crate::shared::{FIELD_MANAGER, Shared};
 
 /// How often the Secrets that a revocation needs are brought up to date in memory.
@@ -210,6 +210,7 @@ impl Case<'_> {
             Some(Holder::Secret(name)) => {
                 api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none()
                     && !self.has_consumers(&key(name)).await
+                    && self.copier(name).await?.is_none()
             }
             Some(Holder::Object { api_version, kind, name }) => {
                 let kind = Manifest::new(api_version, kind);
@@ -220,6 +221,12 @@ impl Case<'_> {
             }
         };
         Ok(unused.then_some(Unused(())))
+    }
+
+    /// A PushSecret whose stores may have the values of `secret`.
+    async fn copier(&self, secret: &str) -> Result<Option<String>, ApiError> {
+        let copies = Copies::read(self.shared, &self.key.namespace).await?;
+        Ok(copies.of(secret).map(str::to_owned))
     }
 
     /// Whether the credential is retired when unused, and a pod still has the values of `secret`.
@@ -265,6 +272,12 @@ impl Case<'_> {
         let holds = match holder {
             Some(holder) if self.is_wanted(holder).await => {
                 "an ExternalSecret still writes the target, whose readers may hold the credential".to_owned()
+            }
+            Some(Holder::Secret(name))
+                if self.shared.caches.secrets.get(&ObjectKey::new(&self.key.namespace, name)).is_none()
+                    && let Some(copier) = self.copier(name).await? =>
+            {
+                format!("the stores of PushSecret {copier} may still hold the credential")
             }
             Some(Holder::Secret(name)) if State::of(self.object).is_traced => {
                 format!("Secret {name} or one of its pods still holds the credential")

@@ -30,7 +30,7 @@ impl Attempt<'_> {
     pub(super) async fn clean_up(&mut self) -> Result<(), String> {
         self.survey.locate_legacy().await;
         let stale = self.survey.retire_except(&self.wanted);
-        let sources = review::last_sources(&self.survey, &stale).await;
+        let sources = review::last_sources(&mut self.survey, &stale).await;
         let sources = sources.map_err(|error| deletion_failed(&with_override(&error)))?;
         self.retract(&stale, &sources).await.map(drop).map_err(|error| deletion_failed(&error))
     }

@@ -56,7 +56,7 @@ impl Location {
 
 /// What a value was made from. It does not cover a generator's output or the objects of `templateFrom`, so a change
 /// of those counts as another writer's, which blocks the push and destroys nothing.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Input {
     /// The name of the source Secret, and its resource version. Both are empty for a generator, and the version is
     /// empty in a record from a backup.
@@ -64,6 +64,9 @@ pub(super) struct Input {
     pub(super) version: String,
     /// The generation of the PushSecret.
     pub(super) generation: i64,
+    /// When the oldest and the newest revocable credential of the source were issued, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) issued: Option<[i64; 2]>,
 }
 
 /// What is known about one entry at one address.

@@ -1,9 +1,11 @@
 //! PushSecret: writes the values of a Secret or a generator to stores.
 
 mod blanks;
+mod circle;
 mod cleanup;
 mod conflict;
 pub(crate) mod controller;
+mod copies;
 mod draws;
 mod entries;
 mod follow;
@@ -41,6 +43,7 @@ use self::ownership::{Rules, Standing};
 use crate::object::{ADOPT, Meta, is_from_backup};
 use crate::view::View;
 
+pub(crate) use copies::Copies;
 pub(crate) use generated::generates_once;
 pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;

@@ -20,7 +20,7 @@
 //! also skips a marked one instead of blocking, because a predecessor may have left it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
-//! receipt of another PushSecret.
+//! receipt of another PushSecret. Whatever the record, [`super::circle`] can block a write first.
 //!
 //! A stale record, by the first row that applies:
 //!
@@ -40,6 +40,7 @@
 //! | Its remote secret was created again | leave |
 //! | It has a version or was written once, and neither the store's versions nor its source show it unchanged | leave |
 //! | It was written once, its entry was removed, and no push could write it again | hold |
+//! | It has no version, and differs from a source that is unchanged since the last push | leave |
 //! | Its key is now pushed to another address, and the store would destroy earlier versions | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |

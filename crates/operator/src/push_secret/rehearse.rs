@@ -19,7 +19,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::survey::Survey;
 use super::sync::{Item, colliding_sources};
-use super::{PushSecret, blanks, blocked, conflict, guards, interval, remedy, undo, unverifiable};
+use super::{PushSecret, blanks, blocked, circle, conflict, guards, interval, remedy, undo, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::view::View;
@@ -215,6 +215,12 @@ impl Rehearsal<'_> {
             Ok(known) => known,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
+        let claim = (&location, known.as_ref(), rules);
+        match Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim)).await {
+            Ok(None) => {}
+            Ok(Some(detail)) => return self.add(Action::Blocked, &record, &detail),
+            Err(error) => return self.add(Action::Unknown, &record, &error),
+        }
         let prior = match &known {
             Some(prior) if rules.without_reading(Some(prior.standing)).is_some() => Some(prior.standing),
             Some(prior) => {
@@ -295,7 +301,7 @@ impl Rehearsal<'_> {
             return;
         }
         others.iter().for_each(|record| self.add(Action::Unknown, record, "its store has another class"));
-        match review::last_sources(&self.survey, &stale).await {
+        match review::last_sources(&mut self.survey, &stale).await {
             Ok(sources) => self.retract(&stale, &sources).await,
             Err(error) => stale.iter().for_each(|record| self.add(Action::Unknown, record, &error)),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coffer_model::eso::push_secret::{DataTo, Entry, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{Found, SourceSecret};
+use coffer_providers::contract::{Found, ProviderError, SourceSecret};
 use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::FutureExt as _;
@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
-use super::remote::Remote;
+use super::remote::{Remote, RemoteError};
 use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::survey::Survey;
@@ -217,10 +217,32 @@ impl<'a> Review<'a> {
             Ok(Some(_)) if self.is_irreplaceable(survey, remote, record).await => {
                 hold(survey, record, Reason::OnlyCopy)
             }
+            Ok(Some(_)) if self.has_changed_alone(survey, remote, record).await? => {
+                Verdict::Leave(Reason::MayBeReplaced)
+            }
             Ok(Some(proof)) => Verdict::Delete(Box::new(proof)),
             Ok(None) => Verdict::Forget,
             Err(reason) => Verdict::Leave(reason),
         })
+    }
+
+    /// Whether a value without a version differs from its source, although that is unchanged since the last push.
+    async fn has_changed_alone(
+        &self,
+        survey: &Survey<'_>,
+        remote: &Remote,
+        record: &Record,
+    ) -> Result<bool, String> {
+        let source = self.sources.iter().find(|source| survey.is_value_of(record, source));
+        let Some(source) = source.filter(|_| record.version.is_none() && remote.compares()) else {
+            return Ok(false);
+        };
+        match remote.inspect(source, &Write::new(&record.entry, &source.data)?).await {
+            Ok(found) => Ok(ownership::differs(found)),
+            // A login that may only write must still be able to delete.
+            Err(RemoteError::Inspect(ProviderError::Auth(_))) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Whether an entry was removed whose value was written once, and no push could write it again. The entry may be
@@ -323,12 +345,17 @@ fn hold(survey: &Survey<'_>, record: &Record, reason: Reason) -> Verdict {
 }
 
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.
-pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
+pub(super) async fn last_sources(
+    survey: &mut Survey<'_>,
+    stale: &[Record],
+) -> Result<Vec<SourceSecret>, String> {
     let (view, meta) = (survey.view, &survey.object.meta);
     let is_secret = |record: &Record| {
         record.location.as_ref().is_some_and(|at| guards::may_be_kubernetes_secret(view, at))
     };
-    if !stale.iter().any(|record| is_secret(record) || needs_value(record)) {
+    let is_plain = survey.object.spec.as_ref().is_ok_and(|spec| spec.template.is_none());
+    let is_comparable = |record: &Record| is_plain && record.standing.is_receipt();
+    if !stale.iter().any(|record| is_secret(record) || needs_value(record) || is_comparable(record)) {
         return Ok(Vec::new());
     }
     let Ok(spec) = &survey.object.spec else {
@@ -342,11 +369,12 @@ pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Resul
         }));
     };
     let peeked = source::peek(view, meta, &spec.selector).await;
-    let Peeked::Secrets(mut sources, _) =
+    let Peeked::Secrets(mut sources, versions) =
         peeked.map_err(|error| format!("could not get source secret: {error}"))?
     else {
         return Ok(Vec::new());
     };
+    survey.versions = versions;
     // A template that no longer renders leaves nothing to compare with.
     if source::render(view, meta, spec, &mut sources).await?.is_err() {
         sources.iter_mut().for_each(|source| source.data.clear());

@@ -8,6 +8,7 @@ use coffer_model::eso::push_secret::{Entry, Spec, StoreRef, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ObjectKey;
 use coffer_template::Meter;
@@ -34,6 +35,7 @@ pub(super) struct Survey<'a> {
     /// Whether the PushSecret is being deleted, or its deletion is rehearsed.
     pub(super) is_ending: bool,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
+    writers: HashMap<String, Vec<Arc<ExternalSecret>>>,
 }
 
 impl<'a> Survey<'a> {
@@ -47,13 +49,35 @@ impl<'a> Survey<'a> {
             is_pushing: false,
             is_ending: object.meta.is_deleting(),
             remotes: HashMap::new(),
+            writers: HashMap::new(),
         }
     }
 
     pub(super) fn input(&self, source: &SourceSecret) -> Input {
-        let (secret, version) = self.versions.get_key_value(&source.name).unzip();
-        let [secret, version] = [secret, version].map(|text| text.cloned().unwrap_or_default());
-        Input { secret, version, generation: self.object.meta.generation }
+        let read = self.versions.get(&source.name).cloned().unwrap_or_default();
+        Input { generation: self.object.meta.generation, ..read }
+    }
+
+    /// Whether the value of `record` is the one that `source` gives for its entry, whatever was edited since.
+    pub(super) fn is_value_of(&self, record: &Record, source: &SourceSecret) -> bool {
+        let (entry, now) = (&record.entry, self.versions.get(&source.name));
+        // The keys of a bundle depend on its dataTo rule.
+        let is_plain = |spec: &Arc<Spec>| {
+            spec.template.is_none() && (!entry.route.secret_key.is_empty() || spec.data.contains(entry))
+        };
+        let is_same =
+            |(then, now): (&Input, &Input)| (&then.secret, &then.version) == (&now.secret, &now.version);
+        self.object.spec.as_ref().is_ok_and(is_plain) && record.input.as_ref().zip(now).is_some_and(is_same)
+    }
+
+    /// The ExternalSecrets that have written the source Secret `name`.
+    pub(super) fn writers_of(&mut self, name: &str) -> Vec<Arc<ExternalSecret>> {
+        let key = ObjectKey::new(&self.object.meta.namespace, name);
+        let find = || {
+            let writes = |it: &ExternalSecret| !it.deleting && it.targets_secret(&key) && it.is_bound();
+            self.view.caches.external_secrets.select(&key.namespace, |_, it| writes(it).then(|| it.clone()))
+        };
+        self.writers.entry(name.to_owned()).or_insert_with(find).clone()
     }
 
     /// The stores that this operator pushes to, and the errors of references that do not resolve.

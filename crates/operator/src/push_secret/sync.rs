@@ -24,7 +24,7 @@ use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, RemoteError};
 use super::survey::Survey;
 use super::{
-    PUSH_SECRETS, PushSecret, blanks, blocked, conflict, draws, guards, interval, seed, source, undo,
+    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, draws, guards, interval, seed, source, undo,
     unverifiable,
 };
 use crate::generator::Run;
@@ -421,6 +421,12 @@ impl<'a> Attempt<'a> {
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
+        let claim = (location, known.as_ref(), rules);
+        if let Some(message) =
+            Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim)).await?
+        {
+            return Err(message);
+        }
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
@@ -447,6 +453,11 @@ impl<'a> Attempt<'a> {
                 if differs(found) {
                     // Under the new input, the next push would take the old value for another writer's change.
                     record.input = known.as_ref().and_then(|known| known.input.clone());
+                } else if found == Found::Unknown
+                    && let Some((now, known)) = record.input.as_mut().zip(known.as_ref())
+                {
+                    // Unless it is written below, the store keeps the credentials that it has.
+                    now.issued = known.input.as_ref().and_then(|earlier| earlier.issued);
                 }
                 // `rules` also has IfNotExists while a push under Replace restores what went missing.
                 let policy = object.spec.as_ref().map_or(rules.policy, |spec| spec.update_policy);

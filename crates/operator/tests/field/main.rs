@@ -28,6 +28,7 @@ mod parents;
 mod placeholders;
 mod plan;
 mod probes;
+mod push_copies;
 mod push_credentials;
 mod push_entries;
 mod push_generated;

@@ -599,3 +599,28 @@ async fn an_empty_key_holds_up_no_whole_push_to_a_write_only_store() {
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/k#a= main/k#b=renewed");
 }
+
+#[tokio::test]
+async fn a_value_that_changed_without_its_source_is_not_deleted_in_a_store_without_versions() {
+    for (entry, field) in [("a>k", ""), ("a>k#p", "p"), (">k", "a")] {
+        for (is_rotated, read, is_left) in [
+            (true, Fault::None, true),
+            (true, Fault::Unavailable, true),
+            (false, Fault::None, false),
+            (false, Fault::Rejected, false),
+        ] {
+            let test = Pushing::new();
+            test.provider("readable", json!({}));
+            test.start().await;
+            test.apply("p", push_secret(&[entry])).await;
+            if is_rotated {
+                test.backends.set("main/k", field, "newer");
+            }
+            test.backends.fail(move |call| if call.verb == Verb::Read { read } else { Fault::None });
+            test.delete("p").await;
+            let case = format!("{entry} {is_rotated} {read:?}");
+            assert_eq!(test.backends.shown().is_empty(), !is_left, "{case}");
+            assert_eq!(test.get("p").is_null(), read != Fault::Unavailable, "{case}");
+        }
+    }
+}

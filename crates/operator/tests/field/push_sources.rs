@@ -117,10 +117,11 @@ async fn an_unreadable_source_of_a_neighbour_postpones_a_deletion() {
     let (_, operator) = test.start().await;
     test.apply("old", push_secret(&["a>a"])).await;
     operator.abort();
-    test.apply("new", with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]))).await;
+    let new = with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]));
+    test.apply("new", with(new, "selector", json!({"secret": {"name": "other"}}))).await;
     test.delete("old").await;
     let failing: Interceptor = Arc::new(|_, place, _| {
-        if place.0 == SECRETS && place.2 == "source" { api::Fault::Reject(500) } else { api::Fault::None }
+        if place.0 == SECRETS && place.2 == "other" { api::Fault::Reject(500) } else { api::Fault::None }
     });
     let mut config = test.config("operator");
     config.client = test.world.api.intercepted_client("operator", failing);

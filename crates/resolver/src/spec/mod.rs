@@ -215,7 +215,8 @@ pub struct Target {
 /// An entry of `data`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DataEntry {
-    pub(crate) secret_key: Box<str>,
+    /// The key that gets the value.
+    pub secret_key: Box<str>,
     /// The value to read.
     pub remote: RemoteRef,
     /// Empty for `None`.

@@ -1,0 +1,170 @@
+//! A PushSecret whose source an ExternalSecret writes.
+
+use std::sync::Arc;
+
+use coffer_operator::plan::{self, Action};
+use serde_json::{Value as Json, json};
+
+use crate::generators::{STATES, Tokens};
+use crate::push_world::{PUSHES, Pushing, legacy, push_secret};
+use crate::world::{ES, SECRETS, encode, external_secret, generated, ready, seconds, shown, with};
+use crate::writable::{Fault, Verb};
+
+const HOUR: u64 = 3600;
+
+/// The Secret `es` gets a new token every hour.
+async fn issuing() -> (Pushing, Arc<Tokens>) {
+    let mut test = Pushing::new();
+    let tokens = Tokens::install(&mut test.world);
+    test.world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    test.start().await;
+    (test, tokens)
+}
+
+fn copy(entries: &[&str]) -> Json {
+    with(push_secret(entries), "selector", json!({"secret": {"name": "es"}}))
+}
+
+fn live(tokens: &Tokens) -> Vec<u64> {
+    tokens.0.lock().live.clone()
+}
+
+#[tokio::test]
+async fn a_token_stays_valid_while_a_failing_push_secret_has_a_copy() {
+    for (fault, stored) in [(Fault::Rejected, 2), (Fault::Lost, 6)] {
+        let (test, tokens) = issuing().await;
+        test.apply("p", copy(&["token>t"])).await;
+        test.world.pass(seconds(HOUR + 600)).await;
+        test.backends.fail(move |call| if call.verb == Verb::Write { fault } else { Fault::None });
+        test.world.pass(seconds(4 * HOUR)).await;
+        assert_eq!((test.backends.shown(), live(&tokens)), (format!("main/t={stored}"), vec![2, 3, 4, 5, 6]));
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!((test.backends.shown().as_str(), live(&tokens)), ("main/t=7", vec![6, 7]));
+    }
+}
+
+#[tokio::test]
+async fn only_the_token_that_was_pushed_once_outlasts_its_successors() {
+    for (store, field, value) in [
+        (json!({}), "refreshInterval", "0s"),
+        (json!({}), "updatePolicy", "IfNotExists"),
+        (json!({"blind": true}), "updatePolicy", "IfNotExists"),
+    ] {
+        let (test, tokens) = issuing().await;
+        test.store("s", store);
+        test.apply("p", with(copy(&["token>t"]), field, json!(value))).await;
+        test.world.pass(seconds(5 * HOUR + 600)).await;
+        assert_eq!((test.backends.shown().as_str(), live(&tokens)), ("main/t=1", vec![1, 5, 6]), "{field}");
+        test.delete("p").await;
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!(live(&tokens), [6, 7]);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_upstream_made_keeps_its_token_while_the_push_fails() {
+    let (test, tokens) = issuing().await;
+    test.backends.set("main/t", "", "1");
+    test.backends.fail(|_| Fault::Unavailable);
+    test.apply("p", legacy(copy(&["token>t"]))).await;
+    test.world.pass(seconds(3 * HOUR + 600)).await;
+    assert_eq!(live(&tokens), [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn no_token_is_retired_while_push_secrets_cannot_be_listed() {
+    let (test, tokens) = issuing().await;
+    test.world.api.forbid(PUSHES);
+    test.world.pass(seconds(3 * HOUR + 600)).await;
+    assert_eq!(live(&tokens), [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn the_copy_of_a_deleted_secret_keeps_its_token() {
+    let (test, tokens) = issuing().await;
+    test.apply("p", with(copy(&["token>t"]), "deletionPolicy", json!("None"))).await;
+    test.world.api.delete_object(ES, "ns", "es");
+    test.world.pass_collecting(seconds(60)).await;
+    test.world.pass_collecting(seconds(2 * HOUR)).await;
+    assert_eq!((test.world.secret("es"), live(&tokens)), (None, vec![1]));
+    let condition = test.world.api.all(STATES)[0]["status"]["conditions"][0].to_string();
+    assert!(condition.contains("PushSecret p"), "{condition}");
+    test.delete("p").await;
+    test.world.pass(seconds(61)).await;
+    assert_eq!(live(&tokens), [0; 0]);
+}
+
+/// `reader` writes the Secret `es` from `main/k`, and `p` pushes `entries` of that every ten minutes. `p` has a receipt.
+async fn circle(reader: Json, entries: &[&str]) -> Pushing {
+    let test = Pushing::new();
+    test.world.api.track_fields();
+    test.provider("readable", json!({}));
+    let other = json!({"spec": {"provider": {"readable": {}}}});
+    test.world.api.put("secretstores", "ns", "other", other);
+    test.backends.set("main/k", "a", "1");
+    test.world.api.put(ES, "ns", "es", reader);
+    test.start().await;
+    test.apply("p", with(legacy(copy(entries)), "refreshInterval", json!("10m"))).await;
+    assert_eq!(ready(&test.get("p")), "True Synced");
+    test
+}
+
+fn extract() -> Json {
+    with(external_secret("s", "1h", &[]), "dataFrom", json!([{"extract": {"key": "k"}}]))
+}
+
+#[tokio::test]
+async fn a_rotation_in_the_store_is_not_undone_by_a_copy_of_the_old_value() {
+    let templated = json!({"template": {"data": {"a": "{{ .raw }}"}}});
+    for (reader, entry, is_plain) in [
+        (external_secret("s", "1h", &["a=k#a"]), "a>k#a", true),
+        (external_secret("other", "1h", &["a=k#a"]), "a>k#a", true),
+        (extract(), "a>k#a", true),
+        (extract(), ">k", true),
+        (with(external_secret("s", "1h", &["raw=k#a"]), "target", templated), "a>k#a", false),
+    ] {
+        let test = circle(reader.clone(), &[entry]).await;
+        test.backends.set("main/k", "a", "2");
+        test.world.pass(seconds(700)).await;
+        assert_eq!(test.backends.shown(), "main/k#a=2", "{reader}");
+        test.expect_message("p", "ExternalSecret es has not read");
+        let plan = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        assert_eq!(plan.push_secrets[0].push[0].action, Action::Blocked);
+        test.edit("p", "refreshInterval", json!("9m")).await;
+        if is_plain {
+            test.world.api.edit(SECRETS, "ns", "es", |it| it["metadata"]["labels"]["team"] = "a".into());
+        }
+        test.world.pass(seconds(600)).await;
+        assert_eq!(test.backends.shown(), "main/k#a=2", "{reader}");
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!([test.backends.shown(), shown(test.world.secret("es"))], ["main/k#a=2", "a=2"]);
+        assert_eq!(ready(&test.get("p")), "True Synced");
+    }
+}
+
+#[tokio::test]
+async fn a_secret_that_was_restored_from_the_store_is_still_backed_up() {
+    let reader = with(external_secret("s", "0s", &["a=k#a"]), "target", json!({"creationPolicy": "Orphan"}));
+    let test = circle(reader, &["a>k#a"]).await;
+    test.world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["a"] = encode("2").into());
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k#a=2");
+}
+
+#[tokio::test]
+async fn a_derived_property_follows_the_one_that_it_is_made_of() {
+    let target = json!({"template": {"data": {"url": "x{{ .a }}"}}});
+    let test = circle(with(extract(), "target", target), &["url>k#url"]).await;
+    test.backends.set("main/k", "a", "2");
+    test.world.pass(seconds(HOUR + 60)).await;
+    assert_eq!(test.backends.shown(), "main/k#a=2 main/k#url=x2");
+}
+
+#[tokio::test]
+async fn the_annotation_overwrites_a_value_that_was_not_read() {
+    let test = circle(extract(), &["a>k#a"]).await;
+    test.backends.set("main/k", "a", "2");
+    test.adopt("p").await;
+    assert_eq!(test.backends.shown(), "main/k#a=1");
+}

@@ -166,7 +166,7 @@ impl Engine {
             let attempt = assessed[index].attempt.as_ref();
             if !acted.contains_key(&index) {
                 let halts = halts::share(&plan.halts, &seats[index], &member.stale, &mut witnesses);
-                is_unrecorded |= !self.keep_record(member, attempt, &halts).await;
+                is_unrecorded |= !self.keep_record(member, &assessed[index], &halts).await;
             }
             statuses.push(
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
@@ -252,7 +252,7 @@ impl Engine {
                     return Err(later());
                 }
                 let started =
-                    self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None)).await;
+                    self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None, None)).await;
                 // A workload that is refused in every round would otherwise take every turn.
                 if started.as_ref().is_err_and(is_refusal) {
                     *self.last_start.lock() = None;
@@ -297,11 +297,13 @@ impl Engine {
     async fn keep_record(
         &self,
         member: &Member<'_>,
-        attempt: Option<&Attempt>,
+        Assessed { attempt, exposure, .. }: &Assessed<'_>,
         halts: &BTreeMap<Lane<'_>, Halt>,
     ) -> bool {
-        let (controller, record) =
-            (member.controller, lanes::record(&self.rules, member, attempt, Some(halts)));
+        let (controller, record) = (
+            member.controller,
+            lanes::record(&self.rules, member, attempt.as_ref(), exposure.as_ref(), Some(halts)),
+        );
         let is_removed = controller.record.is_empty() && record == self.written(controller);
         let restores = self.written.lock().get(&controller.uid).map_or(0, |it| it.1);
         if record == controller.record || (is_removed && RESTORES <= restores) {
@@ -338,7 +340,7 @@ impl Engine {
             self.evict(proof, pod, true).await?;
             let attempt =
                 Attempt { resumed: (member.now - attempt.started).try_into().ok(), ..attempt.clone() };
-            self.write(controller, lanes::record(&self.rules, member, Some(&attempt), None), json!({}))
+            self.write(controller, lanes::record(&self.rules, member, Some(&attempt), None, None), json!({}))
                 .await?;
         }
         self.evict(proof, pod, false).await

@@ -12,7 +12,7 @@ use super::stage::Stage;
 use crate::{Input, Verdict};
 
 pub(super) struct Exposure {
-    /// What those pods amount to. It is not recorded.
+    /// What those pods amount to. Only its changes are recorded.
     pub(super) attempt: Attempt,
     /// Describes one that crashes. A slow one is no doubt, because drains and autoscalers often remove those.
     pub(super) doubt: Option<String>,

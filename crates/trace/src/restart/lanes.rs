@@ -150,10 +150,12 @@ pub(super) fn record(
     rules: &Rules,
     member: &Member<'_>,
     attempt: Option<&Attempt>,
+    exposure: Option<&Exposure>,
     halts: Option<&BTreeMap<Lane<'_>, Halt>>,
 ) -> Record {
+    let trial = attempt.or(exposure.map(|it| &it.attempt));
     let is_open =
-        |input: &Input| member.stale.contains(input) || attempt.is_some_and(|it| it.inputs.contains(input));
+        |input: &Input| member.stale.contains(input) || trial.is_some_and(|it| it.inputs.contains(input));
     let mut pending = member.controller.record.pending.clone();
     if rules.asked_at.is_some() {
         // A command needs no proof of a change, and leaves that of the operator. Unless it fails, it resumes what it names.

@@ -19,7 +19,7 @@ const MAX_KEYS: usize = 16;
 pub(super) struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) attempt: Option<Attempt>,
-    /// The proven changes that some of its pods lack.
+    /// The proven changes that some of its pods lack, or have not worked with yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pending: BTreeMap<Input, Pending>,
 }

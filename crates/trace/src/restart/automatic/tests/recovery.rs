@@ -150,3 +150,14 @@ async fn one_crash_just_after_a_good_change_halts_nothing() {
     }
     run.settle(Run::is_finished, "the change did not go on").await;
 }
+
+#[tokio::test]
+async fn a_new_leader_still_waits_for_containers_that_hang_on_the_value() {
+    let mut run = pair(Symptom::Hangs);
+    run.write("db", true);
+    run.kill("e", REPLICAS);
+    run.rounds(10).await;
+    run.elect();
+    run.rounds(100).await;
+    run.check(!run.has_restarted("a") && run.has_halt(), "it halts nothing");
+}

@@ -163,14 +163,7 @@ impl Secret {
             if recent.is_some_and(|recent| recent.is_unreadable(&path)) {
                 break;
             }
-            let mut found = None;
-            let listed = match self.kind {
-                InputKind::Secret => list::each(client, &path, &mut |it: Self| found = Some(it)).await,
-                InputKind::ConfigMap => {
-                    list::each(client, &path, &mut |it: ConfigMap| found = Some(it.into())).await
-                }
-                InputKind::ProviderClass => break,
-            };
+            let Some(listed) = self.list(client, &path).await else { break };
             if let Some(recent) = recent
                 && listed.as_ref().is_err_and(is_unreadable)
             {
@@ -179,17 +172,51 @@ impl Secret {
             if listed.as_ref().is_err_and(is_transient) {
                 return (earlier, HistoryEnd::Failure);
             }
-            if listed.is_ok() && found.is_none() {
+            if matches!(listed, Ok(None)) {
                 return (earlier, HistoryEnd::Creation);
             }
             let precedes = |old: &Self| {
                 old.metadata.uid == self.metadata.uid
                     && old.version().parse().is_ok_and(|old: u64| old < version)
             };
-            let Some(previous) = listed.ok().and(found).filter(precedes) else { break };
+            let Some(previous) = listed.ok().flatten().filter(precedes) else { break };
             earlier.push(previous);
         }
         (earlier, HistoryEnd::Limit)
+    }
+
+    /// The object in the list at `path`. `None` for a kind without values.
+    async fn list(&self, client: &Client, path: &str) -> Option<Result<Option<Self>, Error>> {
+        let mut found = None;
+        let listed = match self.kind {
+            InputKind::Secret => list::each(client, path, &mut |it: Self| found = Some(it)).await,
+            InputKind::ConfigMap => {
+                list::each(client, path, &mut |it: ConfigMap| found = Some(it.into())).await
+            }
+            InputKind::ProviderClass => return None,
+        };
+        Some(listed.map(|_| found))
+    }
+
+    /// An object of this name in the history that passes `test`, also from before a deletion.
+    ///
+    /// The steps back double, and halve at a compaction. They can miss an object that existed only briefly.
+    pub(crate) async fn find_earlier(&self, client: &Client, test: impl Fn(&Self) -> bool) -> Option<Self> {
+        let (mut compacted, mut read, mut step) = (0, self.version().parse::<u64>().ok()?, 1_u64);
+        while compacted + 1 < read {
+            let revision = read - step.min((read - compacted) / 2);
+            match self.list(client, &path_at(self.kind, &self.key(), revision)).await? {
+                Ok(Some(found)) if test(&found) => return Some(found),
+                Ok(_) => (read, step) = (revision, step.saturating_mul(2)),
+                Err(Error::Api(status)) if status.code == 410 => compacted = revision,
+                Err(_) => return None,
+            }
+        }
+        None
+    }
+
+    pub(crate) fn created(&self) -> i64 {
+        self.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second())
     }
 
     /// Whether the history has the Secret at one of `revisions`, or cannot be read for another reason than a
@@ -345,7 +372,7 @@ impl Timeline {
         };
         Self {
             kind: secret.kind,
-            created: secret.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
+            created: secret.created(),
             immutable: secret.immutable == Some(true),
             labels: secret.metadata.labels.clone().unwrap_or_default(),
             version: secret.version().to_owned(),

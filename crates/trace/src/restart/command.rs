@@ -12,12 +12,13 @@ use kube::{Client, Error};
 use serde::Serialize;
 
 use super::engine::{Engine, Status};
+use super::holds::{self, Standing};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
-use super::record::{Attempt, KeyChange};
+use super::record::{Attempt, Hold, KeyChange};
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
-use super::{Action, Report, Step, progress};
+use super::{Action, Controller, Report, Step, progress};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Pod;
@@ -42,7 +43,7 @@ pub struct Request {
     pub inputs: Option<Vec<Input>>,
     /// Selects workloads by their labels.
     pub selector: Option<LabelSelector>,
-    /// The workloads to leave alone. Each has to exist.
+    /// The workloads to leave alone. Each has to exist, or to have left a failure on record.
     pub excluded: Vec<Target>,
     /// Whether pods are evicted where their controller does not replace them.
     pub evict: bool,
@@ -134,6 +135,17 @@ struct Evidence {
     inventory: Inventory,
 }
 
+/// What the recorded failures mean in one round.
+#[derive(Default)]
+struct Failures {
+    /// The holds that no longer count, by the workload that has them.
+    void: BTreeSet<(ObjectRef, Input)>,
+    /// The workloads that go first.
+    blamed: BTreeSet<(ObjectRef, Input)>,
+    /// The workloads that would get a value with which another has not worked, each with both.
+    blocked: BTreeMap<ObjectRef, (Input, String)>,
+}
+
 /// What is known so far.
 #[derive(Default)]
 struct Tally {
@@ -142,6 +154,8 @@ struct Tally {
     problems: BTreeMap<String, Vec<String>>,
     /// The reason for each restart of this rollout.
     started: BTreeMap<ObjectRef, String>,
+    /// The workloads whose new pods may have got a predecessor of this input from their node's cache.
+    recreated: BTreeMap<ObjectRef, Input>,
     /// Those of the latest round.
     statuses: BTreeMap<ObjectRef, Status>,
     /// Whether a workload that was in trouble has been reverted, deleted or scaled down.
@@ -177,7 +191,11 @@ impl Command<'_> {
         let inventory = self.inventory(namespace).await;
         complete(&inventory)?;
         let workloads = || inventory.controllers.keys().chain(inventory.pods.iter().map(|pod| &pod.workload));
-        if let Some(absent) = excluded.iter().find(|it| !workloads().any(|workload| it.is(workload))) {
+        let failed = inventory.controllers.iter();
+        let failed =
+            Vec::from_iter(failed.flat_map(|(own, it)| it.record.holds.values().map(|it| it.cause(own))));
+        let is_known = |it: &Target| workloads().chain(&failed).any(|workload| it.is(workload));
+        if let Some(absent) = excluded.iter().find(|it| !is_known(it)) {
             return Err(format!("the excluded workload {absent} does not exist, so nothing was restarted"));
         }
         if selector.is_some() && !workloads().any(|it| self.selects(&inventory, it)) {
@@ -305,16 +323,24 @@ impl Command<'_> {
     }
 
     async fn round(&self, engine: &Engine, evidence: &[Evidence], tally: &mut Tally) {
-        let mut members = Vec::new();
+        let (mut members, failures) = (Vec::new(), self.failures(evidence).await);
         for evidence in evidence {
-            members.extend(self.survey(evidence, tally).await);
+            members.extend(self.survey(evidence, &failures, tally).await);
         }
-        let round = if self.request.dry_run {
+        let mut round = if self.request.dry_run {
             engine.preview(&members).await
         } else {
             engine.advance(&members).await
         };
         tally.statuses.clear();
+        for (member, status) in members.iter().zip(&mut round.statuses) {
+            // Somebody has rolled it back because of the value, so evictions are no remedy.
+            if let (Status::Stuck(Hindrance::Reverted, _), Some(halt)) = (&status, &round.stopped)
+                && halt.by == member.controller.name(self.request.namespace.is_empty())
+            {
+                *status = Status::Failed(format!("it was rolled back before it had worked: {}", halt.reason));
+            }
+        }
         if let Some(halt) =
             round.stopped.filter(|_| !round.statuses.iter().any(|it| matches!(it, Status::Failed(_))))
         {
@@ -322,13 +348,14 @@ impl Command<'_> {
             tally.problems.values_mut().take(1).for_each(|problems| problems.push(problem.clone()));
             tally.is_stopped = true;
         }
-        for (member, status) in members.iter().zip(round.statuses) {
+        for (index, (member, status)) in members.iter().zip(round.statuses).enumerate() {
             let object = &member.controller.object;
             let status = match (status, member.leaving) {
                 (Status::Idle, Some(pod)) if self.request.wait => leaving(pod, member.now),
                 (status, _) => status,
             };
-            if matches!(status, Status::Started(_)) {
+            let has_moved = round.moved.contains(&index) && !tally.started.contains_key(object);
+            if has_moved || matches!(status, Status::Started(_)) {
                 let reason = if member.stale.is_empty() {
                     "its last restart has not succeeded"
                 } else {
@@ -336,7 +363,10 @@ impl Command<'_> {
                 };
                 tally.started.insert(object.clone(), reason.to_owned());
             }
-            if let Some(step) = self.step(member, &status, tally.started.get(object)) {
+            let recreated = engine.record(member.controller).attempt.and_then(|it| it.recreated);
+            let recreated = recreated.filter(|it| !self.options.verify && member.changes.contains_key(it));
+            tally.recreated.extend(recreated.map(|input| (object.clone(), input)));
+            if let Some(step) = self.step(member, &status, tally) {
                 tally
                     .steps
                     .entry(member.controller.key().namespace)
@@ -348,7 +378,12 @@ impl Command<'_> {
     }
 
     /// Returns the selected workloads that can be rolled, and notes the advice of a trace for all that are selected.
-    async fn survey<'e>(&self, evidence: &'e Evidence, tally: &mut Tally) -> Vec<Member<'e>> {
+    async fn survey<'e>(
+        &self,
+        evidence: &'e Evidence,
+        failures: &Failures,
+        tally: &mut Tally,
+    ) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, inventory } = evidence;
         let mut members = Member::all(inventory, self.request.probation);
         let foreign = |test| self.foreign(evidence, members.values(), test);
@@ -359,7 +394,9 @@ impl Command<'_> {
         for (workload, member) in &mut members {
             let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
             let found = found.map(|(input, by)| (input.clone(), *by)).or_else(|| doubted.remove(workload));
-            member.suspect = found.map(|(input, by)| (input, by.to_string()));
+            let found = found.map(|(input, by)| (input, by.to_string()));
+            member.suspect = found.or_else(|| failures.blocked.get(*workload).cloned());
+            member.holds.retain(|input, _| !failures.void.contains(&((*workload).clone(), input.clone())));
         }
         for member in members.values_mut().filter(|_| !untried.is_empty()) {
             let waits = member.uses().any(|usage| untried.contains_key(&usage.input()));
@@ -380,9 +417,11 @@ impl Command<'_> {
             for (workload, member) in &mut members {
                 let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
-                let last =
-                    KeyChange::latest(uses.into_iter().flat_map(|usage| member::key_changes(usage, &times)));
-                if let Some(mut change) = last {
+                let all =
+                    Vec::from_iter(uses.into_iter().flat_map(|usage| member::key_changes(usage, &times)));
+                if let Some(last) = KeyChange::latest(all.iter().cloned()) {
+                    let lacked = all.iter().filter(|it| member.live().any(|pod| pod.created < it.changed));
+                    let mut change = last.with_earlier(lacked.flat_map(KeyChange::all_keys));
                     // A write that only removes a key has no time, but it may be the cure.
                     let is_outdated = |it: &&Attempt| {
                         let versions = it.versions.get(input).zip(secret.as_ref());
@@ -401,6 +440,19 @@ impl Command<'_> {
         for holder in &holders {
             members.entry(&holder.pod.workload).and_modify(|member| member.add(holder));
         }
+        for (input, Subject { timeline, .. }) in subjects {
+            let stale = members.values().filter(|it| it.stale.contains(input));
+            let spared = stale.flat_map(|it| it.stale_pods.values()).map(|pod| pod.created).min();
+            for (workload, member) in &mut members {
+                let has_failed =
+                    |(timeline, spared)| holds::fails_on_earlier_value(member, input, timeline, spared);
+                if failures.blamed.contains(&((*workload).clone(), input.clone()))
+                    || timeline.as_ref().zip(spared).is_some_and(has_failed)
+                {
+                    member.blame(input);
+                }
+            }
+        }
         members.values_mut().for_each(|member| member.undone = inventory.revisions.reverted(member));
         let decisions = Planner { inventory, options: self.options, referrers: &[] }.decide(&holders);
         tally.steps.insert(
@@ -413,6 +465,65 @@ impl Command<'_> {
             .filter(|(workload, _)| concerned.contains(workload))
             .map(|(_, member)| member)
             .collect()
+    }
+
+    /// Evaluates the holds of earlier commands. A halt of automatic restarts only puts its workload first.
+    async fn failures(&self, all: &[Evidence]) -> Failures {
+        let members = all.iter().flat_map(|it| Member::all(&it.inventory, self.request.probation));
+        let (members, mut failures) = (BTreeMap::from_iter(members), Failures::default());
+        for evidence in all {
+            let mut recorded = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+            for (holder, Controller { record, .. }) in &evidence.inventory.controllers {
+                let holds = record.holds.iter().map(|(input, it)| (input, it.clone(), Some(holder)));
+                let halts = record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)));
+                let halts = halts.filter(|(_, it)| !it.is_inherited());
+                for (input, hold, own) in holds.chain(halts.map(|(input, it)| (input, Hold::from(it), None)))
+                {
+                    let cause = hold.cause(holder);
+                    if !self.excludes(&cause)
+                        && (hold.namespace.is_none() || self.request.namespace.is_empty())
+                    {
+                        recorded.entry(input).or_default().entry((cause, hold)).or_default().extend(own);
+                    }
+                }
+            }
+            for (input, holds) in recorded {
+                let times = self.times(evidence, input).await;
+                for ((cause, hold), holders) in holds {
+                    let by = members.get(&cause);
+                    let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
+                    let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, input));
+                    match holds::standing(&hold, input, times.as_ref(), by, is_selected) {
+                        Standing::Void => {
+                            failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
+                        }
+                        Standing::Retried => drop(failures.blamed.insert((cause, input.clone()))),
+                        Standing::Blocks(_) if holders.is_empty() => {}
+                        Standing::Blocks(keys) => {
+                            let gets = |it: &&ObjectRef| {
+                                members[*it].uses().any(|it| it.is_of(input.kind, &input.name))
+                                    && suspects::would_get(&members[*it], input, &keys)
+                            };
+                            let users = evidence.inventory.controllers.keys().filter(gets);
+                            let name = hold.namespace.map(|it| it + ":").unwrap_or_default() + &hold.by;
+                            failures
+                                .blocked
+                                .extend(users.map(|it| (it.clone(), (input.clone(), name.clone()))));
+                        }
+                    }
+                }
+            }
+        }
+        failures
+    }
+
+    /// The last change of each key of `input`, or `None` if it cannot be read.
+    async fn times(&self, evidence: &Evidence, input: &Input) -> Option<BTreeMap<String, i64>> {
+        if let Some((_, subject)) = evidence.subjects.iter().find(|(own, _)| own == input) {
+            return Some(times(subject));
+        }
+        let key = ObjectKey::new(&evidence.namespace, &input.name);
+        Subject::read_as(self.client, input.kind, key, None).await.ok().map(|it| times(&it))
     }
 
     /// The workloads that a restart would give a value with which another has not worked, each with both.
@@ -446,8 +557,7 @@ impl Command<'_> {
             if users.is_empty() {
                 continue;
             }
-            let key = ObjectKey::new(&evidence.namespace, &input.name);
-            let times = Subject::read_as(self.client, input.kind, key, None).await.ok().map(|it| times(&it));
+            let times = self.times(evidence, &input).await;
             for witness in witnesses {
                 let doubted = times.as_ref().map(|times| witness.doubted(&input, times));
                 let gets = |it: &&&Member<'e>| {
@@ -486,9 +596,26 @@ impl Command<'_> {
         found
     }
 
-    /// `None` leaves the advice of a trace. `started` is the reason if this rollout has restarted it.
-    fn step(&self, member: &Member<'_>, status: &Status, started: Option<&String>) -> Option<Step> {
-        let (action, message) = match (status, started) {
+    /// `None` leaves the advice of a trace.
+    fn step(&self, member: &Member<'_>, status: &Status, tally: &Tally) -> Option<Step> {
+        let object = &member.controller.object;
+        let is_done = match status {
+            Status::Started(false) | Status::Rolling(_, false) => !self.request.wait,
+            _ => *status == Status::Idle,
+        };
+        if let Some(input) = tally.recreated.get(object).filter(|_| is_done) {
+            let message = format!(
+                "it was restarted, but {input} was created again, and new pods can get the earlier values if it was \
+                 immutable before; check with --verify"
+            );
+            return Some(Step {
+                name: object.to_string(),
+                action: Action::Unknown,
+                message,
+                fix: String::new(),
+            });
+        }
+        let (action, message) = match (status, tally.started.get(object)) {
             // It was failing before the change, so nothing shows whether it works with the value.
             (Status::Idle, None) if self.request.wait && self.request.inputs.is_some() => {
                 let takers = member.changes.keys().flat_map(|input| member.takers(input));

@@ -15,10 +15,10 @@ use super::machine::{self, Lane, Order};
 use super::member::Member;
 use super::onset::Onsets;
 use super::progress::Progress;
-use super::record::{self, Attempt, Halt, Method, Pending, Record};
+use super::record::{self, Attempt, Halt, Hold, Method, Pending, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, exposure, halts, lanes, progress};
+use super::{Controller, RESTARTED_AT, exposure, halts, holds, lanes, progress};
 use crate::cluster::kinds::PODS;
 use crate::consumers::pod::Pod;
 use crate::{Input, text};
@@ -55,6 +55,8 @@ pub(super) struct Round {
     pub(super) doubted: BTreeMap<Input, Halt>,
     /// That of a command.
     pub(super) stopped: Option<Halt>,
+    /// The indexes of the members that were restarted or lost a pod, or may have.
+    pub(super) moved: BTreeSet<usize>,
     /// Whether a record could not be written.
     pub(super) is_unrecorded: bool,
 }
@@ -162,17 +164,26 @@ impl Engine {
             }
         };
         let (mut statuses, mut witnesses, mut is_unrecorded) = (Vec::new(), BTreeMap::new(), false);
+        let (moved, mut held) = (acted.keys().copied().collect(), 0);
+        let cause = plan
+            .halts
+            .get(&Lane::Command)
+            .and_then(|halt| Some((&members[seats.iter().position(|it| it.name == halt.by)?], halt)));
         for (index, (member, order)) in members.iter().zip(plan.orders).enumerate() {
             let attempt = assessed[index].attempt.as_ref();
             if !acted.contains_key(&index) {
                 let halts = halts::share(&plan.halts, &seats[index], &member.stale, &mut witnesses);
-                is_unrecorded |= !self.keep_record(member, &assessed[index], &halts).await;
+                let waits = matches!(seats[index].stage, Stage::Due { .. } | Stage::Stuck(..));
+                let cause = cause.filter(|(_, it)| waits && (!it.provisional || held < halts::WITNESSES));
+                let holds = cause.map(|(by, halt)| holds::of(member, by, halt)).unwrap_or_default();
+                held += usize::from(!holds.is_empty());
+                is_unrecorded |= !self.keep_record(member, &assessed[index], &halts, holds).await;
             }
             statuses.push(
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
             );
         }
-        let mut round = Round { statuses, is_unrecorded, ..Round::default() };
+        let mut round = Round { statuses, moved, is_unrecorded, ..Round::default() };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
         for (lane, halt) in plan.halts {
             match lane {
@@ -192,7 +203,7 @@ impl Engine {
             let controller = member.controller;
             let matter =
                 |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
-            let Record { attempt, pending } = self.record(controller);
+            let Record { attempt, pending, .. } = self.record(controller);
             let (stage, attempt) = stage::of(
                 member,
                 attempt.iter().chain(&member.undone).max_by_key(|it| it.started),
@@ -243,8 +254,11 @@ impl Engine {
                 let proof = check(method).await?;
                 let earlier = attempt.iter().flat_map(|it| &it.inputs);
                 let inputs = member.lacked().chain(earlier).cloned().collect();
-                let attempt =
-                    Attempt { versions: proof.versions(&inputs), ..Attempt::new(member.now, method, inputs) };
+                let attempt = Attempt {
+                    versions: proof.versions(&inputs),
+                    recreated: proof.recreated.clone(),
+                    ..Attempt::new(member.now, method, inputs)
+                };
                 if self.is_refused(&proof, member, &attempt).await {
                     return Err(Stage::Due { method, is_repair, deferral: Some(Deferral::Budget) });
                 }
@@ -299,11 +313,11 @@ impl Engine {
         member: &Member<'_>,
         Assessed { attempt, exposure, .. }: &Assessed<'_>,
         halts: &BTreeMap<Lane<'_>, Halt>,
+        holds: BTreeMap<Input, Hold>,
     ) -> bool {
-        let (controller, record) = (
-            member.controller,
-            lanes::record(&self.rules, member, attempt.as_ref(), exposure.as_ref(), Some(halts)),
-        );
+        let controller = member.controller;
+        let mut record = lanes::record(&self.rules, member, attempt.as_ref(), exposure.as_ref(), Some(halts));
+        record.holds.extend(holds);
         let is_removed = controller.record.is_empty() && record == self.written(controller);
         let restores = self.written.lock().get(&controller.uid).map_or(0, |it| it.1);
         if record == controller.record || (is_removed && RESTORES <= restores) {

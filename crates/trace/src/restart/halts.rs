@@ -20,7 +20,8 @@ use super::record::{Halt, Time};
 use super::stage::Stage;
 use crate::Input;
 
-const WITNESSES: usize = 3;
+/// The workloads that record a provisional halt.
+pub(super) const WITNESSES: usize = 3;
 
 pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     let by_name: BTreeMap<&str, &Seat<'_>> = seats.iter().map(|seat| (&*seat.name, seat)).collect();

@@ -21,7 +21,7 @@ pub(super) struct Assessed<'a> {
     pub(super) halts: BTreeMap<Input, Halt>,
 }
 
-/// One seat for each member. A command records no halt, so it passes that of its last round.
+/// One seat for each member. A command passes the halt of its last round.
 pub(super) fn seats<'s>(
     rules: &Rules,
     members: &'s [Member<'_>],
@@ -64,17 +64,6 @@ pub(super) fn seats<'s>(
                 !member.asks_for(input, key) && members.iter().any(is_wanted)
             });
             seat.abandoned.extend(dropped.map(|(input, _)| Lane::Input(input)));
-            // It was failing before the latest value, but on an earlier one of the same change.
-            let is_blamed = caused
-                .get(&*controller.name(false))
-                .is_some_and(|all| all.iter().any(|(input, _)| member.changes.contains_key(*input)));
-            if rules.asked_at.is_some()
-                && is_blamed
-                && matches!(seat.stage, Stage::Idle)
-                && let Some(why) = super::plan::crash(member.live(), member.now)
-            {
-                seat.stage = Stage::Failed(why);
-            }
             match rules.asked_at {
                 Some(_) => in_command(&mut seat, member, attempt, halts, last_halt),
                 None => in_changes(&mut seat, member, attempt, halts, &open),
@@ -106,8 +95,13 @@ fn in_command(
     if let Some((input, by)) = halted.or(member.suspect.as_ref().map(|(input, by)| (input, by)))
         && matches!(seat.stage, Stage::Due { is_repair: false, .. })
     {
-        let why = format!("a restart would also deliver {input}, with which {by} has not worked");
+        let also = if member.changes.contains_key(input) { "" } else { " also" };
+        let why = format!("a restart would{also} deliver {input}, with which {by} has not worked");
         seat.stage = Stage::Stuck(Hindrance::Blocked, why);
+    }
+    // The others wait for it even if it cannot be restarted.
+    if let (Some(input), Stage::Due { .. } | Stage::Stuck(..)) = (&member.blamed, &seat.stage) {
+        seat.doubt.get_or_insert_with(|| format!("it has not worked with {input}"));
     }
 }
 
@@ -169,5 +163,10 @@ pub(super) fn record(
         };
         pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
     }
-    Record { attempt: attempt.cloned(), pending }
+    let mut holds = member.holds.clone();
+    holds.retain(|input, hold| {
+        member.live().any(|pod| pod.created < hold.started)
+            && !attempt.is_some_and(|it| hold.started <= it.started && it.inputs.contains(input))
+    });
+    Record { attempt: attempt.cloned(), pending, holds }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coffer_model::ObjectRef;
 
 use super::Controller;
-use super::record::{Attempt, Halt, KeyChange};
+use super::record::{Attempt, Halt, Hold, KeyChange};
 use crate::cluster::Inventory;
 use crate::consumers::Holder;
 use crate::consumers::pod::{Pod, Run};
@@ -28,6 +28,12 @@ pub(super) struct Member<'a> {
     pub(super) incidental: BTreeMap<Input, KeyChange>,
     /// For a command, another input that it uses and the workload that has not worked with that.
     pub(super) suspect: Option<(Input, String)>,
+    /// Those of its record, without the ones that a command has found void.
+    pub(super) holds: BTreeMap<Input, Hold>,
+    /// For a command, a change that it has failed on, and that it has to work with before any other workload gets it.
+    pub(super) blamed: Option<Input>,
+    /// When an immutable version of each input was last replaced. Only a watch can know it.
+    pub(super) frozen: BTreeMap<Input, i64>,
     /// For a command, a restart that was rolled back together with its record.
     pub(super) undone: Option<Attempt>,
     /// The inputs that its annotations name, and that it may use without saying so.
@@ -76,6 +82,9 @@ impl<'a> Member<'a> {
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
             suspect: None,
+            holds: controller.record.holds.clone(),
+            blamed: None,
+            frozen: BTreeMap::new(),
             undone: None,
             named: BTreeSet::new(),
             cured: BTreeSet::new(),
@@ -197,6 +206,26 @@ impl<'a> Member<'a> {
             usage.is_of(input.kind, &input.name) && keys.as_ref().is_none_or(binds)
         };
         self.live().filter(move |pod| self.named.contains(input) || pod.uses.iter().any(&takes))
+    }
+
+    /// Those of the [`Self::takers`] that are in a trouble which a value can cause.
+    pub(super) fn ailing(&self, input: &Input) -> impl Iterator<Item = &'a Pod> {
+        self.takers(input)
+            .filter(|pod| pod.health.has_images() && pod.health.trouble(self.now, Duration::ZERO).is_some())
+    }
+
+    /// Notes that it has failed on `input`. Its older pods that do not work count as stale, because only a restart
+    /// shows whether a container that has kept crashing since an earlier value works with the present one.
+    pub(super) fn blame(&mut self, input: &Input) {
+        let Some(changed) = self.changes.get(input).map(|it| it.changed) else { return };
+        for pod in Vec::from_iter(self.ailing(input).filter(|pod| pod.created <= changed)) {
+            if self.reason.is_empty() {
+                self.reason = format!("pod {} has not worked since an earlier value of {input}", pod.name);
+            }
+            self.stale.insert(input.clone());
+            self.stale_pods.insert(&pod.name, pod);
+        }
+        self.blamed = Some(input.clone());
     }
 
     /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.

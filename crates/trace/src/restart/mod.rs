@@ -10,6 +10,7 @@ mod controller;
 mod engine;
 mod exposure;
 mod halts;
+mod holds;
 mod lanes;
 mod machine;
 mod member;

@@ -5,6 +5,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::ObjectRef;
 use serde::{Deserialize, Serialize};
 
 use crate::Input;
@@ -22,6 +23,9 @@ pub(super) struct Record {
     /// The proven changes that some of its pods lack, or have not worked with yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pending: BTreeMap<Input, Pending>,
+    /// The changes that a command has withheld from it. They prove no change.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) holds: BTreeMap<Input, Hold>,
 }
 
 /// A restart that has not been seen to succeed.
@@ -39,11 +43,14 @@ pub(super) struct Attempt {
     /// Their resource versions at its start, because nothing dates a write that only removes a key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) versions: BTreeMap<Input, String>,
+    /// One of them that was created again, after a predecessor that may have been immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) recreated: Option<Input>,
 }
 
 impl Attempt {
     pub(super) fn new(started: i64, method: Method, inputs: BTreeSet<Input>) -> Self {
-        Self { started, method, resumed: None, inputs, versions: BTreeMap::new() }
+        Self { started, method, resumed: None, inputs, versions: BTreeMap::new(), recreated: None }
     }
 }
 
@@ -132,6 +139,38 @@ impl Halt {
     }
 }
 
+/// The failure that stopped a command.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Hold {
+    /// `KIND/NAME` of the workload that failed.
+    pub(super) by: String,
+    /// Its namespace, if that is another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) namespace: Option<String>,
+    /// A time after the values that it has tried were written.
+    #[serde(with = "time")]
+    pub(super) started: i64,
+    pub(super) keys: BTreeSet<String>,
+}
+
+impl Hold {
+    /// The workload that failed, for a hold on `holder`.
+    pub(super) fn cause(&self, holder: &ObjectRef) -> ObjectRef {
+        let (kind, name) = self.by.split_once('/').unwrap_or_default();
+        ObjectRef::new(
+            kind,
+            self.namespace.as_deref().or(holder.namespace.as_deref()).unwrap_or_default(),
+            name,
+        )
+    }
+}
+
+impl From<&Halt> for Hold {
+    fn from(Halt { by, started, keys, .. }: &Halt) -> Self {
+        Self { by: by.clone(), namespace: None, started: *started, keys: keys.clone() }
+    }
+}
+
 impl Record {
     /// Text that is no record counts as none, which can only lose the proof that a restart needs.
     pub(super) fn parse(text: &str) -> Self {
@@ -147,7 +186,7 @@ impl Record {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.attempt.is_none() && self.pending.is_empty()
+        self.attempt.is_none() && self.pending.is_empty() && self.holds.is_empty()
     }
 
     pub(super) fn inputs(&self) -> impl Iterator<Item = &Input> {
@@ -183,7 +222,8 @@ mod tests {
         let text = concat!(
             r#"{"attempt":{"started":"2026-01-01T00:00:10Z","method":"template","for":["secret/db"]},"#,
             r#""pending":{"configmap/app":{"changed":"2026-01-01T00:00:00Z","keys":["a"],"#,
-            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","keys":["a"],"reason":"r"}}}}"#
+            r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","keys":["a"],"reason":"r"}}},"#,
+            r#""holds":{"secret/api":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","keys":["a"]}}}"#
         );
         assert_eq!(Record::parse(text).text().as_deref(), Some(text));
         let padded = text.to_owned() + &" ".repeat(MAX_BYTES);

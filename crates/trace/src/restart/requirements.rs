@@ -9,13 +9,19 @@ use super::Controller;
 use super::member::Member;
 use super::record::Method;
 use super::stage::Hindrance;
+use crate::consumers::pod::Pod;
 use crate::secret::Secret;
 use crate::{Input, UseKind, text};
+
+/// Seconds by which a node's clock may be behind the API server's.
+const CLOCK_SKEW: i64 = 2;
 
 /// Only [`check`] makes one.
 pub(super) struct Startable<'a> {
     controller: &'a Controller,
     versions: BTreeMap<Input, String>,
+    /// A stale input whose predecessor may have been immutable.
+    pub(super) recreated: Option<Input>,
 }
 
 impl<'a> Startable<'a> {
@@ -34,17 +40,23 @@ pub(super) async fn check<'a>(
     member: &Member<'a>,
     method: Method,
 ) -> Result<Startable<'a>, (Hindrance, String)> {
-    let (namespace, mut versions) = (member.controller.key().namespace, BTreeMap::new());
+    let (namespace, mut versions, mut recreated) = (member.controller.key().namespace, BTreeMap::new(), None);
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
-            Ok(Some(found)) if member.stale.contains(&input) && has_cached_predecessor(&found, member) => {
-                let why = format!(
-                    "{input} is immutable and was created again, so a node gives new pods the earlier values while any \
-                     of its pods uses that name; give it a new name"
-                );
-                return Err((Hindrance::Blocked, why));
-            }
             Ok(Some(found)) => {
+                if member.stale.contains(&input) {
+                    match predecessor(client, &input, &found, member).await {
+                        Predecessor::Harmless => {}
+                        Predecessor::Unknown => recreated = Some(input.clone()),
+                        Predecessor::Immutable => {
+                            let why = format!(
+                                "{input} is or was immutable and was created again, so a node gives new pods the earlier \
+                                 values while any of its pods uses that name; give it a new name"
+                            );
+                            return Err((Hindrance::Blocked, why));
+                        }
+                    }
+                }
                 versions.insert(input.clone(), found.version().to_owned());
                 let absent =
                     Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
@@ -60,13 +72,34 @@ pub(super) async fn check<'a>(
             return Err((Hindrance::Blocked, format!("missing {missing}: a restart would fail")));
         }
     }
-    Ok(Startable { controller: member.controller, versions })
+    Ok(Startable { controller: member.controller, versions, recreated })
 }
 
-/// A kubelet stops watching an immutable object. A restart would then seem to work, without having tried the value.
-fn has_cached_predecessor(object: &Secret, member: &Member<'_>) -> bool {
-    let created = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
-    object.immutable == Some(true) && member.live().any(|pod| Some(pod.created) < created)
+/// What the older pods of a workload have left in their nodes' caches under the name of an object.
+enum Predecessor {
+    Harmless,
+    /// A kubelet stops watching such an object. A restart would then seem to work, without having tried the value.
+    Immutable,
+    Unknown,
+}
+
+async fn predecessor(client: &Client, input: &Input, object: &Secret, member: &Member<'_>) -> Predecessor {
+    let older = Vec::from_iter(member.live().filter(|pod| pod.created < object.created()));
+    let is_frozen = |pod: &&Pod| Some(&pod.created) < member.frozen.get(input);
+    if older.iter().any(|pod| object.immutable == Some(true) || is_frozen(pod)) {
+        return Predecessor::Immutable;
+    }
+    // A pod that is deployed together with the object waits for it.
+    let started = |pod: &&Pod| pod.first_started.unwrap_or(pod.created);
+    let Some(since) = older.iter().map(started).min().filter(|it| *it < object.created()) else {
+        return Predecessor::Harmless;
+    };
+    let is_required = || member.uses().any(|it| it.is_of(input.kind, &input.name) && it.required().is_some());
+    match object.find_earlier(client, |it| it.immutable == Some(true) || it.created() <= since).await {
+        Some(earlier) if earlier.immutable == Some(true) => Predecessor::Immutable,
+        None if since + CLOCK_SKEW < object.created() && is_required() => Predecessor::Unknown,
+        _ => Predecessor::Harmless,
+    }
 }
 
 /// An optional input has `None`, and has to be readable if it exists.

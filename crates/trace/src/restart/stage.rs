@@ -106,7 +106,7 @@ pub(super) fn of<'a>(
 ) -> (Stage<'a>, Option<Attempt>) {
     let fresh = || match member.stale.is_empty() {
         true => (Stage::Idle, None),
-        false => (due(member, rules, None, false), None),
+        false => (due(member, rules, None, member.blamed.is_some() && member.suspect.is_none()), None),
     };
     let Some(mut attempt) = attempt(member, recorded) else { return fresh() };
     let progress = progress::of(member, &attempt, rules.evict);

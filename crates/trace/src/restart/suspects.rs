@@ -1,7 +1,7 @@
 //! The values that have not worked in a workload, and that a command for other objects must not deliver. Pure.
 //!
-//! A command records no halt. It finds one in what the failure has left: a pod that crashes, or a restart without a
-//! working pod, which may have been rolled back or scaled down since.
+//! A failure that kept no workload waiting has no hold. A command finds it in what it has left: a pod that crashes, or
+//! a restart without a working pod, which may have been rolled back or scaled down since.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

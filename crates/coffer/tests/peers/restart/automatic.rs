@@ -519,3 +519,12 @@ pub(super) fn a_failure_that_is_ended_early_halts_the_copies_too(ns: &Namespace<
     late.change("secrets/db", &[("a", "third"), ("b", "third")]);
     late.wait_for(&["a"], "third");
 }
+
+pub(super) fn a_mutable_successor_of_an_immutable_secret_restarts_nothing(ns: &Namespace<'_>) {
+    deploy(ns, &["a"]);
+    let _operator = ns.operator("--restart-delay=5s");
+    super::command::create_again(ns, true);
+    ns.cluster.compact();
+    let why = until("the event", || ns.event("a", "RestartSkipped"));
+    assert!(why.contains("immutable") && ns.restarted().is_empty(), "{why}");
+}

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{items, text};
 use super::kubelet::{BAD, UNREADY};
-use super::namespace::{Moment, NEW, Namespace, OLD, mount};
+use super::namespace::{Moment, NEW, Namespace, OLD, content, mount, next_second};
 use super::programs::actions;
 
 /// The rows "the command" and "evictions" of the permissions in docs/restarts.md.
@@ -433,7 +433,7 @@ pub(super) fn a_pod_that_is_ready_before_it_crashes_exposes_no_other_workload(ns
     std::thread::scope(|scope| {
         let command = scope.spawn(|| ns.actions("secret/db --wait --probation=10m", 1));
         ns.wait_for(&["a"], NEW);
-        (0..3).for_each(|_| super::namespace::next_second());
+        (0..3).for_each(|_| next_second());
         for pod in items(&ns.get("pods?labelSelector=app=a")["items"]) {
             let container =
                 json!({"name": "c", "ready": false, "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
@@ -494,9 +494,133 @@ pub(super) fn a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_comm
 pub(super) fn an_immutable_secret_that_was_created_again_restarts_nothing(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
     ns.patch("secrets/db", &json!({"immutable": true}));
-    super::namespace::next_second();
+    next_second();
     ns.delete("secrets/db");
     ns.add("secrets/db", json!({"immutable": true, "stringData": {"a": NEW}}));
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked"]);
     assert!(ns.restarted().is_empty());
+}
+
+/// Makes the Secret `db` immutable or not, and creates it again as a mutable one with [`NEW`].
+pub(super) fn create_again(ns: &Namespace<'_>, was_immutable: bool) {
+    ns.patch("secrets/db", &json!({"immutable": was_immutable}));
+    // The pods have to be older by more than a node's clock may differ.
+    (0..3).for_each(|_| next_second());
+    ns.delete("secrets/db");
+    ns.add("secrets/db", content("secrets/db", &[("a", NEW)]));
+}
+
+pub(super) fn a_mutable_successor_of_an_immutable_secret_is_no_success(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    {
+        let _history = ns.cluster.history.read_recursive();
+        create_again(ns, true);
+        assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked"]);
+        assert!(ns.restarted().is_empty());
+    }
+    ns.cluster.compact();
+    assert_eq!(ns.actions("secret/db --wait", 4), ["Deployment/a unknown"]);
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_successor_of_a_mutable_secret_is_rolled_out(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    let _history = ns.cluster.history.read_recursive();
+    create_again(ns, false);
+    assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted"]);
+}
+
+pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
+    ns.input("secrets/other");
+    deploy(ns, &["a", "b"], &json!({}));
+    ns.workload("deployments/c", &["secrets/db/a", "secrets/other/a"], json!({}));
+    ns.settle();
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait", 1);
+    ns.remove("a");
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/b blocked", "Deployment/c blocked"]);
+    ns.change("secrets/other", &[("a", NEW)]);
+    assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/c blocked"]);
+    assert!(ns.restarted().is_empty());
+
+    let overruled = ns.actions("secret/db --wait --exclude=deployment/a", 1);
+    assert_eq!(overruled, ["Deployment/b failed", "Deployment/c blocked"]);
+    ns.remove("b");
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/c blocked"]);
+    ns.rotate(NEW);
+    assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/c restarted"]);
+    assert!(ns.get("deployments/c")["metadata"]["annotations"]["coffer.dev/restart"].is_null());
+}
+
+pub(super) fn a_failure_outlasts_its_workload_in_another_namespace(ns: &Namespace<'_>) {
+    let other = Namespace::create(ns.cluster, "far-away");
+    for it in [ns, &other] {
+        it.input("secrets/far");
+        it.workload("deployments/a", &["secrets/far/a"], json!({}));
+        it.settle();
+    }
+    let rotate = |word| [ns, &other].map(|it| it.change("secrets/far", &[("a", word)]));
+    rotate(BAD);
+    ns.restart("-A secret/far --wait", 1);
+    ns.remove("a");
+    ns.restart("-A secret/far --wait", 1);
+    assert!(other.restarted().is_empty());
+    rotate(NEW);
+    ns.restart("-A secret/far --wait", 0);
+    other.wait_for(&["a"], NEW);
+}
+
+/// `c` crashes in place, so that it counts as failing before the next value.
+fn crash_on_first_value(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "c"], &json!({}));
+    ns.rotate(BAD);
+    crash(ns, "c", 1);
+}
+
+fn assert_second_value_reaches_only_the_failed_workload(ns: &Namespace<'_>) {
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked", "Deployment/c failed"]);
+    assert_eq!(ns.restarted(), ["c"]);
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    ns.wait_for(&["a", "c"], NEW);
+}
+
+pub(super) fn a_second_bad_value_goes_to_the_workload_that_stopped_a_command(ns: &Namespace<'_>) {
+    crash_on_first_value(ns);
+    ns.restart("secret/db --wait", 1);
+    ns.rotate(&format!("also-{BAD}"));
+    ns.cluster.compact();
+    assert_second_value_reaches_only_the_failed_workload(ns);
+}
+
+pub(super) fn a_second_bad_value_goes_to_the_workload_that_failed_unseen(ns: &Namespace<'_>) {
+    crash_on_first_value(ns);
+    let _history = ns.cluster.history.read_recursive();
+    ns.rotate(&format!("also-{BAD}"));
+    assert_second_value_reaches_only_the_failed_workload(ns);
+}
+
+pub(super) fn a_rollback_during_the_command_is_a_failure_and_no_case_for_evictions(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({"spec": {"replicas": 2}}));
+    ns.rotate(UNREADY);
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| ns.restart("secret/db --wait --timeout=3m", 1));
+        until("a slow pod", || ns.get("deployments/b").to_string().contains("holds").then_some(()));
+        assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/a", ns.name)).code, 0);
+        let report = command.join().expect("a report");
+        assert!(!report.to_string().contains("--evict"), "{report}");
+        assert_eq!(actions(&report), ["Deployment/a failed", "Deployment/b blocked"]);
+    });
+}
+
+pub(super) fn evictions_that_a_command_continues_count_as_its_restart(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.quorum(json!({}));
+    ns.settle();
+    ns.rotate(NEW);
+    until("the first eviction", || {
+        ns.restart("secret/db --evict --probation=10m --timeout=5s", 1);
+        ns.get("statefulsets/quorum").to_string().contains("attempt").then_some(())
+    });
+    assert_eq!(ns.actions("secret/db --evict --wait", 0), ["StatefulSet/quorum restarted"]);
 }

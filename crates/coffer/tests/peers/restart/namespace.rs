@@ -67,6 +67,16 @@ impl<'a> Namespace<'a> {
         self.cluster.send(Method::DELETE, &self.path(object), &Value::Null);
     }
 
+    /// Deletes a Deployment with its ReplicaSets and pods.
+    pub(super) fn remove(&self, name: &str) {
+        self.delete(&format!("deployments/{name}"));
+        until("the end of its pods", || {
+            let lists = ["replicasets", "pods"].map(|plural| format!("{plural}?labelSelector=app={name}"));
+            lists.iter().for_each(|list| self.delete(list));
+            lists.iter().all(|list| self.get(list)["items"] == json!([])).then_some(())
+        });
+    }
+
     /// Creates a Secret or ConfigMap whose keys `a` and `b` are [`OLD`].
     pub(super) fn input(&self, object: &str) {
         self.add(object, content(object, &[("a", OLD), ("b", OLD)]));

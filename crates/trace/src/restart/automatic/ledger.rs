@@ -23,6 +23,7 @@ pub(super) struct Fingerprint {
     /// The latest time in its metadata.
     written: Option<i64>,
     keys: Box<[(Box<str>, u64)]>,
+    is_immutable: bool,
 }
 
 impl Fingerprint {
@@ -31,7 +32,8 @@ impl Fingerprint {
         hasher: &impl BuildHasher,
     ) -> Self {
         let values = members(&data["data"]).chain(members(&data["binaryData"]));
-        Self::of(metadata, values.map(|(key, value)| (key.as_str(), string(value))), hasher)
+        let values = values.map(|(key, value)| (key.as_str(), string(value)));
+        Self { is_immutable: data["immutable"] == true, ..Self::of(metadata, values, hasher) }
     }
 
     fn of<'a>(
@@ -43,6 +45,7 @@ impl Fingerprint {
         Self {
             written: times.chain(&metadata.creation_timestamp).map(|time| time.0.as_second()).max(),
             keys: values.map(|(key, value)| (key.into(), hasher.hash_one(value))).collect(),
+            is_immutable: false,
         }
     }
 
@@ -84,6 +87,8 @@ pub(super) struct Seen {
     pub(super) returned: BTreeMap<String, Vec<(i64, bool)>>,
     /// A time before the earliest version that was replaced. A key that has not changed is at least that old.
     pub(super) first: Option<i64>,
+    /// When an immutable version was last replaced.
+    pub(super) frozen: Option<i64>,
 }
 
 impl Seen {
@@ -158,6 +163,7 @@ impl Ledger {
         if let Some(old) = &old {
             let entry = self.seen.entry(key.clone()).or_default();
             entry.seen.first = entry.seen.first.or(old.written.map(|time| time - ROUNDING));
+            entry.seen.frozen = entry.seen.frozen.max(old.is_immutable.then_some(time));
             for name in times.keys() {
                 entry.note(name, time, [&before, &after].map(|it| it.get(name.as_str()).copied()));
             }

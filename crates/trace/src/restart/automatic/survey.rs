@@ -148,6 +148,7 @@ pub(super) fn of<'a>(
             if halt.is_some_and(|it| it.is_outdated(&seen.changed)) {
                 member.cured.insert(input.clone());
             }
+            member.frozen.extend(seen.frozen.map(|time| (input.clone(), time)));
             let choice = choice(member.controller, input, subject.secret.as_ref(), unannotated);
             let implicit =
                 |container: &str| (choice == Choice::Named).then(|| Use::implicit(input, container));

@@ -1,0 +1,82 @@
+//! What a command leaves on the workloads that a failure has kept waiting, and what a later one makes of it. Pure.
+//!
+//! A hold outlasts the workload that has failed, and the fading evidence in its pods. The first row that applies decides.
+//!
+//! | The workload that caused it | The hold |
+//! |---|---|
+//! | has a pod that works and has read the keys since | is void |
+//! | has no pod in trouble, and every key has a newer value | is void |
+//! | can be restarted by this command | puts it before all others |
+//! | otherwise | blocks every restart that would deliver one of the keys |
+
+use std::collections::BTreeMap;
+
+use super::member::Member;
+use super::onset::Onsets;
+use super::record::{Halt, Hold};
+use crate::Input;
+use crate::secret::Timeline;
+
+pub(super) enum Standing {
+    Void,
+    Retried,
+    /// With the last change of each key that may be bad.
+    Blocks(BTreeMap<String, i64>),
+}
+
+/// The holds for `member` after the failure of `by`.
+pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<Input, Hold> {
+    let (own, object) = (&member.controller.object, &by.controller.object);
+    let hold = |input: &Input| {
+        let mut keys = member.changes.get(input)?.all_keys();
+        keys.retain(|key| by.asks_for(input, key));
+        let hold = Hold {
+            by: object.to_string(),
+            namespace: object.namespace.clone().filter(|_| object.namespace != own.namespace),
+            started: halt.started.max(by.changes.get(input)?.changed + 1),
+            keys,
+        };
+        (own != object && !hold.keys.is_empty()).then(|| (input.clone(), hold))
+    };
+    member.stale.iter().filter_map(hold).collect()
+}
+
+/// `times` are the last changes of the keys, if they could be read. `by` is `None` if it has been deleted.
+pub(super) fn standing(
+    hold: &Hold,
+    input: &Input,
+    times: Option<&BTreeMap<String, i64>>,
+    by: Option<&Member<'_>>,
+    is_selected: bool,
+) -> Standing {
+    let by = by.filter(|it| {
+        it.uses().any(|usage| usage.is_of(input.kind, &input.name))
+            && hold.keys.iter().all(|key| it.asks_for(input, key))
+    });
+    let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
+    let changed = |key: &String| times.map_or(Some(hold.started - 1), |it| it.get(key).copied());
+    let keys = hold.keys.iter().filter_map(|key| Some((key.clone(), changed(key)?)));
+    let doubted = BTreeMap::from_iter(keys.filter(|(_, changed)| is_ailing || *changed < hold.started));
+    match by {
+        Some(by) if Some(hold.started) <= by.proven(input) => Standing::Void,
+        _ if doubted.is_empty() && !is_ailing => Standing::Void,
+        Some(by) if is_selected && 0 < by.controller.wanted => Standing::Retried,
+        _ => Standing::Blocks(doubted),
+    }
+}
+
+/// Whether the history shows what a hold would: its pods began to fail after an earlier value that was written later
+/// than `spared`, the creation of the oldest pod that is stale.
+pub(super) fn fails_on_earlier_value(
+    member: &Member<'_>,
+    input: &Input,
+    timeline: &Timeline,
+    spared: i64,
+) -> bool {
+    let keys = timeline.periods.iter().filter(|(key, _)| member.asks_for(input, key));
+    let earlier = keys.flat_map(|(_, periods)| periods.iter().skip(1)).filter_map(|it| it.since);
+    earlier.filter(|time| spared.max(timeline.created) < *time).any(|time| {
+        member.ailing(input).any(|pod| !Onsets::default().was_failing(pod, time, member.now))
+            && member.proven(input) <= Some(time)
+    })
+}

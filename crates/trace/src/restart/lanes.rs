@@ -159,7 +159,8 @@ pub(super) fn record(
     } else {
         let entry = |(input, change): (&Input, &record::KeyChange)| {
             let halt = halts.and_then(|halts| halts.get(&Lane::Input(input))).cloned();
-            (input.clone(), Pending { change: change.clone(), halt })
+            let delivered = attempt.is_none() && !member.stale.contains(input);
+            (input.clone(), Pending { change: change.clone(), halt, delivered })
         };
         pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
     }

@@ -72,6 +72,9 @@ pub(super) struct Pending {
     pub(super) change: KeyChange,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) halt: Option<Halt>,
+    /// Whether all pods have got it without a restart, so that an earlier restart is no attempt to deliver it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) delivered: bool,
 }
 
 /// The latest change among the keys that a workload uses.

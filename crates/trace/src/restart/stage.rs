@@ -183,7 +183,9 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
         |pod: &Pod| pod.health.trouble(member.now, Duration::ZERO).is_some_and(|it| it.0 == Verdict::Stale);
     let is_asked_and_fails = member.last_write.is_some_and(|time| time < started) && member.live().any(fails);
     let matters = |input: &_| {
-        is_asked_and_fails || member.stale.contains(input) || controller.record.pending.contains_key(input)
+        is_asked_and_fails
+            || member.stale.contains(input)
+            || controller.record.pending.get(input).is_some_and(|it| !it.delivered)
     };
     let delivered = member.changes.iter().filter(|(input, it)| it.changed < started && matters(input));
     let inputs = delivered.map(|(input, _)| input.clone()).collect();

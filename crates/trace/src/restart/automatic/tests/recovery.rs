@@ -161,3 +161,18 @@ async fn a_new_leader_still_waits_for_containers_that_hang_on_the_value() {
     run.rounds(100).await;
     run.check(!run.has_restarted("a") && run.has_halt(), "it halts nothing");
 }
+
+#[tokio::test]
+async fn containers_that_restart_in_place_do_not_revive_a_finished_restart() {
+    let mut run = pair(Symptom::Crashes);
+    run.cluster.lock().workloads.get_mut("a").unwrap().wave = 1;
+    run.write("db", false);
+    run.settle(|run| run.has_restarted("a"), "the change did not go on").await;
+    for _ in 0..2 {
+        run.kill("e", REPLICAS);
+        run.round().await;
+    }
+    run.rounds(3).await;
+    let has_attempt = run.cluster.lock().workloads["e"].has_attempt();
+    run.check(!has_attempt, "its restart is under way again");
+}

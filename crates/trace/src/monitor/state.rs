@@ -7,11 +7,13 @@ use coffer_runtime::api::{ObjectKey, SECRETS};
 
 use super::index::Index;
 use super::status::Status;
-use crate::Options;
 use crate::cluster::reduced::Reduced;
 use crate::cluster::watch::Phase;
 use crate::cluster::{Inventory, kinds};
+use crate::consumers::pod::Pod;
+use crate::consumers::timing::START_MARGIN;
 use crate::secret::Outline;
+use crate::{InputKind, Options};
 
 /// After an evaluation, a Secret rests one second for so many of its objects. That bounds the work for a Secret
 /// that all pods share, however often they change.
@@ -39,6 +41,8 @@ struct Entry {
     secret: Option<Arc<Outline>>,
     /// A time by which it was deleted, while it stays absent. The next evaluation lowers it to the present.
     deleted: Option<i64>,
+    /// The same for each key that it has lost. No metadata has that time.
+    removed: BTreeMap<String, i64>,
     frozen: Frozen,
     status: Option<Box<Status>>,
     due: i64,
@@ -57,14 +61,21 @@ enum Frozen {
 }
 
 impl Frozen {
-    /// A kubelet drops its copy with the last pod that uses the Secret.
-    fn among(self, inventory: &Inventory, key: &ObjectKey) -> BTreeSet<String> {
-        let users = || inventory.users(key).into_iter().filter(|pod| !pod.finished).map(|pod| &pod.node);
-        match self {
-            Self::None => BTreeSet::new(),
-            Self::All => users().cloned().collect(),
-            Self::Nodes(nodes) => users().filter(|node| nodes.contains(*node)).cloned().collect(),
-        }
+    /// A kubelet drops its copy with the last pod that uses the Secret. A pod that ran with it before an immutable
+    /// Secret was created shows a predecessor that the monitor has not seen.
+    fn among(self, inventory: &Inventory, key: &ObjectKey, secret: Option<&Outline>) -> BTreeSet<String> {
+        let created = secret.filter(|it| it.timeline.immutable).map(|it| it.timeline.created);
+        let had_predecessor = |pod: &Pod| {
+            Some(pod.first_started.unwrap_or_default().max(pod.created) + START_MARGIN) <= created
+                && pod.uses_of(InputKind::Secret, &key.name).iter().any(|it| it.required().is_some())
+        };
+        let is_known = |pod: &Pod| match &self {
+            Self::None => false,
+            Self::All => true,
+            Self::Nodes(nodes) => nodes.contains(&pod.node),
+        };
+        let users = inventory.users(key).into_iter().filter(|pod| !pod.finished);
+        users.filter(|pod| is_known(pod) || had_predecessor(pod)).map(|pod| pod.node.clone()).collect()
     }
 }
 
@@ -106,6 +117,11 @@ impl State {
             if immutable(&entry.secret).is_some_and(|created| immutable(&secret) != Some(created)) {
                 entry.frozen = Frozen::All;
             }
+            if let Some((old, new)) = entry.secret.as_ref().zip(secret.as_ref()) {
+                let removed = old.timeline.keys.difference(&new.timeline.keys);
+                entry.removed.extend(removed.map(|key| (key.clone(), i64::MAX)));
+            }
+            entry.removed.retain(|key, _| secret.as_ref().is_some_and(|it| !it.timeline.keys.contains(key)));
             entry.deleted = secret.is_none().then_some(i64::MAX);
             entry.secret = secret;
         }
@@ -126,6 +142,7 @@ impl State {
         let new = Entry {
             secret: None,
             deleted: None,
+            removed: BTreeMap::new(),
             frozen: Frozen::None,
             status: None,
             due: AT_ONCE,
@@ -148,8 +165,11 @@ impl State {
             self.caught_up = true;
             return false;
         };
-        let (secret, deleted, frozen) =
-            self.entries.remove(&key).map(|it| (it.secret, it.deleted, it.frozen)).unwrap_or_default();
+        let (secret, deleted, mut removed, frozen) = self
+            .entries
+            .remove(&key)
+            .map(|it| (it.secret, it.deleted, it.removed, it.frozen))
+            .unwrap_or_default();
         let deleted = deleted.map(|time| time.min(now));
         let objects = self.index.concerning(&key);
         let rested = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
@@ -158,15 +178,25 @@ impl State {
         };
         let mut inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
         inventory.deletions.extend(deleted.map(|time| (ObjectKey::clone(&key), time)));
-        let nodes = frozen.among(&inventory, &key);
+        removed.retain(|_, time| {
+            *time = now.min(*time);
+            inventory.users(&key).iter().any(|pod| pod.created <= *time)
+        });
+        let mut outline = secret.clone();
+        for (name, time) in &removed {
+            outline.iter_mut().for_each(|it| Arc::make_mut(it).timeline.note_change(name, *time));
+        }
+        let nodes = frozen.among(&inventory, &key, secret.as_deref());
         let frozen = if nodes.is_empty() { Frozen::None } else { Frozen::Nodes(nodes.clone()) };
         inventory.frozen_nodes.extend((!nodes.is_empty()).then(|| (ObjectKey::clone(&key), nodes)));
         self.evaluations += 1;
         if secret.is_some() || inventory.expected().contains(&*key) {
-            let (status, due) = Status::forecast(inventory, options, &key, secret.as_deref(), now);
+            let (status, due) = Status::forecast(inventory, options, &key, outline.as_deref(), now);
             self.schedule.insert((due, key.clone()));
-            self.entries
-                .insert(key, Entry { secret, deleted, frozen, status: Some(Box::new(status)), due, rested });
+            self.entries.insert(
+                key,
+                Entry { secret, deleted, removed, frozen, status: Some(Box::new(status)), due, rested },
+            );
         }
         true
     }

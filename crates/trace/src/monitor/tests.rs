@@ -277,6 +277,45 @@ fn pods_are_unknown_while_their_node_may_cache_an_immutable_predecessor() {
 }
 
 #[test]
+fn an_older_pod_shows_a_new_monitor_that_an_immutable_secret_had_a_predecessor() {
+    for (started, expected) in [(100, "ns unknown=1"), (510, "ns current=1")] {
+        let (mut cluster, mut second) = (Cluster::new(Settings::default()), secret(500));
+        second["immutable"] = true.into();
+        second["metadata"]["creationTimestamp"] = time(500).into();
+        let (mut old, mut new) = (with_file(), with_file());
+        old["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(started).into();
+        new["metadata"]["creationTimestamp"] = time(600).into();
+        new["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(601).into();
+        cluster.put_secret("ns", "db", second);
+        cluster.evaluate(NOW);
+        cluster.put(&PODS, "old", old);
+        cluster.evaluate(NOW);
+        cluster.put(&PODS, "new", new);
+        cluster.delete(&PODS, "old");
+        assert_eq!(cluster.series(NOW, "secrets"), [expected], "after a rolling update");
+    }
+}
+
+#[test]
+fn a_pod_that_has_imported_a_removed_key_is_stale() {
+    let (mut cluster, mut first) = (Cluster::new(Settings::default()), secret(0));
+    first["data"]["b"] = "b2xk".into();
+    first["metadata"]["managedFields"][0]["fieldsV1"]["f:data"]["f:b"] = json!({});
+    let mut whole = pod(json!({"name": "c", "envFrom": [{"secretRef": {"name": "db"}}]}), json!([]));
+    cluster.put_secret("ns", "db", first);
+    cluster.put(&PODS, "whole", whole.clone());
+    cluster.put(&PODS, "one", with_variable("db", "a"));
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"]);
+    for now in [NOW, NOW + HORIZON] {
+        cluster.put_secret("ns", "db", secret(0));
+        assert_eq!(cluster.series(now, "secret_consumers"), ["ns db stale=1"]);
+    }
+    whole["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(NOW + 10).into();
+    cluster.put(&PODS, "whole", whole);
+    assert_eq!(cluster.series(NOW + HORIZON, "secrets"), ["ns current=1"]);
+}
+
+#[test]
 fn nothing_is_current_or_newly_missing_while_a_watch_is_not() {
     for phase in [Phase::Listing, Phase::Forbidden, Phase::Failed] {
         let mut cluster = Cluster::new(Settings::default());

@@ -145,6 +145,9 @@ pub fn report<'a>(
             let mut histories = Vec::from_iter(subjects.iter().chain(followed.clone()));
             histories.extend(&maps);
             scan.drift.conclude(&mut options.copies.ledger.lock(), &histories, &scan.searched, now..end);
+            if needles.iter().any(Needles::has_given_value) {
+                scan.drift.deleted = options.copies.past.deleted(client, &scan.drift).boxed().await;
+            }
         }
         let wanted = subjects.iter().chain(followed).map(|it| it.key.clone()).collect();
         let values = subjects.iter().map(|it| &it.key).zip(&needles);

@@ -74,6 +74,7 @@ pub(crate) enum HistoryEnd {
 }
 
 /// What a row needs to know about a Secret. It has no value and no digest.
+#[derive(Clone)]
 pub(crate) struct Outline {
     pub(crate) timeline: Timeline,
     pub(crate) secret_type: String,
@@ -239,6 +240,24 @@ impl Secret {
         false
     }
 
+    /// The first revision up to `latest` that is not compacted.
+    pub(crate) async fn oldest_revision(
+        client: &Client,
+        kind: InputKind,
+        key: &ObjectKey,
+        latest: u64,
+    ) -> u64 {
+        let (mut compacted, mut oldest) = (0_u64, latest);
+        while compacted + 1 < oldest {
+            let middle = compacted.midpoint(oldest);
+            match list::each(client, &path_at(kind, key, middle), &mut |_: IgnoredAny| {}).await {
+                Err(Error::Api(status)) if status.code == 410 => compacted = middle,
+                _ => oldest = middle,
+            }
+        }
+        oldest
+    }
+
     pub(crate) fn key(&self) -> ObjectKey {
         let ObjectMeta { namespace, name, .. } = &self.metadata;
         ObjectKey::new(namespace.clone().unwrap_or_default(), name.clone().unwrap_or_default())
@@ -341,6 +360,7 @@ pub(crate) struct Period {
 }
 
 /// What is known about a Secret over time, without its values.
+#[derive(Clone)]
 pub(crate) struct Timeline {
     pub(crate) kind: InputKind,
     pub(crate) created: i64,

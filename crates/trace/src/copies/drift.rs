@@ -3,7 +3,7 @@
 //! The search by value clears only an object's present content. So every use needs the proof that it has received
 //! that content, and has a [`Doubt`] for each part of the proof that is missing.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use coffer_runtime::api::ObjectKey;
@@ -46,6 +46,8 @@ pub(crate) struct Drift {
     ledger: Ledger,
     searched: Vec<Search>,
     now: i64,
+    /// The objects of [`Self::absent_volumes`] that are known to have existed.
+    pub(crate) deleted: HashSet<Name>,
 }
 
 /// The last write of an object.
@@ -113,6 +115,18 @@ impl Drift {
             UseKind::VolumeCredential => true,
             _ => !usage.container.is_empty(),
         })
+    }
+
+    /// The optional objects that pods mount and that do not exist, each with the revision of one such pod.
+    pub(super) fn absent_volumes(&self) -> HashMap<Name, Option<u64>> {
+        let optional = self.uses().filter(|(_, it)| it.kind == UseKind::File && it.required().is_none());
+        let listed = optional.filter(|(pod, usage)| self.has_listed(usage.from, &pod.namespace));
+        let named = listed.map(|(pod, usage)| (name(pod, usage), pod.revision));
+        named.filter(|(name, _)| self.content(name).is_none()).collect()
+    }
+
+    pub(super) fn last_revision(&self) -> u64 {
+        self.writes.last().map_or(1, |it| it.revision)
     }
 
     pub(super) fn content(&self, name: &Name) -> Option<&Content> {

@@ -10,7 +10,7 @@ use crate::InputKind;
 use crate::gather::Subject;
 use crate::secret::Secret;
 
-pub(super) type Name = (InputKind, ObjectKey);
+pub(crate) type Name = (InputKind, ObjectKey);
 
 /// The dates of one version's values.
 #[derive(Clone)]

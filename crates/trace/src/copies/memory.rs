@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::CopyKind;
 use super::follow::Followed;
 use super::ledger::Ledger;
+use super::past::Past;
 
 /// Each object, with its values at the last time that it was a declared copy.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
@@ -19,6 +20,7 @@ pub(crate) struct Memory {
     /// By traced Secret.
     copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
     pub(crate) ledger: Mutex<Ledger>,
+    pub(crate) past: Past,
 }
 
 impl Memory {

@@ -3,8 +3,8 @@
 //! `scan` compares the `values` with the decoded `views` of all Secrets and ConfigMaps. `remote` finds the Secrets
 //! that stores connect with this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
 //! `memory` carries the copies from one attempt of a wait to the next. A container can have a value that no object has
-//! any more: `ledger` dates the objects, `drift` finds the uses that may be older, `candidates` decides what counts,
-//! and `containers` reads them.
+//! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
+//! `candidates` decides what counts, and `containers` reads them.
 
 pub(crate) mod candidates;
 pub(crate) mod containers;
@@ -15,6 +15,7 @@ mod ledger;
 pub(crate) mod locate;
 pub(crate) mod manifests;
 pub(crate) mod memory;
+mod past;
 pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod values;

@@ -72,6 +72,16 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
     waiting.passes();
     far.kubectl("delete pod replacement --force");
 
+    far.kubectl(&format!("create secret generic mounted --from-literal=a={OLD}"));
+    for name in ["db", "mounted", "never"] {
+        let mut spec = mount();
+        spec["volumes"][0]["secret"] = json!({"secretName": name, "optional": true});
+        far.pod(json!({"name": name}), &spec);
+    }
+    far.kubectl("delete secret mounted");
+    assert_eq!(holders(&format!("{given} --files-read-once")), ["far Pod/db", "far Pod/mounted"]);
+    far.kubectl("delete pod db mounted never --force");
+
     let whole = json!({"name": "c", "image": "app", "envFrom": [{"secretRef": {"name": "db"}}]});
     home.pod(json!({"name": "whole"}), &json!({"nodeName": "n", "containers": [whole]}));
     next_second();

@@ -103,10 +103,15 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
         // An entrypoint or an init container may have passed on an earlier value.
         doubts.extend((is_own && doubts.is_empty()).then_some(None));
         let is_older = rotation.is_none_or(|it| pod.created < it.written);
+        // A mirror has the name of its source.
+        let may_be_copy =
+            is_traced || object.name == scope.own.name || drift.deleted.contains(&drift::name(pod, usage));
         for doubt in doubts {
             let tolerated = match doubt {
                 // Stock add-ons mount optional objects that never existed, and no file shows that.
-                Some(Doubt::Absent) if !is_traced && usage.kind == UseKind::File && pod.namespace != home => {
+                Some(Doubt::Absent)
+                    if !may_be_copy && usage.kind == UseKind::File && pod.namespace != home =>
+                {
                     Sighting::Failed
                 }
                 Some(doubt) if counts(doubt, is_traced, scope) => Sighting::Absent,

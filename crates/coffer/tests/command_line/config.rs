@@ -107,3 +107,19 @@ fn every_file_is_checked() {
     assert_eq!(check(&["good.yaml", "file"]).code, 1);
     assert_eq!(check(&["good.yaml", "good.yaml"]).code, 0);
 }
+
+#[test]
+fn a_file_without_a_kind_is_not_taken_for_an_encryption_configuration() {
+    let fixture = Fixture::new();
+    for (content, expected) in [
+        ("", "the file is empty"),
+        ("# hunter2\n", "the file is empty"),
+        ("hunter2", "not an object"),
+        ("rules:\n- level: [hunter2\n", "not valid YAML or JSON"),
+        ("resources:\n- providers: [hunter2\n", "encryption provider configuration"),
+    ] {
+        std::fs::write(fixture.path().join("f"), content).expect("written");
+        let ran = run(coffer(fixture.path()).args(["config", "check", "f"]));
+        assert!(ran.code == 1 && ran.stderr.contains(expected) && !ran.stderr.contains("hunter2"), "{ran:?}");
+    }
+}

@@ -60,7 +60,7 @@ impl Checker<'_> {
     }
 
     fn by_kind(&self, report: &mut Report<'_>, bytes: &[u8], tree: &Value) -> Result<(), Rejected> {
-        match kind(bytes, tree) {
+        match kind(bytes, tree)? {
             ENCRYPTION => self.encryption(report, bytes, tree),
             "AdmissionConfiguration" => self.admission(report, &admission::SCHEMA.decode(bytes)?),
             "AuthenticationConfiguration" => {
@@ -207,19 +207,25 @@ impl Checker<'_> {
 }
 
 /// Returns the kind to check a file as. A file that may contain keys goes to the loader that redacts them.
-fn kind<'t>(bytes: &[u8], tree: &'t Value) -> &'t str {
+fn kind<'t>(bytes: &[u8], tree: &'t Value) -> Result<&'t str, Rejected> {
     match tree.kind() {
-        _ if tree.get("resources").is_some() => ENCRYPTION,
+        _ if tree.get("resources").is_some() => Ok(ENCRYPTION),
         "" if tree.as_object().is_none() => {
             let source = crate::text::utf8(bytes).unwrap_or_default();
             let source = String::from_utf8_lossy(source.expose());
-            let mut kinds = KINDS.into_iter().chain(CONFIGURABLE.map(|(_, kind)| kind));
-            let is_named =
-                |kind: &&str| source.split(|c: char| !c.is_alphanumeric()).any(|word| word == *kind);
-            kinds.find(is_named).unwrap_or(ENCRYPTION)
+            let has = |word: &&str| source.split(|c: char| !c.is_alphanumeric()).any(|it| it == *word);
+            let named = KINDS.into_iter().chain(CONFIGURABLE.map(|(_, kind)| kind)).find(has);
+            let has_keys = ["EncryptionConfig", "providers"].iter().any(has);
+            // The parser's message can quote a file of any kind, such as a key.
+            let why = match crate::document::parse(bytes) {
+                Ok(_) if tree.is_null() => "the file is empty",
+                Ok(_) => "the file is not an object with apiVersion and kind",
+                Err(_) => "the file is not valid YAML or JSON, and names no kind",
+            };
+            named.or(has_keys.then_some(ENCRYPTION)).ok_or_else(|| Rejected::Decode(why.to_owned()))
         }
-        "EncryptionConfig" => ENCRYPTION,
-        kind => kind,
+        "EncryptionConfig" => Ok(ENCRYPTION),
+        kind => Ok(kind),
     }
 }
 

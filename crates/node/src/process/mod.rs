@@ -27,6 +27,8 @@ const POLL: Duration = Duration::from_secs(30);
 pub struct Request {
     /// Their keys become variables. A later object overrides an earlier one.
     pub env_from: Vec<Key>,
+    /// Variables, each with its object and key. They override those of `env_from`.
+    pub env: BTreeMap<String, (Key, String)>,
     /// Their keys become files.
     pub mounts: Vec<Key>,
     /// Whether to watch for changes.
@@ -57,6 +59,8 @@ pub struct Subscription {
     keys: BTreeSet<Key>,
     /// The last version of each object, which outlives its deletion.
     known: BTreeMap<Key, Arc<DataObject>>,
+    /// The last value of each variable of `env`, which outlives the removal of its key.
+    chosen: BTreeMap<String, SecretBytes>,
     manager: ObjectManager,
     changed: UnboundedReceiver<Key>,
     clock: Arc<dyn Clock>,
@@ -72,17 +76,18 @@ impl Subscription {
     ) -> Result<Self, ApiError> {
         let strategy = if request.watch { Strategy::Watch } else { Strategy::Get };
         let (manager, changed) = ObjectManager::with_strategy(client, clock.clone(), strategy);
-        let keys: BTreeSet<Key> = request.env_from.iter().chain(&request.mounts).cloned().collect();
+        let of_variables = request.env.values().map(|(object, _)| object);
+        let keys: BTreeSet<Key> = request.env_from.iter().chain(of_variables).chain(&request.mounts).cloned().collect();
         manager.register("", keys.clone());
-        let known = BTreeMap::new();
-        let subscription = Self { request, keys, known, manager, changed, poll: clock.sleep(POLL), clock };
+        let (known, chosen) = Default::default();
+        let subscription = Self { request, keys, known, chosen, manager, changed, poll: clock.sleep(POLL), clock };
         for key in &subscription.keys {
             subscription.manager.fetch(key).await?;
         }
         Ok(subscription)
     }
 
-    /// The newest values, and a message for each object that is missing. Such an object keeps its last values,
+    /// The newest values, and a message for each object or chosen key that is missing. It keeps its last values,
     /// so that it does not hold up the others.
     pub fn values(&mut self) -> (Values, Vec<String>) {
         let mut missing = Vec::new();
@@ -96,6 +101,14 @@ impl Subscription {
         for object in self.request.env_from.iter().filter_map(|key| self.known.get(key)) {
             values.variables.extend(object.data.clone());
         }
+        for (name, (object, key)) in &self.request.env {
+            let Some(found) = self.known.get(object) else { continue };
+            match found.data.get(key) {
+                Some(value) => drop(self.chosen.insert(name.clone(), value.clone())),
+                None => missing.push(format!("{:?} has no key {key:?} in namespace {}", object.name, object.namespace)),
+            }
+        }
+        values.variables.extend(self.chosen.clone());
         for object in self.request.mounts.iter().filter_map(|key| self.known.get(key)) {
             let files = object.data.clone().into_iter().chain(object.binary_data.clone());
             let files =

@@ -2,7 +2,7 @@
 
 mod child;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,6 +12,8 @@ use coffer_node::process::{Directory, Request, Subscription, Values};
 use coffer_node::volume::mounter::RealMounter;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
+use coffer_trace::text::printable;
+use coffer_trace::{Input, InputKind};
 use coffer_types::time::{Clock, Sleep};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -45,20 +47,21 @@ struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     async fn start(global: &Global, flags: &'a Run) -> Result<Self, Failure> {
-        let kinds: BTreeMap<&String, &Kind> = flags.mount.iter().map(|(kind, name)| (name, kind)).collect();
-        if let Some((_, name)) = flags.mount.iter().find(|(kind, name)| kinds[name] != kind) {
+        let kinds = BTreeMap::from_iter(flags.mount.iter().map(|it| (&it.name, it.kind)));
+        if let Some(Input { name, .. }) = flags.mount.iter().find(|it| kinds[&it.name] != it.kind) {
             return Err(Failure::usage(format!(
                 "--mount: secret/{name} and configmap/{name} would share a directory"
             )));
         }
         let Server { client, url } = client::connect(global).await?;
-        let key = |(kind, name): &(Kind, String)| Key {
-            kind: *kind,
+        let key = |object: &Input| Key {
+            kind: if object.kind == InputKind::Secret { Kind::Secret } else { Kind::ConfigMap },
             namespace: client.default_namespace().to_owned(),
-            name: name.clone(),
+            name: object.name.clone(),
         };
         let mut request = Request::default();
         request.env_from = flags.env_from.iter().map(key).collect();
+        request.env = flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect();
         request.mounts = flags.mount.iter().map(key).collect();
         request.watch = flags.restart_on_change || !flags.mount.is_empty();
         let clock = Arc::new(SystemClock::new());
@@ -89,12 +92,16 @@ impl<'a> Runner<'a> {
     }
 
     async fn supervise(mut self) -> Result<i32, Failure> {
+        let mut announced = BTreeSet::new();
         loop {
             let mut command = tokio::process::Command::new(&self.flags.command[0]);
             command.args(&self.flags.command[1..]);
             let variables = self.values.variables().map_err(Failure::problem)?;
             let sets_path = variables.iter().any(|(name, _)| name == "PATH");
             for (name, value) in variables {
+                if selects_code(&name) && announced.insert(name.clone()) {
+                    say(&format!("coffer: warning: setting {}, which decides what code the command runs", printable(&name)));
+                }
                 command.env(name, std::ffi::OsStr::from_bytes(value.expose()));
             }
             command.envs(self.directory.as_ref().map(|directory| ("COFFER_SECRETS_DIR", directory.path())));
@@ -170,11 +177,16 @@ impl<'a> Runner<'a> {
     }
 }
 
+/// Whether a variable steers the search for programs, or the dynamic loader.
+fn selects_code(name: &str) -> bool {
+    name.starts_with("LD_") || ["PATH", "GCONV_PATH", "GLIBC_TUNABLES"].contains(&name)
+}
+
 /// The likely cause of an error from `exec` that is misleading by itself.
 fn hint(program: &Path, error: &std::io::Error, sets_path: bool) -> &'static str {
     let searched = program.components().count() == 1;
     match Errno::from_io_error(error) {
-        Some(Errno::NOENT) if searched && sets_path => "; --env-from has replaced PATH",
+        Some(Errno::NOENT) if searched && sets_path => "; a key has replaced PATH",
         Some(Errno::NOENT) if !searched && program.exists() => {
             "; its interpreter is missing, or its #! line ends in a carriage return"
         }

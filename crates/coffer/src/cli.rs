@@ -33,6 +33,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 pub(crate) use self::apiserver::*;
@@ -78,6 +79,18 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
 
+    /// User to impersonate
+    #[arg(long = "as", global = true, value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) as_user: Option<String>,
+
+    /// Group to impersonate, with --as; can be repeated
+    #[arg(long, global = true, value_name = "GROUP")]
+    pub(crate) as_group: Vec<String>,
+
+    /// How long the API server may be silent during a request; 0 is no limit [default: 40s]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = seconds_or_duration)]
+    pub(crate) request_timeout: Option<Duration>,
+
     /// Output format
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Output,
@@ -94,7 +107,8 @@ pub(crate) struct Global {
 /// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Human-readable table
+    /// Human-readable table; wide is the same
+    #[value(alias = "wide")]
     Table,
     /// JSON document
     Json,
@@ -175,6 +189,12 @@ pub(crate) enum Command {
     Template(template::Template),
     /// Validate configuration files
     Config(ConfigCommand),
+    /// Print the version of this program
+    Version {
+        /// Accepted as by kubectl; no server is asked in any case
+        #[arg(long, hide = true)]
+        client: bool,
+    },
     /// Print a completion script for a shell
     Completion {
         /// The shell
@@ -205,4 +225,9 @@ pub(crate) struct Watch {
 
 fn go_duration(text: &str) -> Result<Duration, String> {
     coffer_providers::duration::parse(text)
+}
+
+/// kubectl takes a number for seconds.
+fn seconds_or_duration(text: &str) -> Result<Duration, String> {
+    text.parse().map(Duration::from_secs).or_else(|_| go_duration(text))
 }

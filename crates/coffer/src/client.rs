@@ -50,7 +50,14 @@ pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
     if let Some(namespace) = global.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
         config.namespace.clone_from(namespace);
     }
-    Ok(config)
+    if let Some(silence) = global.request_timeout {
+        config = config.with_timeout(silence);
+    }
+    match &global.as_user {
+        Some(user) => Ok(config.impersonating(user, &global.as_group)),
+        None if global.as_group.is_empty() => Ok(config),
+        None => Err(Failure::usage("--as-group needs --as")),
+    }
 }
 
 fn unusable(error: &ConfigError) -> Failure {

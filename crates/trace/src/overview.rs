@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_runtime::api::{NAMESPACES, ObjectKey, SECRETS};
+use coffer_runtime::api::{NAMESPACES, ObjectKey, SECRETS, percent_encode};
 use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::de::IgnoredAny;
@@ -45,8 +45,12 @@ pub fn listing<'a>(
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
             own.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
         };
-        list::each(client, &format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED), &mut visit)
-            .await?;
+        let mut path = format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED);
+        if let Some(selector) = &options.selector {
+            path.push_str("&labelSelector=");
+            percent_encode(selector, &mut path);
+        }
+        list::each(client, &path, &mut visit).await?;
         // A list in a misspelt namespace is empty rather than an error.
         if rows.is_empty()
             && !namespace.is_empty()
@@ -56,7 +60,7 @@ pub fn listing<'a>(
         {
             return Err(Error::Api(status));
         }
-        absent.retain(|key| namespace.is_empty() || key.namespace == namespace);
+        absent.retain(|key| options.selector.is_none() && (namespace.is_empty() || key.namespace == namespace));
         rows.extend(absent.iter().map(|key| row(&inventory, options, key, None)));
         rows.sort_by(|one, other| {
             (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))

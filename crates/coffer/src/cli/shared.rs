@@ -1,9 +1,10 @@
 //! Which of the flags that several commands share act on which command. Where one does not act it is
 //! not shown, and giving it is wrong usage: nothing that a user typed is silently ignored.
 
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::Cli;
 
@@ -23,6 +24,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["providers"], &["output"]),
+    (&["version"], &["output"]),
     (&["store", "check"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
     (&["run"], &["namespace", "kubeconfig", "context", "verbose"]),
@@ -57,6 +59,12 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["monitor"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["ui"], &["namespace", "kubeconfig", "context", "verbose"]),
 ];
+
+/// They act wherever `--context` does.
+const OF_THE_CONNECTION: [&str; 3] = ["as_user", "as_group", "request_timeout"];
+
+/// Commands that look at all namespaces by default, and accept `-A` as kubectl would need it.
+const EVERYWHERE: &[&[&str]] = &[&["operator", "plan"], &["monitor"], &["ui"]];
 
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
@@ -102,7 +110,12 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
     names.iter().fold(command, |command, name| {
         let path: Vec<&str> = path.iter().copied().chain([name.as_str()]).collect();
         command.mut_subcommand(name, |mut subcommand| {
-            for argument in shared {
+            subcommand = subcommand.mut_args(with_strategy);
+            if EVERYWHERE.contains(&path.as_slice()) {
+                let all = Arg::new("all_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
+                subcommand = subcommand.arg(all.conflicts_with("namespace").hide(true));
+            }
+            for argument in shared.iter().filter(|it| !is_own(&path, it.get_id().as_str())) {
                 let id = argument.get_id().as_str();
                 let argument = argument.clone().global(false);
                 if acts(&path, id) {
@@ -121,8 +134,31 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
     })
 }
 
+/// Lets `--dry-run` take kubectl's values.
+fn with_strategy(flag: Arg) -> Arg {
+    if flag.get_id() != "dry_run" {
+        return flag;
+    }
+    let strategies = PossibleValuesParser::new(["client", "server", "true", "none", "false"]);
+    flag.action(ArgAction::Set)
+        .value_parser(strategies.map(|it| !["none", "false"].contains(&it.as_str())))
+        .value_name("client")
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_missing_value("client")
+        .default_value("none")
+        .hide_default_value(true)
+        .hide_possible_values(true)
+}
+
+/// Whether the command has a flag of its own with that name.
+fn is_own(path: &[&str], id: &str) -> bool {
+    path == ["apiserver"] && id == "request_timeout"
+}
+
 fn acts(path: &[&str], id: &str) -> bool {
-    ACTING.iter().any(|(command, flags)| *command == path && flags.contains(&id))
+    let flag = if OF_THE_CONNECTION.contains(&id) { "context" } else { id };
+    is_own(path, id) || ACTING.iter().any(|(command, flags)| *command == path && flags.contains(&flag))
 }
 
 fn refuse_idle(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -176,6 +212,10 @@ mod tests {
             ("coffer keys derive --root-file f --seed s --group g --dimension d --revision 1 -o json", ""),
             ("coffer node --kubeconfig f --context c -vv", ""),
             ("coffer demo --color always -v", ""),
+            ("coffer --as u trace -A -l a=b --as-group g --request-timeout 5 -o wide", ""),
+            ("coffer operator plan -A", ""),
+            ("coffer apiserver --request-timeout 5s", ""),
+            ("coffer up --as u", "--as <USER>"),
             ("coffer demo -o json", "--output <FORMAT>"),
             ("coffer -o json demo", "--output <FORMAT>"),
             ("coffer up -n ns", "--namespace <NAMESPACE>"),
@@ -189,6 +229,17 @@ mod tests {
             ("coffer man --color never", "--color <WHEN>"),
         ] {
             check(line, expected);
+        }
+    }
+
+    #[test]
+    fn a_dry_run_takes_the_values_of_kubectl() {
+        for (flag, expected) in
+            [("-v", false), ("--dry-run", true), ("--dry-run=client", true), ("--dry-run=server", true), ("--dry-run=none", false)]
+        {
+            let matches = parser().try_get_matches_from(["coffer", "restart", flag, "secret/db"]).expect(flag);
+            let command = Cli::from_arg_matches(&matches).expect(flag).command;
+            assert!(matches!(command, crate::cli::Command::Restart(it) if it.dry_run == expected), "{flag}");
         }
     }
 

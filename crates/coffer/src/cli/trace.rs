@@ -4,18 +4,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use coffer_lang::label_selector::LabelSelector;
 use coffer_trace::Acknowledgement;
 
 use super::{StoreFlags, go_duration};
 
 /// `coffer trace`.
 #[derive(Debug, Clone, Args)]
-#[command(group = clap::ArgGroup::new("overview").args(["all", "all_namespaces"]).multiple(true)
+#[command(group = clap::ArgGroup::new("overview").args(["all", "all_namespaces", "selector"]).multiple(true)
     .conflicts_with_all(["targets", "verify", "skip_source", "ambient_credentials", "store", "skip_copies", "old_value_file"]))]
 #[command(after_help = "Exit codes: 0 current, 1 stale or broken, 4 undetermined, 124 --wait timed out.")]
 pub(crate) struct Trace {
     /// Secrets, configmap/NAME, or objects that write or use Secrets, such as es/NAME, pod/NAME or deployment/NAME
-    #[arg(value_name = "secret/NAME", required_unless_present_any = ["all", "all_namespaces", "value_file"])]
+    #[arg(value_name = "secret/NAME", required_unless_present_any = ["all", "all_namespaces", "selector", "value_file"])]
     pub(crate) targets: Vec<String>,
 
     /// Print one row for each Secret of the cluster
@@ -26,11 +27,15 @@ pub(crate) struct Trace {
     #[arg(long)]
     pub(crate) all: bool,
 
+    /// Print one row for each Secret with these labels
+    #[arg(short = 'l', long, value_parser = selector)]
+    pub(crate) selector: Option<String>,
+
     #[command(flatten)]
     pub(crate) consumers: ConsumerFlags,
 
     /// List the Secrets, ConfigMaps and pod specs that contain the value in this file; - is standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["targets", "all", "wait", "verify", "store", "skip_copies", "old_value_file", "acknowledge"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["targets", "all", "selector", "wait", "verify", "store", "skip_copies", "old_value_file", "acknowledge"])]
     pub(crate) value_file: Option<PathBuf>,
 
     /// Also search for copies of the earlier value in this file; - is standard input. Can be repeated
@@ -115,4 +120,8 @@ pub(crate) struct InferenceFlags {
     /// The kubelets' syncFrequency; mounted files are presumed current after twice this time
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
     pub(crate) kubelet_sync_period: Duration,
+}
+
+fn selector(text: &str) -> Result<String, String> {
+    LabelSelector::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }

@@ -1,8 +1,22 @@
-//! `coffer completion` and `coffer man`.
+//! `coffer version`, `coffer completion` and `coffer man`.
 
-use crate::cli::shared;
+use std::env::consts::{ARCH, OS};
+
+use serde_json::json;
+
+use crate::cli::{Global, Output, shared};
 use crate::exit::{Exit, Failure};
+use crate::print::document;
 use crate::put;
+
+pub(crate) fn version(global: &Global) -> Result<Exit, Failure> {
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+    put(&match global.output {
+        Output::Table | Output::Name => format!("coffer {VERSION}\n"),
+        format => document(&json!({"version": VERSION, "os": OS, "architecture": ARCH}), format)?,
+    })?;
+    Ok(Exit::Done)
+}
 
 /// A completion script.
 pub(crate) fn completion(shell: clap_complete::Shell) -> Result<Exit, Failure> {

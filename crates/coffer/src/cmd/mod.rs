@@ -59,6 +59,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Watch(flags) => watch::run(&flags).await,
         Command::Template(flags) => template::run(&cli.global, &flags),
         Command::Config(command) => config::run(&command.command),
+        Command::Version { .. } => generate::version(&cli.global),
         Command::Completion { shell } => generate::completion(shell),
         Command::Man { command } => generate::man(&command),
     }

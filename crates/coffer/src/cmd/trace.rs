@@ -42,6 +42,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let old: Result<Vec<_>, _> =
         flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
     options.value_search = Some(Arc::new(ValueSearch::new(old?.concat()))).filter(|_| !flags.skip_copies);
+    options.selector.clone_from(&flags.selector);
     options.acknowledged.clone_from(&flags.acknowledge);
     options.ignored_copies.clone_from(&flags.ignore_copy);
     let server = client::connect(global).await?;
@@ -148,7 +149,9 @@ pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
 pub(super) fn defaults(global: &Global) -> Options {
     let mut options = Options::new(Arc::new(SystemClock::new()));
     let kubeconfig = global.kubeconfig.as_ref().map(|path| path.display().to_string());
-    for (flag, value) in [("--kubeconfig", kubeconfig), ("--context", global.context.clone())] {
+    let single = [("--kubeconfig", kubeconfig), ("--context", global.context.clone()), ("--as", global.as_user.clone())];
+    let groups = global.as_group.iter().map(|group| ("--as-group", Some(group.clone())));
+    for (flag, value) in single.into_iter().chain(groups) {
         options.connection_flags.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));
     }
     options
@@ -232,6 +235,9 @@ impl Request<'_> {
         let namespace = if self.flags.all_namespaces { "" } else { client.default_namespace() };
         let overview = coffer_trace::listing(client, namespace, &self.options).await;
         let overview = overview.map_err(|error| failed(&self.server, &error))?;
+        if overview.secrets.is_empty() && self.flags.selector.is_some() {
+            return Err(Failure::problem("no Secret has these labels"));
+        }
         let text = match self.global.output {
             Output::Table => print::overview(&overview, Paint::new(self.global.color)),
             Output::Name => {

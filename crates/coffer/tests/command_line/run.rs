@@ -53,6 +53,14 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     for (flags, script, code, expected) in [
         ("--env-from secret/db --env-from Secret/other", r#"echo "[$K]"; exit 42"#, 42, "[a $b\n]"),
         ("--mount secret/db", "cd $COFFER_SECRETS_DIR; stat -Lc %a . db/K; cat db/K", 0, "700\n400\none"),
+        ("--env A=secret/db/K", r#"echo "[$A|$K]""#, 0, "[one|]"),
+        ("--env secret/db/K --env-from other", r#"echo "[$K]""#, 0, "[one]"),
+        ("--env secret/db/L", "true", 3, "\"db\" has no key \"L\""),
+        ("--env A=db/K", "true", 2, "expected [VARIABLE=]secret/NAME/KEY"),
+        ("--env PATH=secret/db/K", "true", 0, "warning: setting PATH"),
+        ("--env LD_LIBRARY_PATH=secret/db/K", "true", 0, "warning: setting LD_LIBRARY_PATH"),
+        ("--env-from db --as nobody", "true", 3, "User \"nobody\" cannot get"),
+        ("--env-from db --as nobody --as-group system:masters --request-timeout 60", "echo [$K]", 0, "[one]"),
         ("--env-from db", "kill -9 $$", 137, ""),
         ("--env-from secret/none", "true", 3, "secret \"none\" not found in namespace default"),
         ("--env-from secret/nul", "true", 1, "variable K contains a NUL byte"),
@@ -69,7 +77,7 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     let start = |name, flags| Process::start(name, &mut command(&fixture, flags, SERVICE), fixture.path());
     let mut killed = start("killed", "--env-from db --mount db");
     let left = PathBuf::from(wait_for(&killed, "started one in "));
-    let mut service = start("service", "--env-from db --mount db --mount other --restart-on-change");
+    let mut service = start("service", "--env secret/db/K --mount db --mount other --restart-on-change");
     let directory = PathBuf::from(wait_for(&service, "started one in "));
     set("db", "two");
     wait_for(&service, "started two");

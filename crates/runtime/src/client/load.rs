@@ -92,6 +92,7 @@ impl Sources {
             namespace,
             retry: true,
             deadline: true,
+            silence: super::transport::DEADLINE,
             server,
             cluster,
             user,

@@ -15,6 +15,7 @@ pub mod webhook;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_http::Proxies;
 use coffer_types::time::Clock;
@@ -66,8 +67,9 @@ pub struct Config {
     pub namespace: String,
     /// Whether a request is repeated when the server is busy.
     pub retry: bool,
-    /// Whether a request that is not a watch fails after 40 seconds of silence.
+    /// Whether a request that is not a watch fails after a silence, by default of 40 seconds.
     pub deadline: bool,
+    silence: Duration,
     server: reqwest::Url,
     cluster: Cluster,
     user: User,
@@ -88,6 +90,20 @@ impl Config {
         let help = "Requests to the API server. The code is `<error>` if there was no response.";
         let requests = registry.counter("rest_client_requests_total", help, &["code", "host", "method"]);
         Self { requests: Some(requests), ..self }
+    }
+
+    /// Lets a request fail after this silence. Zero means never.
+    #[must_use]
+    pub fn with_timeout(self, silence: Duration) -> Self {
+        Self { deadline: !silence.is_zero(), silence, ..self }
+    }
+
+    /// Acts as `user` in `groups`, instead of whoever the kubeconfig impersonates.
+    #[must_use]
+    pub fn impersonating(self, user: &str, groups: &[String]) -> Self {
+        let (as_user, as_groups) = (user.to_owned(), groups.to_vec());
+        let (as_uid, as_user_extra) = Default::default();
+        Self { user: User { as_user, as_groups, as_uid, as_user_extra, ..self.user }, ..self }
     }
 
     /// The same server without any identity.

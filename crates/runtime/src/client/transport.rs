@@ -21,7 +21,7 @@ use super::credentials::{Credentials, RELOAD, impersonation};
 use super::pool::Pool;
 
 /// How long the server may be silent during a request. It ends slow writes itself after 34 s.
-const DEADLINE: Duration = Duration::from_secs(40);
+pub(super) const DEADLINE: Duration = Duration::from_secs(40);
 /// Retries of a request to a busy server, as in client-go.
 const RETRIES: u32 = 10;
 const LONGEST_RETRY_DELAY: u64 = 30;
@@ -175,9 +175,9 @@ impl Transport {
         tokio::select! {
             biased;
             result = step => result.map_err(|error| error.without_url().into()),
-            () = async { self.clock.sleep(DEADLINE).await }, if self.config.deadline && !watch => {
+            () = async { self.clock.sleep(self.config.silence).await }, if self.config.deadline && !watch => {
                 tracing::warn!(server = self.config.url(), "the API server stopped responding");
-                Err(HttpsError::TimedOut(DEADLINE.as_secs()).into())
+                Err(HttpsError::TimedOut(self.config.silence.as_secs().max(1)).into())
             }
         }
     }

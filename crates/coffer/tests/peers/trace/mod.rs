@@ -71,6 +71,11 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         ["rotation db stale", "references db current"].iter().all(|row| all.iter().any(|it| it == row)),
         "{all:?}"
     );
+    shared.kubectl("label secret db -n references team=a");
+    let selected = shared.json("trace -A -l team=a,!other", 0);
+    assert_eq!(rows(&selected["secrets"], &["namespace", "name"]), ["references db"]);
+    let none = shared.run("trace -A -l team=b --wait -o wide");
+    assert!(none.code == 1 && none.stderr.contains("no Secret has these labels"), "{}", none.stderr);
     // Last, because it makes lists of Secrets fail.
     sources::an_undecryptable_secret_is_not_reported_as_missing(&Namespace { name: "record", ..shared });
 }

@@ -11,9 +11,15 @@ const MAX_MIB: u64 = 16;
 
 /// Reads a configuration file.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let (file, limit) = (File::open(path)?, MAX_MIB << 20);
+    let file = File::open(path)?;
+    read_from(&file, file.metadata()?.len())
+}
+
+/// Reads a file of about the length `expected`.
+pub(crate) fn read_from(file: impl io::Read, expected: u64) -> io::Result<Vec<u8>> {
+    let limit = MAX_MIB << 20;
     // Growing the buffer would leave copies of keys in freed memory.
-    let mut bytes = Vec::with_capacity(file.metadata()?.len().min(limit) as usize + 1);
+    let mut bytes = Vec::with_capacity(expected.min(limit) as usize + 1);
     if limit < file.take(limit + 1).read_to_end(&mut bytes)? as u64 {
         return Err(io::Error::other(format!("the file is larger than {MAX_MIB} MiB")));
     }

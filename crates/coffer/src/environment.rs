@@ -15,3 +15,11 @@ pub(crate) fn variables() -> BTreeMap<String, String> {
 pub(crate) fn proxies() -> Proxies {
     Proxies::from_variables(|name| std::env::var(name).ok())
 }
+
+pub(crate) fn host_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    match name.trim() {
+        "" => "localhost".to_owned(),
+        name => name.to_lowercase(),
+    }
+}

@@ -82,6 +82,12 @@ impl Failure {
         Self::new(Exit::Unreachable, message)
     }
 
+    /// This build lacks the command.
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn needs_linux() -> Self {
+        Self::usage("this command needs Linux").next("run it there, or in Coffer's container image")
+    }
+
     /// Out of time.
     pub(crate) fn timed_out(message: impl fmt::Display) -> Self {
         Self::new(Exit::TimedOut, message)

@@ -1,5 +1,7 @@
 //! Carries a Kubernetes Secret through its whole life: the command line.
 
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "the flags and helpers of servers stay"))]
+
 mod cli;
 mod client;
 mod cmd;
@@ -26,6 +28,16 @@ const THREAD_STACK: usize = 16 * 1024 * 1024;
 const BLOCKING_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
+    // The first thread has only 1 MiB of stack there.
+    if cfg!(windows)
+        && let Ok(thread) = std::thread::Builder::new().stack_size(THREAD_STACK).spawn(run)
+    {
+        return thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    }
+    run()
+}
+
+fn run() -> ExitCode {
     // clap ends the process itself: with 0 after --help, with 2 on wrong usage.
     let cli = cli::shared::parse();
     logging::start(cli.global.verbose, cli.command.log_level(), cli.command.log_json());

@@ -5,7 +5,6 @@
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use coffer_server::pki::{self, Client, Files, Wanted};
 use coffer_server::serve::tls::ServerCertificate;
 use coffer_store::embedded::{DATA_FILE, Lock};
 use coffer_store::kv::Kv;
+use coffer_store::platform::{DirBuilderExt, OpenOptionsExt};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::{Clock, Timestamp};

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
+#[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -28,6 +29,7 @@ const MOST_BYTES: u64 = 4 << 20;
 const MOST_LINKS: usize = 40;
 
 /// What is said of a mounted file that another one took the place of.
+#[cfg(unix)]
 const REPLACED: &str = "the file is a bind mount whose source was replaced, so the new content is not visible: mount its directory";
 
 /// A file on disk whose changes are reported through [`ConfigFile`].
@@ -80,7 +82,7 @@ impl WatchedFile {
         for Place { directory, .. } in &places {
             let Ok(metadata) = std::fs::metadata(directory) else { continue };
             if directories.iter().all(|(known, _)| known != directory) {
-                directories.push((directory.clone(), metadata.ino()));
+                directories.push((directory.clone(), identity(&metadata)));
             }
         }
         *watched.places.lock() = places;
@@ -124,6 +126,7 @@ impl ConfigFile for WatchedFile {
             let mut bytes = Vec::new();
             let file = File::open(&self.path)?;
             // No name leads to it any more but the mount's.
+            #[cfg(unix)]
             if file.metadata()?.nlink() == 0 && is_mounted_alone(&self.path) {
                 return Err(std::io::Error::other(REPLACED));
             }
@@ -208,7 +211,22 @@ fn names(path: &Path) -> VecDeque<OsString> {
     names.collect()
 }
 
+/// Tells a directory from an earlier one of the same name.
+fn identity(directory: &std::fs::Metadata) -> u64 {
+    #[cfg(unix)]
+    return directory.ino();
+    #[cfg(windows)]
+    std::os::windows::fs::MetadataExt::creation_time(directory)
+}
+
+/// Only Linux mounts single files.
+#[cfg(not(target_os = "linux"))]
+fn is_mounted_alone(_: &Path) -> bool {
+    false
+}
+
 /// Whether exactly this file is mounted from elsewhere: the mount keeps the file that was there.
+#[cfg(target_os = "linux")]
 fn is_mounted_alone(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
     statx(CWD, path, AtFlags::empty(), StatxFlags::empty())

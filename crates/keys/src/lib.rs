@@ -21,6 +21,7 @@ pub mod audit;
 pub mod backup;
 mod health;
 pub mod inspect;
+#[cfg(unix)]
 pub mod kms_plugin;
 pub mod migrate;
 mod pages;

@@ -2,12 +2,12 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use coffer_store::platform::OpenOptionsExt as _;
 use coffer_types::time::{Clock, Timestamp};
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -60,7 +60,8 @@ pub fn listing<'a>(
         {
             return Err(Error::Api(status));
         }
-        absent.retain(|key| options.selector.is_none() && (namespace.is_empty() || key.namespace == namespace));
+        absent
+            .retain(|key| options.selector.is_none() && (namespace.is_empty() || key.namespace == namespace));
         rows.extend(absent.iter().map(|key| row(&inventory, options, key, None)));
         rows.sort_by(|one, other| {
             (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))

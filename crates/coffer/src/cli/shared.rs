@@ -112,7 +112,8 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
         command.mut_subcommand(name, |mut subcommand| {
             subcommand = subcommand.mut_args(with_strategy);
             if EVERYWHERE.contains(&path.as_slice()) {
-                let all = Arg::new("all_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
+                let all =
+                    Arg::new("all_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
                 subcommand = subcommand.arg(all.conflicts_with("namespace").hide(true));
             }
             for argument in shared.iter().filter(|it| !is_own(&path, it.get_id().as_str())) {
@@ -234,10 +235,15 @@ mod tests {
 
     #[test]
     fn a_dry_run_takes_the_values_of_kubectl() {
-        for (flag, expected) in
-            [("-v", false), ("--dry-run", true), ("--dry-run=client", true), ("--dry-run=server", true), ("--dry-run=none", false)]
-        {
-            let matches = parser().try_get_matches_from(["coffer", "restart", flag, "secret/db"]).expect(flag);
+        for (flag, expected) in [
+            ("-v", false),
+            ("--dry-run", true),
+            ("--dry-run=client", true),
+            ("--dry-run=server", true),
+            ("--dry-run=none", false),
+        ] {
+            let matches =
+                parser().try_get_matches_from(["coffer", "restart", flag, "secret/db"]).expect(flag);
             let command = Cli::from_arg_matches(&matches).expect(flag).command;
             assert!(matches!(command, crate::cli::Command::Restart(it) if it.dry_run == expected), "{flag}");
         }

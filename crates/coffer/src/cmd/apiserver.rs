@@ -103,7 +103,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let server = control_plane.server.clone();
     let serving = tokio::spawn(async move { server.serve(listener, certificate).await });
     let announcement =
-        Announcement::start(&control_plane, format!("{} ({address})", super::node::host_name()));
+        Announcement::start(&control_plane, format!("{} ({address})", crate::environment::host_name()));
     let ready = async {
         control_plane.wait_ready().await?;
         control_plane.publish_endpoint();

@@ -101,8 +101,12 @@ fn names_store(store: &StoreFlags) -> bool {
 /// The error does not name the file, because a common mistake is to give the value instead.
 fn value(flag: &str, file: &Path) -> Result<Vec<Value>, Failure> {
     let invalid = |why: &dyn Display| Failure::usage(format!("{flag}: {why}"));
-    let file = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
-    let bytes = SecretBytes::new(config_files::read(file).map_err(|error| invalid(&error))?);
+    let read = if file == Path::new("-") {
+        config_files::read_from(std::io::stdin(), 0)
+    } else {
+        config_files::read(file)
+    };
+    let bytes = SecretBytes::new(read.map_err(|error| invalid(&error))?);
     Value::from_file(bytes.expose()).map_err(|error| invalid(&error))
 }
 
@@ -149,7 +153,11 @@ pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
 pub(super) fn defaults(global: &Global) -> Options {
     let mut options = Options::new(Arc::new(SystemClock::new()));
     let kubeconfig = global.kubeconfig.as_ref().map(|path| path.display().to_string());
-    let single = [("--kubeconfig", kubeconfig), ("--context", global.context.clone()), ("--as", global.as_user.clone())];
+    let single = [
+        ("--kubeconfig", kubeconfig),
+        ("--context", global.context.clone()),
+        ("--as", global.as_user.clone()),
+    ];
     let groups = global.as_group.iter().map(|group| ("--as-group", Some(group.clone())));
     for (flag, value) in single.into_iter().chain(groups) {
         options.connection_flags.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));

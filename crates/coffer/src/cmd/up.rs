@@ -148,7 +148,7 @@ impl Chain {
             client: client(user("coffer-keys", &["system:masters", "system:authenticated"])),
             store: (kv.clone(), options.etcd.etcd_prefix.clone()),
             member: (!options.etcd.etcd_servers.is_empty())
-                .then(|| format!("{}:{}", node::host_name(), data.encryption().display())),
+                .then(|| format!("{}:{}", crate::environment::host_name(), data.encryption().display())),
             file: data.encryption(),
             timing,
             metrics: control_plane.metrics.clone(),

@@ -1,7 +1,6 @@
 //! The two files of the audit log.
 
 use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use coffer_config::audit::Policy;
 use coffer_runtime::clock::SystemClock;
 use coffer_server::audit_file::{AuditFile, Rotation};
 use coffer_server::audit_log::Sink;
+use coffer_store::platform::DirBuilderExt as _;
 
 use crate::cli::AuditLogFlags;
 use crate::config_files::read_for;

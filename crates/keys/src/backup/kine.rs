@@ -2,9 +2,8 @@
 //!
 //! SQLite creates files beside a database even to read it, so it only ever opens a private copy.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use coffer_store::snapshot::Record;
@@ -20,7 +19,11 @@ const ROWS: &str = "SELECT id, CAST(name AS BLOB), deleted, CAST(value AS BLOB),
     CASE WHEN NOT EXISTS (SELECT 1 FROM kine AS previous WHERE previous.id = kine.prev_revision) \
     THEN CAST(old_value AS BLOB) END FROM kine";
 
-pub(super) struct Kine(Connection);
+pub(super) struct Kine {
+    connection: Connection,
+    /// Windows cannot remove the copy while it is open.
+    _copy: Option<tempfile::TempDir>,
+}
 
 impl Kine {
     /// Opens a database with its write-ahead log. A server may be using them.
@@ -49,8 +52,10 @@ impl Kine {
 
     pub(super) fn from_files(mut database: File, log: Option<File>, scratch: &Path) -> io::Result<Self> {
         // Removed on return; the connection keeps its files open.
-        let directory =
-            tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(scratch)?;
+        let mut builder = tempfile::Builder::new();
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+        let directory = builder.prefix("coffer-").tempdir_in(scratch)?;
         let path = directory.path().join("db");
         io::copy(&mut database, &mut File::create(&path)?)?;
         if let Some(mut log) = log {
@@ -68,7 +73,7 @@ impl Kine {
         if !holds("SELECT quick_check = 'ok' FROM pragma_quick_check")? {
             return Err(io::Error::other("the SQLite database is damaged"));
         }
-        Ok(Self(connection))
+        Ok(Self { connection, _copy: cfg!(windows).then_some(directory) })
     }
 
     pub(super) fn records(&self, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<()> {
@@ -76,7 +81,7 @@ impl Kine {
     }
 
     fn rows(&self, visit: &mut dyn FnMut(Record<'_>)) -> rusqlite::Result<()> {
-        let mut statement = self.0.prepare(ROWS)?;
+        let mut statement = self.connection.prepare(ROWS)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let bytes = |column: usize| row.get_ref(column).map(|value| value.as_blob().unwrap_or_default());

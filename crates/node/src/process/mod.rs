@@ -77,10 +77,12 @@ impl Subscription {
         let strategy = if request.watch { Strategy::Watch } else { Strategy::Get };
         let (manager, changed) = ObjectManager::with_strategy(client, clock.clone(), strategy);
         let of_variables = request.env.values().map(|(object, _)| object);
-        let keys: BTreeSet<Key> = request.env_from.iter().chain(of_variables).chain(&request.mounts).cloned().collect();
+        let keys: BTreeSet<Key> =
+            request.env_from.iter().chain(of_variables).chain(&request.mounts).cloned().collect();
         manager.register("", keys.clone());
         let (known, chosen) = Default::default();
-        let subscription = Self { request, keys, known, chosen, manager, changed, poll: clock.sleep(POLL), clock };
+        let subscription =
+            Self { request, keys, known, chosen, manager, changed, poll: clock.sleep(POLL), clock };
         for key in &subscription.keys {
             subscription.manager.fetch(key).await?;
         }
@@ -105,7 +107,8 @@ impl Subscription {
             let Some(found) = self.known.get(object) else { continue };
             match found.data.get(key) {
                 Some(value) => drop(self.chosen.insert(name.clone(), value.clone())),
-                None => missing.push(format!("{:?} has no key {key:?} in namespace {}", object.name, object.namespace)),
+                None => missing
+                    .push(format!("{:?} has no key {key:?} in namespace {}", object.name, object.namespace)),
             }
         }
         values.variables.extend(self.chosen.clone());

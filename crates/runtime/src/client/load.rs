@@ -13,6 +13,11 @@ use super::{Config, ConfigError, Sources};
 /// The largest kubeconfig or credential file: room for thousands of clusters.
 const FILE_LIMIT: u64 = 64 * 1024 * 1024;
 
+/// Between the files in `KUBECONFIG`.
+const SEPARATOR: &str = if cfg!(windows) { ";" } else { ":" };
+/// The variables that can name the directory of `.kube`.
+const HOMES: &[&str] = if cfg!(windows) { &["HOME", "USERPROFILE"] } else { &["HOME"] };
+
 impl Sources {
     /// Selects the cluster and user. A broken kubeconfig is an error, even inside a pod.
     pub fn load(&self) -> Result<Config, ConfigError> {
@@ -29,7 +34,7 @@ impl Sources {
             let file = Kubeconfig::parse(&bytes, path.parent().unwrap_or(path)).map_err(invalid)?;
             merged.get_or_insert_default().merge(file);
         }
-        let path = paths.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(":");
+        let path = paths.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(SEPARATOR);
         let context = self.context.as_deref().filter(|name| !name.is_empty());
         let empty =
             merged.as_ref().is_none_or(|file| file.clusters.is_empty() && file.current_context.is_empty());
@@ -53,9 +58,14 @@ impl Sources {
         match (self.explicit(), self.variable("KUBECONFIG")) {
             (Some(path), _) => vec![path.clone()],
             (None, Some(list)) => {
-                list.split(':').filter(|path| !path.is_empty()).map(PathBuf::from).collect()
+                list.split(SEPARATOR).filter(|path| !path.is_empty()).map(PathBuf::from).collect()
             }
-            (None, None) => vec![Path::new(self.variable("HOME").unwrap_or("/")).join(".kube/config")],
+            (None, None) => {
+                let homes = HOMES.iter().filter_map(|name| self.variable(name));
+                let files = Vec::from_iter(homes.map(|home| Path::new(home).join(".kube").join("config")));
+                let file = files.iter().find(|it| it.exists()).or(files.last());
+                vec![file.cloned().unwrap_or_else(|| "/.kube/config".into())]
+            }
         }
     }
 

@@ -3,20 +3,19 @@
 //! A call waits for the plugin to come up, as long as its time allows: a plugin that starts
 //! after the server, or starts anew, is no error.
 
-use std::os::linux::net::SocketAddrExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coffer_crypto::kms::wire::{v1, v2};
 use coffer_crypto::kms::{CallError, KmsEncrypted, KmsStatus, KmsV1Service, KmsV2Service};
+use coffer_store::platform::{self, UnixStream};
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use http::Uri;
 use http::uri::PathAndQuery;
 use hyper_util::rt::TokioIo;
 use prost::Message;
-use tokio::net::UnixStream;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
@@ -126,11 +125,15 @@ impl Connection {
 }
 
 async fn connect(socket: &str) -> std::io::Result<UnixStream> {
-    let Some(name) = socket.strip_prefix('@') else { return UnixStream::connect(socket).await };
-    let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
-    let stream = std::os::unix::net::UnixStream::connect_addr(&address)?;
-    stream.set_nonblocking(true)?;
-    UnixStream::from_std(stream)
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.strip_prefix('@') {
+        use std::os::linux::net::SocketAddrExt as _;
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
+        let stream = std::os::unix::net::UnixStream::connect_addr(&address)?;
+        stream.set_nonblocking(true)?;
+        return UnixStream::from_std(stream);
+    }
+    platform::connect(socket.as_ref()).await
 }
 
 /// In the words of Go's client.

@@ -1,12 +1,14 @@
 //! The data directory: its modes, its lock, and the file in it.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+#[cfg(unix)]
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::error::OpenError;
 use crate::kv::Revision;
+use crate::platform::{DirBuilderExt, FileExt, OpenOptionsExt};
 
 /// The file that holds everything, in the store's directory.
 pub const DATA_FILE: &str = "store.db";
@@ -105,6 +107,7 @@ impl Directory {
             .create(path)
             .map_err(|source| OpenError::io(path, source))?;
         // It may have been made by somebody with another umask.
+        #[cfg(unix)]
         narrow(path, DIRECTORY_MODE)?;
         let lock = Lock::take(path)?;
         let marker = path.join(REVISION_FILE);
@@ -179,6 +182,7 @@ impl Directory {
             self.sync()?;
         }
         let file = private_file(&path, false).map_err(|source| OpenError::io(&path, source))?;
+        #[cfg(unix)]
         narrow(&path, FILE_MODE)?;
         Ok(file)
     }
@@ -193,6 +197,7 @@ fn private_file(path: &Path, truncate: bool) -> io::Result<File> {
         .mode(FILE_MODE)
         .open(path)?;
     // Maintenance by root must leave files that the server's user can open. Other users may not change owners.
+    #[cfg(unix)]
     if let Ok(data) = fs::symlink_metadata(path.with_file_name(DATA_FILE))
         && fs::symlink_metadata(path).is_ok_and(|new| new.is_file() && new.len() == 0)
     {
@@ -202,11 +207,12 @@ fn private_file(path: &Path, truncate: bool) -> io::Result<File> {
 }
 
 /// Takes away what others may do, and leaves what the owner may do.
+#[cfg(unix)]
 fn narrow(path: &Path, mode: u32) -> Result<(), OpenError> {
     let present = fs::metadata(path).map_err(|source| OpenError::io(path, source))?.permissions().mode();
     if present & 0o777 & !mode == 0 {
         return Ok(());
     }
-    fs::set_permissions(path, Permissions::from_mode(present & mode))
+    fs::set_permissions(path, fs::Permissions::from_mode(present & mode))
         .map_err(|source| OpenError::io(path, source))
 }

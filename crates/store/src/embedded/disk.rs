@@ -3,11 +3,10 @@
 use std::fmt::Debug;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
 use parking_lot::RwLock;
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
+
+use crate::platform::FileExt;
 
 /// One growing run of bytes on stable storage.
 ///
@@ -89,10 +88,14 @@ impl Disk for FileDisk {
         if len <= before {
             return self.0.set_len(len);
         }
-        let taken = match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), before, len - before) {
-            Err(Errno::OPNOTSUPP) => self.fill(before, len),
-            done => done.map_err(io::Error::from),
-        };
+        #[cfg(not(target_os = "linux"))]
+        let taken = self.fill(before, len);
+        #[cfg(target_os = "linux")]
+        let taken =
+            match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), before, len - before) {
+                Err(rustix::io::Errno::OPNOTSUPP) => self.fill(before, len),
+                done => done.map_err(io::Error::from),
+            };
         if taken.is_err() {
             self.0.set_len(before)?;
         }

@@ -10,7 +10,7 @@ use http::Uri;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{EtcdConfig, ReloadCertificates};
@@ -70,7 +70,7 @@ impl Dialer {
 
     pub(super) async fn dial(&self) -> Result<Box<dyn Connection>, BoxError> {
         let socket: Box<dyn Connection> = match &self.address {
-            Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
+            Address::Unix(path) => Box::new(crate::platform::connect(path).await?),
             Address::Tcp(host, port) => {
                 let socket = TcpStream::connect((host.as_str(), *port)).await?;
                 socket.set_nodelay(true)?;

@@ -11,7 +11,6 @@ mod tree;
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
 use sha2::{Digest, Sha256};
 
@@ -53,7 +52,7 @@ impl ReadAt for File {
     }
 
     fn read_exactly(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.read_exact_at(out, offset)
+        crate::platform::FileExt::read_exact_at(self, out, offset)
     }
 }
 

@@ -12,8 +12,6 @@ mod recover;
 pub(super) mod root;
 pub(super) mod serve;
 
-use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
-
 use crate::cli::rotation::Root;
 use crate::cli::{Global, KeysSubcommand};
 use crate::exit::{Exit, Failure};
@@ -46,8 +44,16 @@ pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exi
 }
 
 /// A crash must not write keys to disk. The limit alone does not stop a dump that is piped to a program.
+#[cfg(target_os = "linux")]
 pub(super) fn forbid_core_dumps() -> Result<(), Failure> {
+    use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
         .and_then(|()| set_dumpable_behavior(DumpableBehavior::NotDumpable))
         .map_err(|error| Failure::problem(format!("cannot disable core dumps: {error}")))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn forbid_core_dumps() -> Result<(), Failure> {
+    Err(Failure::needs_linux())
 }

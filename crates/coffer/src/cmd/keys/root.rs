@@ -1,5 +1,6 @@
 //! `coffer keys root`, and the reading of root files.
 
+#[cfg(unix)]
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -105,8 +106,10 @@ pub(in crate::cmd) fn read_file(file: &Path) -> Result<SecretBytes, Failure> {
         return Err(Failure::problem(format!("{shown}: {}", DeriveError::Root(root.len())))
             .next(repair(root.expose())));
     }
+    #[cfg(unix)]
     let mode =
         file.metadata().ok().filter(|found| found.is_file()).map(|found| found.permissions().mode() & 0o777);
+    #[cfg(unix)]
     if let Some(mode) = mode.filter(|mode| mode & OTHERS != 0) {
         say(&format!(
             "coffer: warning: {shown} contains a root secret but is accessible to other users (mode {mode:04o})"

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::{Global, Node};
 use crate::client::Server;
+use crate::environment::host_name;
 use crate::exit::{Exit, Failure};
 use crate::listen::bind;
 use crate::signals::{self, Signals};
@@ -145,13 +146,5 @@ pub(crate) fn failure(url: &str, error: &NodeError) -> Failure {
              or set this user's node name with --hostname-override"
         )),
         _ => refused,
-    }
-}
-
-pub(super) fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    match name.trim() {
-        "" => "localhost".to_owned(),
-        name => name.to_lowercase(),
     }
 }

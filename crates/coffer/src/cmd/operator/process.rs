@@ -161,7 +161,7 @@ pub(crate) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<
     let id = uuid(&SystemRandom::new()).map_err(Failure::problem)?;
     let config = ElectionConfig {
         lease: ObjectKey::new(namespace, flags.leader_election_id.clone()),
-        identity: format!("{}_{id}", crate::cmd::node::host_name()),
+        identity: format!("{}_{id}", crate::environment::host_name()),
         lease_duration: flags.leader_election_lease_duration,
         renew_deadline: flags.leader_election_renew_deadline,
         retry_period: flags.leader_election_retry_period,

@@ -61,7 +61,8 @@ impl<'a> Runner<'a> {
         };
         let mut request = Request::default();
         request.env_from = flags.env_from.iter().map(key).collect();
-        request.env = flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect();
+        request.env =
+            flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect();
         request.mounts = flags.mount.iter().map(key).collect();
         request.watch = flags.restart_on_change || !flags.mount.is_empty();
         let clock = Arc::new(SystemClock::new());
@@ -100,7 +101,10 @@ impl<'a> Runner<'a> {
             let sets_path = variables.iter().any(|(name, _)| name == "PATH");
             for (name, value) in variables {
                 if selects_code(&name) && announced.insert(name.clone()) {
-                    say(&format!("coffer: warning: setting {}, which decides what code the command runs", printable(&name)));
+                    say(&format!(
+                        "coffer: warning: setting {}, which decides what code the command runs",
+                        printable(&name)
+                    ));
                 }
                 command.env(name, std::ffi::OsStr::from_bytes(value.expose()));
             }

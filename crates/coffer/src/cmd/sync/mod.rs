@@ -87,7 +87,7 @@ fn options(flags: &Run) -> Result<Options, Failure> {
         return Err(Failure::usage("--poll-interval must be greater than zero"));
     }
     let id = uuid(&SystemRandom::new()).map_err(Failure::problem)?;
-    let mut options = copy_options(format!("{}_{id}", super::node::host_name()), &flags.copy);
+    let mut options = copy_options(format!("{}_{id}", crate::environment::host_name()), &flags.copy);
     options.approve.clone_from(&flags.approve);
     options.accept_new_source = flags.accept_new_source;
     options.max_txn_ops = flags.max_txn_ops.into();

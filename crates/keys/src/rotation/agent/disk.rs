@@ -1,17 +1,15 @@
 //! The configuration file of one node, with its history and backups.
 
-use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
-};
 use std::path::{Path, PathBuf};
 
 use coffer_config::encryption::reload::content_hash;
+use coffer_store::platform::{DirBuilderExt as _, OpenOptionsExt as _};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-use super::attributes;
+use super::access;
 use super::decide::Layout;
 use crate::rotation::Error;
 use crate::rotation::file::KeyFile;
@@ -56,7 +54,7 @@ impl NodeFile {
         Layout {
             hash: content_hash(self.content.expose()),
             // Unlike the modification time, a copy cannot preserve it.
-            changed_at: self.metadata.ctime(),
+            changed_at: access::changed_at(&self.metadata),
             rules: self.keys.rules.clone(),
             known: self.keys.keys().cloned().collect(),
         }
@@ -70,7 +68,7 @@ impl NodeFile {
     /// Appends an empty line, so that the server reloads the same configuration.
     pub fn pad(self) -> Result<Self, Error> {
         let content = SecretBytes::from([self.content.expose(), b"\n\n"].concat());
-        self.replace(&self.path, &content, self.metadata.mode()).map_err(failed("replace", &self.path))?;
+        self.replace(&self.path, &content).map_err(failed("replace", &self.path))?;
         Self::read(&self.path)
     }
 
@@ -86,7 +84,7 @@ impl NodeFile {
             return Ok(self);
         }
         self.back_up(&backups, generation, now).map_err(failed("write to", &backups))?;
-        self.replace(&self.path, &content, self.metadata.mode()).map_err(failed("replace", &self.path))?;
+        self.replace(&self.path, &content).map_err(failed("replace", &self.path))?;
         tracing::info!(file = %self.path.display(), generation, "wrote the encryption configuration");
         Self::read(&self.path)
     }
@@ -112,33 +110,19 @@ impl NodeFile {
     fn back_up(&self, directory: &Path, generation: u64, now: Timestamp) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         // The name depends on the old file, so that retries of a failing write do not fill the disk.
-        let written = Timestamp::from_second(self.metadata.mtime()).unwrap_or(now);
+        let written =
+            self.metadata.modified().ok().and_then(|it| Timestamp::try_from(it).ok()).unwrap_or(now);
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}.{}", generation.saturating_sub(1), written.strftime("%Y%m%dT%H%M%SZ")));
-        self.replace(&directory.join(name), &self.content, 0o600)
+        self.replace(&directory.join(name), &self.content)
     }
 
-    fn replace(&self, path: &Path, content: &SecretBytes, mode: u32) -> io::Result<()> {
+    fn replace(&self, path: &Path, content: &SecretBytes) -> io::Result<()> {
         let temporary = sibling(path, "coffer.tmp");
         // A crash can leave one behind. If it cannot be removed, the next call reports that.
         let _ = std::fs::remove_file(&temporary);
         let file = create_private(&temporary, content)?;
-        // The API server may read the file as its owner or through its group. A group that the mode does not
-        // distinguish from others need not be kept, and an unprivileged owner may be unable to keep it.
-        let (created, old) = (file.metadata()?, &self.metadata);
-        if created.uid() != old.uid() || created.gid() != old.gid() {
-            let result = fchown(&file, Some(old.uid()), Some(old.gid()));
-            if created.uid() != old.uid() || (mode >> 3) & 0o7 != mode & 0o7 {
-                result?;
-            }
-        }
-        // Before the mode, whose group bits are the mask if the file has an access control list.
-        if path == self.path {
-            attributes::copy(path, &file)?;
-        }
-        if file.metadata()?.mode() & 0o777 != mode & 0o777 {
-            file.set_permissions(Permissions::from_mode(mode & 0o777))?;
-        }
+        access::copy(&self.metadata, Some(path).filter(|it| *it == self.path), &file)?;
         file.sync_all()?;
         std::fs::rename(&temporary, path)?;
         sync_parent(path)

@@ -2,6 +2,8 @@
 //!
 //! It keeps no state of its own on disk, and removes keys only from the file that the manager audited.
 
+mod access;
+#[cfg(target_os = "linux")]
 mod attributes;
 mod decide;
 mod disk;

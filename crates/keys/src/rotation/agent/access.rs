@@ -1,0 +1,46 @@
+//! Who may read a node's file. Only Linux can keep that when the file is replaced.
+
+use std::fs::{File, Metadata};
+use std::io;
+use std::path::Path;
+
+/// The last change of a file or its attributes, in Unix time.
+pub(super) fn changed_at(file: &Metadata) -> i64 {
+    #[cfg(unix)]
+    return std::os::unix::fs::MetadataExt::ctime(file);
+    #[cfg(windows)]
+    file.modified()
+        .ok()
+        .and_then(|it| coffer_types::time::Timestamp::try_from(it).ok())
+        .map_or(0, |it| it.as_second())
+}
+
+/// Gives `file` the owner of `old`, and also its mode and attributes if it takes the place of that file at `replaced`.
+#[cfg(target_os = "linux")]
+pub(super) fn copy(old: &Metadata, replaced: Option<&Path>, file: &File) -> io::Result<()> {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+
+    let mode = if replaced.is_some() { old.mode() } else { 0o600 };
+    // The API server may read the file as its owner or through its group. A group that the mode does not
+    // distinguish from others need not be kept, and an unprivileged owner may be unable to keep it.
+    let created = file.metadata()?;
+    if created.uid() != old.uid() || created.gid() != old.gid() {
+        let result = fchown(file, Some(old.uid()), Some(old.gid()));
+        if created.uid() != old.uid() || (mode >> 3) & 0o7 != mode & 0o7 {
+            result?;
+        }
+    }
+    // Before the mode, whose group bits are the mask if the file has an access control list.
+    if let Some(path) = replaced {
+        super::attributes::copy(path, file)?;
+    }
+    if file.metadata()?.mode() & 0o777 != mode & 0o777 {
+        file.set_permissions(std::fs::Permissions::from_mode(mode & 0o777))?;
+    }
+    Ok(())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn copy(_: &Metadata, _: Option<&Path>, _: &File) -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "that needs Linux"))
+}

@@ -36,6 +36,8 @@ pub(super) struct Evidence {
     renamed: bool,
     /// Whether a generic target may hold generated values that are meant to last.
     has_generic_values: bool,
+    /// Whether only a credential that expires causes the refresh.
+    is_early: bool,
     /// Why a Secret that is missing must not be created.
     awaited: Option<String>,
 }
@@ -122,7 +124,8 @@ impl Controller {
             return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });
         };
         let evidence = Evidence::of_record(object, spec, why, now, secret, record);
-        Ok(Evidence { completed: evidence.completed.filter(|_| why != Why::Expiring), ..evidence })
+        let is_early = why == Why::Expiring;
+        Ok(Evidence { completed: evidence.completed.filter(|_| !is_early), is_early, ..evidence })
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
@@ -242,6 +245,9 @@ impl Evidence {
             return takeover::blocked_generic(object);
         }
         let Some(secret) = &self.secret else { return self.awaited.clone() };
+        if let Some(record) = self.record.as_ref().filter(|_| self.is_early && self.keeps_values) {
+            return takeover::blocked_early_refresh(object, spec, secret, record);
+        }
         // A rename deletes only a Secret that the ExternalSecret owns.
         let is_owned =
             spec.target.creation == CreationPolicy::Owner && target::is_controlled_by(secret, object);

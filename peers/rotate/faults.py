@@ -208,16 +208,59 @@ def deleted(case: Case) -> None:
     until("the deletion of both Secrets", lambda: not case.current() and not case.record())
 
 
+def revoke_by_hand(case: Case) -> None:
+    deadline = '{"spec": {"garbageCollectionDeadline": "2000-01-01T00:00:00Z"}}'
+    case.kubectl("patch", f"generatorstate/{case.states()[0]['metadata']['name']}", "--type=merge", "-p", deadline)
+    until("the revocation", lambda: not case.users())
+
+
+def copied(case: Case) -> None:
+    """Deleting the ExternalSecret revokes nothing that has a copy."""
+    case.begin(RETIRE, HOUR)
+    user = case.current()
+    case.create("v1", "Secret", "copy", data=case.get("secrets/db")["data"])
+    case.kubectl("delete", "externalsecret/db")
+    until("the condition", lambda: "or a copy of it" in str(case.states()[0].get("status")))
+    until("the deletion of both Secrets", lambda: not case.current() and not case.record())
+    time.sleep(10)
+    case.check("users after the deletion", case.users(), [user])
+    revoke_by_hand(case)
+
+
+def broken(case: Case) -> None:
+    """A workload that fails for another reason does not make the others lose their user."""
+    case.begin(RETIRE, maximum=4 * LIFETIME)
+    old = case.current()
+    case.deploy("file", "variable", progressDeadlineSeconds=10)
+    case.kubectl("set", "env", "deployment/file", "PGHOST=/nowhere")
+    until("the end of the first user", lambda: old not in case.users())
+    time.sleep(5)
+    case.check("the rotation has halted", "Deployment/file" in case.record().get("halt", ""), True)
+    case.check("failed logins of the other Deployment", case.results("variable-*").count("failed"), 0)
+
+
+def unrecorded(case: Case) -> None:
+    """An emergency is no success if a pod has an older lease than the one that it can revoke."""
+    case.begin({}, HOUR)
+    case.deploy("variable")
+    old = case.current()
+    time.sleep(2)
+    case.kubectl("annotate", "externalsecret/db", "force-sync=1")
+    until("the second user", lambda: case.current() != old)
+    errors = case.run("--emergency", "--wait", code=1).stderr
+    case.check("the command names the holder", "Deployment/variable may have had an older lease" in errors, True)
+    case.check("remaining users", sorted(case.users()), sorted([str(old), str(case.current())]))
+
+
 def outlast(case: Case, *flags: str) -> None:
-    """A Secret that outlasts its ExternalSecret keeps its lease, which is renewed until that Secret is deleted."""
+    """A Secret that outlasts its ExternalSecret keeps its lease, which is renewed until a person ends it."""
     case.deploy("variable")
     case.kubectl("delete", "externalsecret/db", *flags)
     time.sleep(LIFETIME + 15)
     case.check_logins()
     case.check_one_user()
     case.kubectl("delete", "deployment/variable", "--cascade=foreground")
-    case.kubectl("delete", "secret/db")
-    until("the end of the lease", lambda: not case.users())
+    revoke_by_hand(case)
 
 
 def kept(case: Case) -> None:
@@ -231,7 +274,7 @@ def orphaned(case: Case) -> None:
 
 
 def recreated(case: Case) -> None:
-    """The pods of a deleted ExternalSecret keep their user. Its successor restarts them, and revokes nothing."""
+    """The pods of a deleted ExternalSecret keep their user. Its successor restarts them, and then revokes it."""
     case.begin(RETIRE)
     case.deploy("variable")
     old, spec = case.current(), case.get("externalsecrets/db", "apis/external-secrets.io/v1")["spec"]
@@ -240,11 +283,6 @@ def recreated(case: Case) -> None:
     time.sleep(LIFETIME + 5)
     case.check("users after the deletion", case.users(), [old])
     case.create("external-secrets.io/v1", "ExternalSecret", "db", RETIRE, spec=spec)
-    case.reach("verifying", "lacks the values")
-    case.check("users without a search for copies", case.users(), [old, case.current()])
-    state = next(it["metadata"]["name"] for it in case.states() if "deletionTimestamp" in it["metadata"])
-    deadline = '{"spec": {"garbageCollectionDeadline": "2000-01-01T00:00:00Z"}}'
-    case.kubectl("patch", f"generatorstate/{state}", "--type=merge", "-p", deadline)
     until("the revocation", lambda: old not in case.users())
     case.check_logins()
     case.check_one_user()

@@ -24,6 +24,8 @@ pub(crate) const NOTE: &str = credentials::NOTE;
 pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 /// Present if a store that no longer gets new values may still have the credential.
 pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
+/// Present if a search has found no copy of the credential just before its Secret was deleted.
+pub(crate) const UNCOPIED: &str = "coffer.dev/uncopied";
 /// The [`Term`] of a lease, which the operator renews.
 pub(crate) const TERM: &str = "coffer.dev/term";
 /// The API server shortens a `generateName` to this length too.
@@ -93,6 +95,8 @@ pub(crate) struct State {
     pub(crate) owner: Option<(String, String)>,
     pub(crate) term: Option<Term>,
     pub(crate) is_traced: bool,
+    /// Whether it is retired when unused, and only a search with its values can rule out copies.
+    pub(crate) needs_search: bool,
     /// Whether it was copied or restored.
     pub(crate) is_copy: bool,
 }
@@ -104,11 +108,13 @@ impl State {
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
         let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
         let term = metadata.annotations.as_ref().and_then(|all| serde_json::from_str(all.get(TERM)?).ok());
+        let is_traced = note.as_ref().is_some_and(|note| note.traced);
         let owner = metadata.owner_references.iter().flatten().next();
         Self {
             term,
             owner: owner.map(|owner| (owner.name.clone(), owner.uid.clone())),
-            is_traced: note.as_ref().is_some_and(|note| note.traced),
+            is_traced,
+            needs_search: is_traced && !has(UNCOPIED),
             is_copy: credentials::is_copy(metadata),
             left: has(LEFT),
             deleting: metadata.deletion_timestamp.is_some(),

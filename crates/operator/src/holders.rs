@@ -40,7 +40,8 @@ pub struct Inquiry {
     pub since: Timestamp,
     /// Whether every program reads its mounted files again.
     pub rereads_files: bool,
-    /// Whether an earlier credential is revoked already, so that no restart waits for its window.
+    /// Whether the earlier credentials have ended or are about to, so that no restart waits for its window or for the
+    /// repair of another workload.
     pub is_urgent: bool,
     /// The names from the last [`Sighting::Holders`]. A copy among them may have been deleted since.
     pub known: Vec<String>,
@@ -54,6 +55,9 @@ pub trait Holders: Send + Sync {
 
     /// Whether a pod that has not ended uses `secret`, which may have been deleted. A failure counts as one.
     async fn has_consumers(&self, secret: &ObjectKey) -> bool;
+
+    /// Whether anything but its own pods may have a present or earlier value of `secret`. A failure counts as a copy.
+    async fn has_copies(&self, secret: &ObjectKey) -> bool;
 }
 
 /// The work on one [`Inquiry`]. Its calls can be cancelled and repeated.
@@ -94,6 +98,6 @@ pub enum Rollout {
     Complete,
     /// One cannot be restarted now, for this reason.
     Incomplete(String),
-    /// One has failed with the new value, and the others were left alone.
+    /// One has failed with the new value. Unless the inquiry is urgent, the others were left alone.
     Failed(String),
 }

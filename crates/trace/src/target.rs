@@ -30,7 +30,7 @@ const RESOURCES: [(Resource, &str); 11] = [
 ];
 
 /// A Secret, a ConfigMap, or an object that writes or uses Secrets.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     resource: Resource,
     name: String,

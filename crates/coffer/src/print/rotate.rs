@@ -26,6 +26,10 @@ pub(crate) fn plan(plan: &Plan) -> String {
         ),
         false => (!plan.emergency).then(|| format!("revoke {revoked} when nobody holds an earlier value")),
     });
+    steps.extend(
+        (!plan.unrevocable.is_empty())
+            .then(|| format!("not revoke the older leases of: {}", plan.unrevocable.join(", "))),
+    );
     steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
 }
 
@@ -45,6 +49,8 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
                 "adding the annotation {RETIRE}={WHEN_UNUSED}; while it stays, each new value is a rotation"
             )
         }),
+        (!plan.unrecorded.is_empty())
+            .then(|| "of the leases from before the annotation, only the present one is revoked".to_owned()),
         plan.emergency
             .then(|| format!("these holders fail until they have the new value: {}", holders(plan))),
         (plan.restores.is_some() && plan.reads_stores)

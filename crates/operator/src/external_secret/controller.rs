@@ -312,6 +312,8 @@ impl Controller {
         {
             return Ok(Outcome::Done);
         }
+        let uncopied =
+            if orphans { Default::default() } else { Box::pin(self.find_uncopied(object)).await? };
         if self.release(object).await? == Release::Postponed {
             // A change of the successor's status wakes nobody.
             return Ok(Outcome::After(Duration::from_secs(30)));
@@ -323,6 +325,7 @@ impl Controller {
             }
             _ => {}
         }
+        self.note_uncopied(object, uncopied).await?;
         let patch = json!({"metadata": {"uid": object.uid, "resourceVersion": object.resource_version, "finalizers": left}});
         self.patch(&object.key, "", &patch).await.map(|()| Outcome::Done)
     }

@@ -24,6 +24,8 @@ pub(super) struct Standing {
     due: BTreeMap<String, Timestamp>,
     /// The first expiry.
     pub(super) expires: Option<Timestamp>,
+    /// When the restarts of its rotation become urgent.
+    urgency: Option<Timestamp>,
     /// Whether the credentials are retired when unused.
     pub(super) is_traced: bool,
     /// The name of the companion, or "".
@@ -69,9 +71,16 @@ impl Standing {
         Some(record).filter(|record| *record != Credentials::default())
     }
 
-    /// The time until an entry is due or expires, or a blocked rotation is tried again.
+    /// The time until an entry is due or expires, or a rotation becomes urgent or is tried again.
     pub(super) fn next_look(&self, now: Timestamp) -> Option<Duration> {
-        let next = self.due.values().copied().chain(self.expires).filter(|time| now < *time).min();
+        let next = self
+            .due
+            .values()
+            .copied()
+            .chain(self.expires)
+            .chain(self.urgency)
+            .filter(|time| now < *time)
+            .min();
         next.map(|time| expiry::span(now, time))
             .into_iter()
             .chain(self.is_blocked.then_some(BLOCKED_RETRY))
@@ -119,7 +128,8 @@ impl Controller {
             true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
             false => self.without_rotation(object, target).await?,
         };
-        let Step { credentials, terms, record, hold, is_blocked } = step;
+        let Step { credentials, terms, record, urgency, hold, is_blocked } = step;
+        standing.urgency = urgency;
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         standing.hold = hold.filter(|_| standing.is_traced);
         standing.is_blocked = is_blocked && standing.is_traced;

@@ -112,18 +112,6 @@ impl Case<'_> {
             return self.patch(patch).await.map(|()| Outcome::Done);
         }
         self.remember_logins(&note).await;
-        // After `--cascade=orphan`, no deletion follows that of the Secret, and renewals would keep the lease alive.
-        let State { owner, term, is_copy, .. } = State::of(self.object);
-        if owner.is_none()
-            && term.is_some()
-            && !is_copy
-            && self.prove_unused(Some(&note.holder)).await?.is_some()
-        {
-            return self
-                .patch(generator_state::deadline_patch(self.shared.clock.now()))
-                .await
-                .map(|()| Outcome::Done);
-        }
         let refresh = (!note.logins.is_empty()).then_some(LOGIN_REFRESH);
         let Renewal::Wait(renewal) = self.renew().await? else { return Ok(Outcome::Done) };
         Ok(left.into_iter().chain(refresh).chain(renewal).min().map_or(Outcome::Done, Outcome::After))
@@ -206,6 +194,7 @@ impl Case<'_> {
             // It has no owner, so a person deleted it.
             None => true,
             Some(Holder::Stores) => false,
+            Some(_) if self.may_be_copied() => false,
             Some(holder) if self.is_wanted(holder).await => false,
             Some(Holder::Secret(name)) => {
                 api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none()
@@ -227,6 +216,11 @@ impl Case<'_> {
     async fn copier(&self, secret: &str) -> Result<Option<String>, ApiError> {
         let copies = Copies::read(self.shared, &self.key.namespace).await?;
         Ok(copies.of(secret).map(str::to_owned))
+    }
+
+    /// Whether the credential is retired when unused, and nothing has ruled out copies of it.
+    fn may_be_copied(&self) -> bool {
+        State::of(self.object).needs_search
     }
 
     /// Whether the credential is retired when unused, and a pod still has the values of `secret`.
@@ -270,6 +264,9 @@ impl Case<'_> {
     async fn wait_for(&self, holder: Option<&Holder>) -> Result<Outcome, ApiError> {
         let Renewal::Wait(renewal) = self.renew().await? else { return Ok(Outcome::Done) };
         let holds = match holder {
+            Some(_) if self.may_be_copied() && self.shared.is_terminating(&self.key.namespace).await => {
+                return self.abandon("its namespace was deleted, and a copy may still hold it").await;
+            }
             Some(holder) if self.is_wanted(holder).await => {
                 "an ExternalSecret still writes the target, whose readers may hold the credential".to_owned()
             }
@@ -278,6 +275,9 @@ impl Case<'_> {
                     && let Some(copier) = self.copier(name).await? =>
             {
                 format!("the stores of PushSecret {copier} may still hold the credential")
+            }
+            Some(Holder::Secret(name)) if self.may_be_copied() => {
+                format!("Secret {name} or a copy of it may still hold the credential")
             }
             Some(Holder::Secret(name)) if State::of(self.object).is_traced => {
                 format!("Secret {name} or one of its pods still holds the credential")

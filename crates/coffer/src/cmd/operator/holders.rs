@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Rotations, Sighting};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::restart::{self, Action, Request};
+use coffer_trace::restart::{self, Action, Reports, Request};
 use coffer_trace::text::printable;
 use coffer_trace::{
     Finding, Input, InputKind, Options, Part, Severity, Trace, ValueSearch, Verdict, gather, target, wait,
@@ -17,6 +17,9 @@ use kube::Client;
 
 use crate::cli::RestartFlags;
 use crate::cli::rotate::RetireFlags;
+
+/// If more workloads fail, the cause is the new value.
+const URGENT_TOLERANCE: usize = 2;
 
 /// Traces and restarts with one client.
 struct Tracer {
@@ -73,6 +76,18 @@ impl Holders for Tracer {
         gather::has_users(&self.client, secret, &*self.clock).await
     }
 
+    async fn has_copies(&self, secret: &ObjectKey) -> bool {
+        let options = searching(Options::new(self.clock.clone()), &secret.name, false);
+        let traces =
+            gather::report(&self.client, &secret.namespace, std::slice::from_ref(&secret.name), &options)
+                .await;
+        let is_doubt = |it: &Finding| {
+            it.severity != Severity::Warning && matches!(it.part, Part::Secret | Part::Elsewhere)
+        };
+        let is_alone = |it: &Trace| it.life.copies.is_empty() && !it.life.findings.iter().any(is_doubt);
+        !traces.is_ok_and(|traces| traces.items.first().is_some_and(is_alone))
+    }
+
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
         let mut options = Options::new(self.clock.clone());
         options.kubelet_sync_period = self.kubelet_sync_period;
@@ -87,6 +102,7 @@ impl Holders for Tracer {
             options,
             request,
             known: inquiry.known,
+            tolerance: if inquiry.is_urgent { URGENT_TOLERANCE } else { 0 },
         })
     }
 }
@@ -99,6 +115,8 @@ struct Case {
     request: Request,
     /// The holders that an earlier process has found, and that these options therefore do not remember.
     known: Vec<String>,
+    /// The failed workloads that the restarts go past.
+    tolerance: usize,
 }
 
 impl Case {
@@ -164,20 +182,37 @@ impl Inspection for Case {
     async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
         let mut options = Options::new(self.options.clock.clone());
         options.files_read_once = self.options.files_read_once;
-        let reports = match restart::roll(&self.client, &self.request, &options, progress).await {
-            Ok(reports) => reports,
-            Err(error) => return Rollout::Incomplete(ApiError::from(error).message),
-        };
-        let step = |actions: &[Action]| {
-            let step =
-                reports.items.iter().flat_map(|it| &it.workloads).find(|it| actions.contains(&it.action))?;
-            Some(printable(&format!("{}: {}", step.name, step.message)))
-        };
-        let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
-        match step(&[Action::Failed]).or(problem).or_else(|| step(&[Action::Manual, Action::Blocked])) {
-            Some(why) if reports.has_failed => Rollout::Failed(why),
-            why => why.map_or(Rollout::Complete, Rollout::Incomplete),
+        let (mut request, mut first_failure) = (self.request.clone(), None);
+        loop {
+            let reports = match restart::roll(&self.client, &request, &options, progress).await {
+                Ok(reports) => reports,
+                Err(error) => return Rollout::Incomplete(ApiError::from(error).message),
+            };
+            let steps = reports.items.iter().flat_map(|it| &it.workloads);
+            let failed =
+                Vec::from_iter(steps.filter(|it| it.action == Action::Failed).map(|it| it.name.clone()));
+            let mut failed = target::parse(&failed).unwrap_or_default();
+            failed.retain(|it| !request.excluded.contains(it));
+            let rollout = rollout(&reports);
+            if failed.is_empty() || self.tolerance < request.excluded.len() + failed.len() {
+                return first_failure.unwrap_or(rollout);
+            }
+            first_failure.get_or_insert(rollout);
+            request.excluded.extend(failed);
         }
+    }
+}
+
+fn rollout(reports: &Reports) -> Rollout {
+    let step = |actions: &[Action]| {
+        let step =
+            reports.items.iter().flat_map(|it| &it.workloads).find(|it| actions.contains(&it.action))?;
+        Some(printable(&format!("{}: {}", step.name, step.message)))
+    };
+    let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
+    match step(&[Action::Failed]).or(problem).or_else(|| step(&[Action::Manual, Action::Blocked])) {
+        Some(why) if reports.has_failed => Rollout::Failed(why),
+        why => why.map_or(Rollout::Complete, Rollout::Incomplete),
     }
 }
 

@@ -99,6 +99,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             replaced,
             revoked,
             unrecorded,
+            unrevocable: plan.unrevocable,
         }));
     }
 }
@@ -168,7 +169,7 @@ fn conclude(
                 .undoable(subject.clock.now())
                 .map(|_| format!("go back with: {}\n  or ", subject.rotate("--undo --wait")));
             Err(Failure::problem("the rotation has halted")
-                .next(format!("{}repair the workload, and go on with: {restart}", undo.unwrap_or_default())))
+                .next(format!("{}repair the workload, and go on with: {restart}\n  if it fails for another reason, add: --exclude KIND/NAME", undo.unwrap_or_default())))
         }
         Ending::Unchanged => {
             let check = if rotation.previous().is_empty() { trace } else { watch };
@@ -186,6 +187,11 @@ fn conclude(
             Err(Failure::problem("the operator has no record of the earlier lease, so it is still valid")
                 .next("revoke it at its source"))
         }
+        Ending::Partial(holders) => Err(Failure::problem(format!(
+            "{} may have had an older lease, which was issued without the annotation and is not revoked",
+            holders.join(", ")
+        ))
+        .next("list the leases of that role at the server, and revoke the old ones there")),
         Ending::Undone => Err(Failure::problem("an earlier value is in the Secret again; do not revoke it")),
         Ending::Refused => {
             Err(Failure::problem("the operator has refused the undo, because that value is no longer valid")

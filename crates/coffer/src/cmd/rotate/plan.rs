@@ -7,7 +7,7 @@ use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::refresh::Record;
 use coffer_model::annotations::rotation::{self, Fate, Generation, RETIRE, Rotation, WHEN_UNUSED};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
-use coffer_trace::gather;
+use coffer_trace::{Verdict, gather};
 use coffer_types::time::{Clock as _, Timestamp};
 use serde::Serialize;
 
@@ -35,7 +35,9 @@ pub(crate) struct Plan {
     pub(crate) revokes: BTreeSet<String>,
     /// Those of them that the operator has yet to create.
     #[serde(skip)]
-    pub(super) unrecorded: Vec<String>,
+    pub(crate) unrecorded: Vec<String>,
+    /// The holders that may have a lease from before the annotation which the target no longer has.
+    pub(crate) unrevocable: Vec<String>,
     pub(crate) emergency: bool,
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
@@ -163,6 +165,11 @@ impl Plan {
             gather::report(&subject.server.client, &subject.object.key.namespace, names, &options).await;
         for trace in traces.map_err(|error| trace::failed(&subject.server, &error))?.items {
             self.holders.extend(holders::holders(&trace, |_| true));
+            if !self.unrecorded.is_empty() {
+                let unchecked = holders::holders(&trace, |_| false);
+                let behind = holders::holders(&trace, |verdict| verdict != Verdict::Current);
+                self.unrevocable.extend(behind.into_iter().filter(|it| !unchecked.contains(it)));
+            }
             let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }

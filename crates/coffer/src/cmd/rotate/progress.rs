@@ -33,6 +33,8 @@ pub(super) enum Request {
         revoked: Vec<String>,
         /// Those of an emergency that the operator had to create first.
         unrecorded: Vec<String>,
+        /// The holders of an emergency that may have a lease which nothing records.
+        unrevocable: Vec<String>,
     },
     /// The generation of this number.
     Undo(u64),
@@ -54,6 +56,8 @@ pub(super) enum Ending {
     Unknown,
     /// The operator has no record of a lease that an emergency names.
     Unrevoked,
+    /// An emergency has done what it could, but these holders may have had an older lease.
+    Partial(Vec<String>),
 }
 
 pub(super) struct Watcher {
@@ -92,7 +96,14 @@ impl Watcher {
                     (pending.stage(), pending.to_string(), false);
                 (matches!(self.request, Request::Status) && !self.waits).then_some(Ending::Unfinished)
             }
-            None => self.ending(&rotation),
+            None => match (self.ending(&rotation), &self.request) {
+                (Some(Ending::Finished | Ending::Delivered), Request::Rotation { unrevocable, .. })
+                    if !unrevocable.is_empty() =>
+                {
+                    Some(Ending::Partial(unrevocable.clone()))
+                }
+                (ending, _) => ending,
+            },
         };
         (
             Progress {
@@ -182,7 +193,13 @@ mod tests {
 
     fn rotation(revoked: &[&str]) -> Request {
         let revoked = Vec::from_iter(revoked.iter().map(|it| (*it).to_owned()));
-        Request::Rotation { synced: "before".to_owned(), replaced: 1, unrecorded: revoked.clone(), revoked }
+        Request::Rotation {
+            synced: "before".to_owned(),
+            replaced: 1,
+            unrecorded: revoked.clone(),
+            revoked,
+            unrevocable: Vec::new(),
+        }
     }
 
     #[test]
@@ -223,6 +240,17 @@ mod tests {
             Watcher::new(rotation(&["old"]), true).look(&synced, record(json!([]))).1,
             Some(Ending::Unrevoked)
         );
+    }
+
+    #[test]
+    fn an_emergency_is_no_success_if_a_holder_had_an_unrecorded_lease() {
+        let (mut request, holders) = (rotation(&[]), vec!["Deployment/web".to_owned()]);
+        if let Request::Rotation { unrevocable, .. } = &mut request {
+            unrevocable.clone_from(&holders);
+        }
+        let seen = Watcher::new(request, true)
+            .look(&object(true, "True"), companion("finished", json!([{"number": 2}])));
+        assert_eq!(seen.1, Some(Ending::Partial(holders)));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! | possibly delivered, while the companion lacks its values | no, because its copies cannot be found |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coffer_model::annotations::credentials::Term;
 use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
@@ -20,6 +21,9 @@ use crate::expiry;
 
 /// The generations with a valid credential at which a refresh waits.
 pub(super) const MAX_LIVE: usize = 4;
+
+/// The time before the end of a credential in which its holders are restarted in any case.
+const LAST_CALL: Duration = Duration::from_secs(900);
 
 /// A GeneratorState of the ExternalSecret.
 #[derive(Debug, Clone, Copy, Default)]
@@ -201,6 +205,22 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded
     let terms = Vec::from_iter(terms);
     generation.expires = terms.iter().map(|term| term.expires).min();
     generation.limit = terms.iter().filter_map(|term| term.limit).min();
+}
+
+/// From when a halt or a window does more harm than a restart, because the values that work are about to end.
+pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
+    let delivered = record.current()?.delivered;
+    let (doubtful, good): (Vec<_>, Vec<_>) = record
+        .previous()
+        .iter()
+        .filter(|it| record.verified <= it.number)
+        .partition(|it| it.failed || it.interrupted);
+    let time = |it: &Generation| {
+        let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
+        end.checked_sub(LAST_CALL.min(expiry::span(delivered, end) / 2)).ok()
+    };
+    let times: Option<Vec<_>> = if good.is_empty() { doubtful } else { good }.into_iter().map(time).collect();
+    times?.into_iter().max()
 }
 
 /// Whether a value has failed, none has been proven since, and an undo could restore one.

@@ -20,6 +20,7 @@ use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, Preconditions, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::queue::Urgency;
+use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
 pub(super) use self::companion::key as companion_key;
@@ -42,6 +43,8 @@ pub(super) struct Step {
     /// By the name of the GeneratorState.
     pub(super) terms: BTreeMap<String, Term>,
     pub(super) record: Option<Rotation>,
+    /// When its restarts become urgent.
+    pub(super) urgency: Option<Timestamp>,
     /// Why the values must not be replaced now.
     pub(super) hold: Option<String>,
     /// Whether the companion cannot be written. No event tells when it can.
@@ -190,6 +193,7 @@ impl Case<'_> {
         Ok(Step {
             credentials: credentials.unwrap_or_default(),
             terms: terms(&states),
+            urgency: machine::urgency(&companion.record),
             record: Some(companion.record),
             hold,
             is_blocked: false,
@@ -251,16 +255,18 @@ impl Case<'_> {
 
     fn subject(&self, record: &Rotation) -> Option<(u64, Inquiry)> {
         let (current, emergency) = (record.current()?, self.emergency());
+        let now = self.controller.shared.clock.now();
         let inquiry = Inquiry {
             secret: self.object.target(),
             since: current.delivered,
             known: Vec::new(),
             rereads_files: rotation::rereads_files(&self.object.annotations),
-            is_urgent: record
-                .previous()
-                .iter()
-                .flat_map(|it| &it.states)
-                .any(|it| emergency.contains(it.as_str())),
+            is_urgent: machine::urgency(record).is_some_and(|time| time <= now)
+                || record
+                    .previous()
+                    .iter()
+                    .flat_map(|it| &it.states)
+                    .any(|it| emergency.contains(it.as_str())),
         };
         Some((current.number, inquiry))
     }
@@ -296,7 +302,7 @@ impl Case<'_> {
             clock: controller.shared.clock.clone(),
             searches: controller.searches.clone(),
             settling_time: rotations.settling_time,
-            halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty()),
+            halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty() && !subject.1.is_urgent),
         };
         let (queue, key, lane) = (controller.queue.clone(), object.key.clone(), object.lane());
         let (mut idle, stop) = (controller.shared.idle.subscribe(), controller.watches.stop.clone());

@@ -5,20 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::Object;
 use coffer_model::annotations::credentials::{Credential, Credentials, Term};
 use coffer_model::annotations::rotation::Rotation;
+use coffer_model::secret::Secret;
 use coffer_resolver::spec::ExternalSecret;
-use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
 
 use super::machine::{Recorded, Retirable};
 use super::{Case, Failure};
 use crate::external_secret::controller::Controller;
+use crate::external_secret::target::is_controlled_by;
 use crate::generator::{self, Run};
-use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
+use crate::generator_state::{self, GENERATOR_STATES, Holder, State, UNCOPIED};
 use crate::shared::FIELD_MANAGER;
 
 /// By their names.
 pub(super) type States = BTreeMap<String, Recorded>;
+
+/// The GeneratorStates of the credentials of which a search has just found no copy.
+#[derive(Default)]
+pub(in crate::external_secret) struct Uncopied(Vec<ObjectKey>);
 
 fn recorded(state: &State) -> Recorded {
     Recorded {
@@ -26,7 +33,7 @@ fn recorded(state: &State) -> Recorded {
         is_doomed: state.deadline.is_some(),
         is_copy: state.is_copy,
         is_unconfirmed: state.is_traced && !state.confirmed && !state.is_copy && state.deadline.is_none(),
-        needs_values: state.is_traced && state.confirmed && !state.is_copy,
+        needs_values: state.needs_search && state.confirmed && !state.is_copy,
     }
 }
 
@@ -35,6 +42,65 @@ pub(super) fn terms(states: &States) -> BTreeMap<String, Term> {
 }
 
 impl Controller {
+    /// Searches for copies while the target of an ExternalSecret that is being deleted still has the values.
+    pub(in crate::external_secret) async fn find_uncopied(
+        &self,
+        object: &ExternalSecret,
+    ) -> Result<Uncopied, ApiError> {
+        let (shared, target) = (&self.shared, object.target());
+        let mut states = shared.caches.generator_states.select(&object.key.namespace, |key, state| {
+            let is_own = state.owner.as_ref().is_some_and(|(_, uid)| *uid == object.uid);
+            (is_own && state.needs_search).then(|| key.clone())
+        });
+        let rotations = shared.settings.rotations.as_ref().filter(|it| it.covers(&target.namespace));
+        let Some(rotations) = rotations.filter(|_| !states.is_empty()) else {
+            return Ok(Uncopied::default());
+        };
+        if rotations.holders.has_copies(&target).await {
+            return Ok(Uncopied::default());
+        }
+        // The search had the values of the Secrets that are still there.
+        let mut searched = BTreeSet::new();
+        for key in [target, super::companion_key(object)] {
+            let Some(Secret { metadata, .. }) = shared.api.get(&SECRETS, &key).await? else { continue };
+            let credentials = Credentials::of(&metadata, &object.key.name).unwrap_or_default();
+            searched.extend(credentials.states().map(str::to_owned));
+            searched.extend(
+                Rotation::of(&metadata).into_iter().flat_map(|it| it.generations).flat_map(|it| it.states),
+            );
+        }
+        states.retain(|key| searched.contains(&key.name));
+        Ok(Uncopied(states))
+    }
+
+    /// Lets these credentials be revoked after the deletion, unless the target stays and can be copied later.
+    pub(in crate::external_secret) async fn note_uncopied(
+        &self,
+        object: &ExternalSecret,
+        Uncopied(states): Uncopied,
+    ) -> Result<(), ApiError> {
+        if states.is_empty() {
+            return Ok(());
+        }
+        let target = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
+        for key in states.iter().filter(|_| target.as_ref().is_none_or(|it| is_controlled_by(it, object))) {
+            self.patch_state(key, &json!({"metadata": {"annotations": {UNCOPIED: "true"}}})).await?;
+        }
+        Ok(())
+    }
+
+    async fn patch_state(&self, key: &ObjectKey, patch: &Json) -> Result<(), ApiError> {
+        match self
+            .shared
+            .api
+            .merge_patch::<IgnoredAny>(&GENERATOR_STATES, key, "", patch, FIELD_MANAGER)
+            .await
+        {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Reads the states that the cache lacks or shows as unconfirmed, because an absent one counts as ended.
     pub(super) async fn add_states(
         &self,
@@ -146,11 +212,6 @@ impl Case<'_> {
     pub(super) async fn retire(&self, proof: Retirable) -> Result<(), ApiError> {
         // No jump of the clock can put this deadline into the future.
         let patch = generator_state::deadline_patch(Timestamp::UNIX_EPOCH);
-        let (api, key) =
-            (&self.controller.shared.api, ObjectKey::new(&self.object.key.namespace, proof.name()));
-        match api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => Ok(()),
-        }
+        self.controller.patch_state(&ObjectKey::new(&self.object.key.namespace, proof.name()), &patch).await
     }
 }

@@ -7,7 +7,7 @@ use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, Stage, UNDO}
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use self::outside::{SERVER, VALUE, WRONG, value};
+use self::outside::{SEARCH, SERVER, VALUE, WRONG, value};
 use self::site::{COMPANION, NAME, Site, leased, rotated, with_password};
 use crate::generators::STATES;
 use crate::world::{ES, SECRETS, encode, external_secret, seconds, with};
@@ -36,6 +36,15 @@ impl Site {
         self.pass(time).await;
     }
 
+    /// Deletes the ExternalSecret, and then what it owns.
+    async fn delete(&self) {
+        self.world.api.delete_object(ES, "ns", NAME);
+        for _ in 0..3 {
+            self.pass(5).await;
+            self.world.api.collect_garbage();
+        }
+    }
+
     fn pin(&self, is_pinned: bool) {
         self.outside().workloads[1].is_pinned = is_pinned;
     }
@@ -61,6 +70,60 @@ async fn a_periodic_refresh_precedes_the_expiry_and_keeps_the_other_generated_va
             assert_eq!((site.state().0, site.ready().as_str()), (lease + 1, READY));
         }
         assert!(site.world.secret(NAME).unwrap()["password"] == password);
+    }
+}
+
+#[tokio::test]
+async fn an_early_refresh_does_not_replace_a_password_that_it_cannot_keep() {
+    let data = json!({"token": "{{ .token }}", "key": "{{ .password | sha256sum }}"});
+    let object = with(with_password(leased("24h")), "target", json!({"template": {"data": data}}));
+    let mut site = Site::new(object, (600, 6000), 0, None);
+    site.start().await;
+    let before = site.world.secret(NAME);
+    site.pass(450).await;
+    assert!(site.world.secret(NAME) == before && site.message().contains("Password p"), "{}", site.message());
+    site.start().await;
+    site.pass(4000).await;
+    assert!(site.world.secret(NAME) == before && site.ready().starts_with("False"));
+    site.annotate("coffer.dev/adopt", "true".into());
+    site.pass(450).await;
+    assert_eq!((site.state().0, site.ready().as_str()), (3, READY));
+}
+
+#[tokio::test]
+async fn a_halt_does_not_let_the_credential_of_the_other_workloads_end() {
+    let site = Site::running(rotated(leased("24h")), (36_000, 36_000)).await;
+    site.outside().workloads[0].is_broken = true;
+    site.pass(35_000).await;
+    let running = || site.outside().workloads[1].running.clone();
+    assert_eq!((running(), site.record().stuck), (Some(value(1)), true));
+    site.pass(200).await;
+    assert_eq!((running(), site.record().stuck), (Some(value(2)), true));
+}
+
+#[tokio::test]
+async fn a_deleted_external_secret_revokes_nothing_that_may_have_a_copy() {
+    for (copy, outage) in [(Some(value(1)), None), (None, Some(SEARCH))] {
+        let mut site = Site::running(rotated(leased("24h")), (60, 6000)).await;
+        site.pass(100).await;
+        site.outside().workloads.clear();
+        (site.outside().copy, site.weather().outage) = (copy, outage);
+        site.delete().await;
+        site.weather().outage = None;
+        site.start().await;
+        site.pass(300).await;
+        assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]));
+        site.world.api.put(ES, "ns", NAME, rotated(leased("24h")));
+        site.pass(200).await;
+        assert_eq!((site.live(), site.record().stuck), (vec![1, 2], true));
+        site.outside().copy = None;
+        let obstacle = site.record().obstacle;
+        let name = obstacle.split([' ', ',']).find(|word| word.starts_with("gen-")).unwrap();
+        site.world.api.edit(STATES, "ns", name, |state| {
+            state["spec"]["garbageCollectionDeadline"] = "2000-01-01T00:00:00Z".into();
+        });
+        site.pass(100).await;
+        assert_eq!(site.state(), (2, vec![2], Stage::Finished));
     }
 }
 
@@ -449,11 +512,7 @@ async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone() {
     for is_created_again in [false, true] {
         let mut site = Site::running(rotated(leased("24h")), (60, 6000)).await;
         site.pass(100).await;
-        site.world.api.delete_object(ES, "ns", NAME);
-        for _ in 0..3 {
-            site.pass(5).await;
-            site.world.api.collect_garbage();
-        }
+        site.delete().await;
         site.start().await;
         site.pass(300).await;
         assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]));
@@ -462,18 +521,6 @@ async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone() {
             false => site.outside().workloads.clear(),
         }
         site.pass(200).await;
-        if is_created_again {
-            // The companion has gone, so the copies of the first value cannot be found.
-            assert_eq!((site.live(), site.record().stuck), (vec![1, 2], true));
-            assert_eq!(site.outside().holder(&value(1)), None);
-            let obstacle = site.record().obstacle;
-            let name = obstacle.split([' ', ',']).find(|word| word.starts_with("gen-")).unwrap();
-            site.world.api.edit(STATES, "ns", name, |state| {
-                state["spec"]["garbageCollectionDeadline"] = "2000-01-01T00:00:00Z".into();
-            });
-            site.pass(100).await;
-            assert_eq!(site.record().stage, Stage::Finished);
-        }
         assert_eq!(site.live(), Vec::from_iter(is_created_again.then_some(2)));
     }
 }

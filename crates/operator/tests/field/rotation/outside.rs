@@ -58,6 +58,8 @@ pub(crate) struct Workload {
     pub(crate) failing: Option<String>,
     /// Whether it cannot restart.
     pub(crate) is_pinned: bool,
+    /// Whether its new pods fail with any value.
+    pub(crate) is_broken: bool,
     /// Until then, no search sees that its pod has started.
     pub(crate) hidden_until: Duration,
 }
@@ -98,7 +100,7 @@ impl Outside {
 
     /// Starts a pod of a workload. The old one stays unless the new one gets ready.
     pub(crate) fn start_pod(&mut self, index: usize, value: String, now: Duration) -> bool {
-        let works = self.works(&value, now);
+        let works = self.works(&value, now) && !self.workloads[index].is_broken;
         let workload = &mut self.workloads[index];
         match works {
             true => (workload.running, workload.failing) = (Some(value), None),
@@ -125,6 +127,8 @@ pub(crate) struct Services {
     pub(crate) api: Arc<Server>,
     pub(crate) clock: SimClock,
     pub(crate) mistake: Option<Mistake>,
+    /// As in the [`Inquiry`].
+    pub(crate) is_urgent: bool,
 }
 
 impl Services {
@@ -272,8 +276,14 @@ impl Holders for Services {
             .unwrap_or(true)
     }
 
-    fn inspect(&self, _: Inquiry) -> Box<dyn Inspection> {
-        Box::new(self.clone())
+    async fn has_copies(&self, _: &ObjectKey) -> bool {
+        self.call(SEARCH, |outside, _| outside.copy.is_some() || self.delivered().is_none())
+            .await
+            .unwrap_or(true)
+    }
+
+    fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
+        Box::new(Self { is_urgent: inquiry.is_urgent, ..self.clone() })
     }
 }
 
@@ -304,7 +314,12 @@ impl Inspection for Services {
                     progress(&format!("workload {index} has restarted"));
                     self.clock.sleep(seconds(5)).await;
                 }
-                Ok(Some(Some(false))) => return Rollout::Failed(format!("workload {index} is not ready")),
+                Ok(Some(Some(false))) => {
+                    rollout = Rollout::Failed(format!("workload {index} is not ready"));
+                    if !self.is_urgent {
+                        break;
+                    }
+                }
                 _ => rollout = Rollout::Incomplete(format!("workload {index} cannot restart")),
             }
         }

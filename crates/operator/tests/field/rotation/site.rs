@@ -57,6 +57,7 @@ impl Site {
             api: world.api.clone(),
             clock: world.clock.clone(),
             mistake,
+            is_urgent: false,
         };
         services.outside.lock().lifetime = (seconds(lifetime.0), seconds(lifetime.1));
         Self { world, services, metrics: Arc::default(), operator: None, requests: 0 }

@@ -92,7 +92,7 @@ fn finds(find: &Find, name: &str, secret: &Secret) -> bool {
 }
 
 /// Whether the pattern of `find`, if it has one, matches `name`.
-pub(crate) fn finds_name(find: &Find, name: &str) -> bool {
+fn finds_name(find: &Find, name: &str) -> bool {
     find.name.as_ref().is_none_or(|pattern| compile_name(pattern).is_ok_and(|it| it.is_match(name)))
 }
 

@@ -383,7 +383,9 @@ impl Run {
         }
         if retired.iter().any(|(state, ..)| self.secret_of(state).is_some()) {
             let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
-            retired.retain(|(state, ..)| !self.secret_of(state).is_some_and(|it| copies.hold(it, state)));
+            retired.retain(|(state, name, _)| {
+                self.secret_of(state).and_then(|it| copies.holder(it, name, state)).is_none()
+            });
         }
         let deadline = self.shared.clock.now().checked_add(self.shared.settings.generator_gc_grace_period);
         let mut patch = generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX));

@@ -215,7 +215,7 @@ impl Case<'_> {
     /// A PushSecret whose stores may have the values of `secret`.
     async fn copier(&self, secret: &str) -> Result<Option<String>, ApiError> {
         let copies = Copies::read(self.shared, &self.key.namespace).await?;
-        Ok(copies.of(secret).map(str::to_owned))
+        Ok(copies.holder(secret, &self.key.name, &State::of(self.object)).map(str::to_owned))
     }
 
     /// Whether the credential is retired when unused, and nothing has ruled out copies of it.

@@ -1,20 +1,68 @@
 //! Keeps a push from undoing a change in the store that an ExternalSecret is about to bring to the source.
 //! Otherwise that one would read the old value back, and nothing would show the loss.
 
+use std::sync::Arc;
+
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::eso::push_secret::{Entry, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::hash;
-use coffer_providers::contract::{RemoteRef, SourceSecret};
-use coffer_resolver::spec::{ExternalSecret, Source, Spec};
+use coffer_model::secret::Secret;
+use coffer_providers::contract::{Found, RemoteRef, SourceSecret};
+use coffer_providers::strategies::compile_name;
+use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source, Spec};
+use coffer_runtime::api::{ObjectKey, SECRETS};
+use regex::Regex;
+use serde::{Deserialize, Serialize};
 
 use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
-use crate::external_secret::own_source::finds_name;
 use crate::object::ADOPT;
+use crate::view::View;
+
+/// Since when the store is known to differ from one version of the source. A later refresh that leaves the source
+/// as it is shows that the ExternalSecret does not read the difference.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Wait {
+    /// In seconds since 1970.
+    since: i64,
+    version: String,
+}
+
+/// An ExternalSecret that has written a source, and can refresh it.
+pub(super) struct Writer {
+    object: Arc<ExternalSecret>,
+    spec: Arc<Spec>,
+    /// The pattern of each entry of `dataFrom` that finds by name.
+    patterns: Vec<Option<Regex>>,
+}
+
+impl Writer {
+    pub(super) fn all(view: &View, secret: &ObjectKey) -> Vec<Arc<Self>> {
+        let writes = |it: &ExternalSecret| !it.deleting && it.targets_secret(secret) && it.is_bound();
+        let all =
+            view.caches.external_secrets.select(&secret.namespace, |_, it| writes(it).then(|| it.clone()));
+        all.into_iter().filter_map(Self::new).map(Arc::new).collect()
+    }
+
+    fn new(object: Arc<ExternalSecret>) -> Option<Self> {
+        let spec = object.spec.clone().ok().filter(|spec| {
+            (spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange) && !spec.target.immutable
+        })?;
+        let patterns = spec.data_from.iter().map(|from| match &from.source {
+            Source::Find(find) => compile_name(find.name.as_ref()?).ok(),
+            _ => None,
+        });
+        Some(Self { patterns: patterns.collect(), object, spec })
+    }
+
+    fn has_refreshed(&self, wait: &Wait) -> bool {
+        self.object.status.refresh_time.is_some_and(|start| wait.since < start.as_second())
+    }
+}
 
 /// An entry of an ExternalSecret that may read what an entry of the PushSecret writes.
 struct Read {
@@ -24,36 +72,77 @@ struct Read {
     is_verbatim: bool,
 }
 
-/// Why `write` may not replace the value at `location`, for which `known` is the strongest record.
+/// Why `write` may not replace the value at `location`, for which `known` is the strongest record. `found` is what
+/// the store has there, once that is inspected.
 pub(super) async fn obstacle(
     survey: &mut Survey<'_>,
     remote: &Remote,
     (source, write): (&SourceSecret, &Write<'_>),
     (location, known, rules): (&Location, Option<&Record>, Rules),
+    found: &mut Option<Found>,
 ) -> Result<Option<String>, String> {
-    let object = survey.object;
     let overwrites = rules.policy == UpdatePolicy::Replace && !rules.keeps && !rules.adopt;
-    let Some(known) = known.filter(|known| overwrites && Standing::Skipped < known.standing) else {
+    let is_guarded = overwrites && remote.shows_changes();
+    let Some(known) = known.filter(|known| is_guarded && Standing::Skipped < known.standing) else {
         return Ok(None);
     };
+    let readers = readers(survey, (source, &write.entry), location, known).await;
+    if readers.is_empty() {
+        return Ok(None);
+    }
+    if found.is_none() {
+        *found = Some(remote.inspect(source, write).await?);
+    }
+    if !found.is_some_and(differs) {
+        return Ok(None);
+    }
+    let own = Record::new(&remote.id, &write.entry, Some(location.clone()), known.standing).key();
+    let mut record = survey.ledger.get(&own).unwrap_or(known).clone();
+    let version = survey.input(source).version;
+    let wait = record.wait.take().filter(|wait| wait.version == version);
+    let wait = wait.unwrap_or(Wait { since: survey.view.clock.now().as_second(), version });
+    let mut pending = readers.iter().find(|reader| !reader.has_refreshed(&wait));
+    // The refresh may have ended after this push had read the source.
+    if pending.is_none() && !is_current(survey.view, source, &wait.version).await? {
+        pending = readers.first();
+    }
+    // A wait permits one attempt, because the store can change again before the next.
+    record.wait = pending.map(|_| wait);
+    survey.ledger.put(record);
+    Ok(pending.map(|reader| message(location, &reader.object)))
+}
+
+/// The writers of `source` that may read `location`, unless the source has a newer value.
+async fn readers(
+    survey: &mut Survey<'_>,
+    (source, entry): (&SourceSecret, &Entry),
+    location: &Location,
+    known: &Record,
+) -> Vec<Arc<Writer>> {
+    let (object, mut readers) = (survey.object, Vec::new());
     let is_unchanged = known.input.as_ref() == Some(&survey.input(source))
-        || known.entry == write.entry && survey.is_value_of(known, source);
+        || known.entry == *entry && survey.is_value_of(known, source);
     let is_as_written = || {
         object.spec.as_ref().is_ok_and(|spec| spec.template.is_none())
             && source.annotations.get(HASH_ANNOTATION) == Some(&hash::data_hash(&source.data))
     };
     for writer in survey.writers_of(&source.name) {
-        for read in writer.spec.iter().flat_map(|spec| reads(&writer, spec, &write.entry)).collect::<Vec<_>>()
-        {
+        for read in reads(&writer, entry) {
             if (is_unchanged || read.is_verbatim && is_as_written())
-                && leads_to(survey, &read, &write.entry, location).await.unwrap_or(is_unchanged)
+                && leads_to(survey, &read, entry, location).await.unwrap_or(is_unchanged)
             {
-                let found = remote.inspect(source, write).await?;
-                return Ok(differs(found).then(|| message(location, &writer)));
+                readers.push(writer);
+                break;
             }
         }
     }
-    Ok(None)
+    readers
+}
+
+async fn is_current(view: &View, source: &SourceSecret, version: &str) -> Result<bool, String> {
+    let key = ObjectKey::new(&source.namespace, &source.name);
+    let secret = view.api.get::<Secret>(&SECRETS, &key).await.map_err(|error| error.to_string())?;
+    Ok(secret.is_some_and(|it| it.metadata.resource_version.as_deref() == Some(version)))
 }
 
 fn message(location: &Location, writer: &ExternalSecret) -> String {
@@ -64,8 +153,8 @@ fn message(location: &Location, writer: &ExternalSecret) -> String {
     )
 }
 
-/// The entries of `spec` whose key and property resemble those of `entry`. Two stores may differ by a prefix.
-fn reads(writer: &ExternalSecret, spec: &Spec, entry: &Entry) -> Vec<Read> {
+/// The entries of a writer whose key and property resemble those of `entry`. Two stores may differ by a prefix.
+fn reads(Writer { object, spec, patterns }: &Writer, entry: &Entry) -> Vec<Read> {
     let (secret_key, to) = (entry.route.secret_key.as_str(), &entry.route.remote_ref);
     let resembles = |RemoteRef { remote, property }: &RemoteRef| {
         let is_pinned = remote.version.parse::<u64>().is_ok();
@@ -81,7 +170,7 @@ fn reads(writer: &ExternalSecret, spec: &Spec, entry: &Entry) -> Vec<Read> {
         let is_verbatim = *data.secret_key == *secret_key && data.remote.property == to.property;
         found.push((data.store.as_deref(), data.remote.remote.key.clone(), is_verbatim));
     }
-    for from in &spec.data_from {
+    for (from, pattern) in spec.data_from.iter().zip(patterns) {
         match &from.source {
             Source::Extract(read) if resembles(read) => {
                 let is_alone = spec.data.is_empty() && spec.data_from.len() == 1 && from.rewrites.is_empty();
@@ -92,14 +181,15 @@ fn reads(writer: &ExternalSecret, spec: &Spec, entry: &Entry) -> Vec<Read> {
                 };
                 found.push((from.store.as_ref(), read.remote.key.clone(), is_alone && is_same));
             }
-            Source::Find(find) if finds_name(find, &to.remote_key) => {
+            // Each provider has its own meaning of a path, and only the store knows the tags.
+            Source::Find(_) if pattern.as_ref().is_none_or(|it| it.is_match(&to.remote_key)) => {
                 found.push((from.store.as_ref(), to.remote_key.clone(), false));
             }
             _ => {}
         }
     }
     let reads = found.into_iter().filter_map(|(store, key, is_verbatim)| {
-        let store = store.or(spec.store.as_ref())?.key(&writer.key.namespace);
+        let store = store.or(spec.store.as_ref())?.key(&object.key.namespace);
         Some(Read { store, key, is_verbatim: is_verbatim && is_plain })
     });
     reads.collect()

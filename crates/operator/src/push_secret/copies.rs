@@ -1,6 +1,12 @@
 //! Which generated credentials of a Secret the stores of its PushSecrets may still have.
 
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::secret::Secret;
 use coffer_runtime::api::ApiError;
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::ledger::Record;
 use super::ownership::Standing;
@@ -8,6 +14,45 @@ use super::{PUSH_SECRETS, PushSecret};
 use crate::generator_state::State;
 use crate::object::kept;
 use crate::view::View;
+
+/// The seconds that a push may take from its recorded start until it has read its source.
+const READ_DELAY: i64 = 60;
+
+/// The revocable credentials that a remote value may contain. Times are in seconds since 1970.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Tokens {
+    /// The names of their GeneratorStates.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    states: BTreeSet<String>,
+    /// When the oldest and the newest of those were issued.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    issued: Option<[i64; 2]>,
+    /// Present if the names are unknown. It may then be any credential that was issued up to this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<i64>,
+}
+
+impl Tokens {
+    pub(super) fn of(secret: &Secret) -> Self {
+        let all = Credentials::all(&secret.metadata).flat_map(|record| record.entries.into_values());
+        let (states, times): (_, BTreeSet<i64>) =
+            all.filter(|it| !it.state.is_empty()).map(|it| (it.state, it.since.as_second())).unzip();
+        let issued = times.first().zip(times.last()).map(|(first, last)| [*first, *last]);
+        Self { states, issued, until: None }
+    }
+
+    /// Those of a record of `object` that names none, as from upstream or an earlier release.
+    pub(super) fn unknown(object: &PushSecret, now: Timestamp) -> Self {
+        let pushed = object.pushed().filter(|_| object.writes_once() && !object.has_failed());
+        let until = pushed.map_or(now.as_second(), |time| time.as_second() + READ_DELAY);
+        Self { until: Some(until), ..Self::default() }
+    }
+
+    pub(super) fn has_names(&self) -> bool {
+        !self.states.is_empty()
+    }
+}
 
 /// The PushSecrets of one namespace.
 pub(crate) struct Copies(Vec<PushSecret>);
@@ -23,15 +68,10 @@ impl Copies {
         Ok(Self(parsed.map(|kept| kept.object).collect()))
     }
 
-    /// The name of a PushSecret that has a record of any value of `secret`.
-    pub(crate) fn of(&self, secret: &str) -> Option<&str> {
-        let found = self.0.iter().find(|object| records(object, secret).next().is_some());
-        found.map(|object| object.meta.name.as_str())
-    }
-
-    /// Whether a store may have the credential of `state`, which was delivered to `secret`.
-    pub(crate) fn hold(&self, secret: &str, state: &State) -> bool {
-        self.0.iter().any(|object| records(object, secret).any(|record| may_have(object, record, state)))
+    /// A PushSecret whose stores may have the credential of the GeneratorState `name`, which was delivered to `secret`.
+    pub(crate) fn holder(&self, secret: &str, name: &str, state: &State) -> Option<&str> {
+        let holds = |it: &&PushSecret| records(it, secret).any(|record| may_have(it, record, name, state));
+        self.0.iter().find(holds).map(|object| object.meta.name.as_str())
     }
 }
 
@@ -46,15 +86,18 @@ fn records<'a>(object: &'a PushSecret, secret: &'a str) -> impl Iterator<Item = 
     })
 }
 
-fn may_have(object: &PushSecret, record: &Record, state: &State) -> bool {
+fn may_have(object: &PushSecret, record: &Record, name: &str, state: &State) -> bool {
+    let Some(issued) = state.issued.map(Timestamp::as_second) else { return true };
+    let tokens = record.tokens.clone().unwrap_or_else(|| Tokens::unknown(object, Timestamp::MAX));
     let is_written = !record.stale && Standing::Skipped < record.standing;
+    let follows = is_written && !object.writes_once();
     // A write can take effect although it fails, or before its record is saved.
-    let may_be_later = is_written && (object.has_failed() || !object.writes_once());
-    match record.input.as_ref().and_then(|input| input.issued).zip(state.issued) {
-        Some(([first, last], issued)) => {
-            first <= issued.as_second() && (issued.as_second() <= last || may_be_later)
-        }
-        // Upstream and earlier releases note neither the holder of a credential nor the credentials of a Secret.
-        None => state.holder.is_none() || is_written && object.has_failed(),
-    }
+    let may_be_unrecorded = if is_written && object.has_failed() {
+        tokens.issued.is_none_or(|[first, _]| first <= issued)
+    } else {
+        follows && tokens.issued.is_some_and(|[_, last]| last <= issued)
+    };
+    // No Secret names a credential that upstream or an earlier release has issued.
+    let may_be_unnamed = state.holder.is_none() && !(follows && tokens.has_names());
+    tokens.states.contains(name) || Some(issued) <= tokens.until || may_be_unrecorded || may_be_unnamed
 }

@@ -8,6 +8,8 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
+use super::circle::Wait;
+use super::copies::Tokens;
 use super::generated::Origin;
 use super::ownership::{Standing, differs};
 use super::undo::Shelf;
@@ -64,9 +66,6 @@ pub(super) struct Input {
     pub(super) version: String,
     /// The generation of the PushSecret.
     pub(super) generation: i64,
-    /// When the oldest and the newest revocable credential of the source were issued, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) issued: Option<[i64; 2]>,
 }
 
 /// What is known about one entry at one address.
@@ -90,6 +89,10 @@ pub(super) struct Record {
     pub(super) version: Option<String>,
     /// The identity of the remote secret at the last write, if the store has one.
     pub(super) identity: Option<String>,
+    /// Those of the source Secret when the value was last written or found equal. `None` if they are unknown.
+    pub(super) tokens: Option<Tokens>,
+    /// Present while the next write waits for an ExternalSecret.
+    pub(super) wait: Option<Wait>,
 }
 
 /// Identifies a record. Records of one remote object are adjacent.
@@ -114,6 +117,8 @@ impl Record {
             input: None,
             version: None,
             identity: None,
+            tokens: None,
+            wait: None,
         }
     }
 
@@ -175,6 +180,10 @@ struct Stored {
     version: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tokens: Option<Tokens>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    wait: Option<Wait>,
 }
 
 impl Stored {
@@ -189,14 +198,40 @@ impl Stored {
             input: record.input.clone(),
             version: record.version.clone(),
             identity: record.identity.clone(),
+            tokens: record.tokens.clone(),
+            wait: record.wait.clone(),
         }
     }
 
     fn into_record(self, store: &str, holder: &Entry) -> Record {
-        let Self { standing, address: location, entry, stale, replica, origin, input, version, identity } =
-            self;
+        let Self {
+            standing,
+            address: location,
+            entry,
+            stale,
+            replica,
+            origin,
+            input,
+            version,
+            identity,
+            tokens,
+            wait,
+        } = self;
         let (store, entry) = (store.to_owned(), entry.unwrap_or_else(|| holder.clone()));
-        Record { store, entry, location, standing, stale, replica, origin, input, version, identity }
+        Record {
+            store,
+            entry,
+            location,
+            standing,
+            stale,
+            replica,
+            origin,
+            input,
+            version,
+            identity,
+            tokens,
+            wait,
+        }
     }
 }
 
@@ -362,6 +397,13 @@ impl Ledger {
     pub(super) fn attribute(&mut self, origin: &Origin) {
         for record in self.records.values_mut() {
             record.origin.get_or_insert_with(|| origin.clone());
+        }
+    }
+
+    /// Gives `tokens` to the records that have none.
+    pub(super) fn assume(&mut self, tokens: &Tokens) {
+        for record in self.records.values_mut() {
+            record.tokens.get_or_insert_with(|| tokens.clone());
         }
     }
 

@@ -40,7 +40,7 @@
 //! | Its remote secret was created again | leave |
 //! | It has a version or was written once, and neither the store's versions nor its source show it unchanged | leave |
 //! | It was written once, its entry was removed, and no push could write it again | hold |
-//! | It has no version, and differs from a source that is unchanged since the last push | leave |
+//! | It has no version, and cannot be decoded or differs from a source that is unchanged since the last push | leave |
 //! | Its key is now pushed to another address, and the store would destroy earlier versions | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |

@@ -216,7 +216,9 @@ impl Rehearsal<'_> {
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
         let claim = (&location, known.as_ref(), rules);
-        match Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim)).await {
+        match Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut Some(found)))
+            .await
+        {
             Ok(None) => {}
             Ok(Some(detail)) => return self.add(Action::Blocked, &record, &detail),
             Err(error) => return self.add(Action::Unknown, &record, &error),

@@ -134,6 +134,11 @@ impl Remote {
         self.provider.capabilities() != Capabilities::WriteOnly || self.has_versions()
     }
 
+    /// Whether a value that an inspection does not find equal is another one than that of the push.
+    pub(super) fn shows_changes(&self) -> bool {
+        self.compares() && self.writer.recognizes_values()
+    }
+
     /// Whether the store's versions can show a later write.
     pub(super) fn has_versions(&self) -> bool {
         self.writer.version_prefix().is_some()

@@ -226,7 +226,7 @@ impl<'a> Review<'a> {
         })
     }
 
-    /// Whether a value without a version differs from its source, although that is unchanged since the last push.
+    /// Whether a value without a version may differ from its source, although that is unchanged since the last push.
     async fn has_changed_alone(
         &self,
         survey: &Survey<'_>,
@@ -234,13 +234,15 @@ impl<'a> Review<'a> {
         record: &Record,
     ) -> Result<bool, String> {
         let source = self.sources.iter().find(|source| survey.is_value_of(record, source));
-        let Some(source) = source.filter(|_| record.version.is_none() && remote.compares()) else {
+        let Some(source) = source.filter(|_| record.version.is_none() && remote.shows_changes()) else {
             return Ok(false);
         };
         match remote.inspect(source, &Write::new(&record.entry, &source.data)?).await {
             Ok(found) => Ok(ownership::differs(found)),
             // A login that may only write must still be able to delete.
             Err(RemoteError::Inspect(ProviderError::Auth(_))) => Ok(false),
+            // No retry would show more.
+            Err(RemoteError::Inspect(error)) if !matches!(error, ProviderError::Retryable(_)) => Ok(true),
             Err(error) => Err(error.into()),
         }
     }

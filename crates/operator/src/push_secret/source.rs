@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_model::Selector;
-use coffer_model::annotations::credentials::Credentials;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::eso::push_secret::{SecretSource, Source, Spec};
 use coffer_model::eso::template::Template;
@@ -17,7 +16,7 @@ use coffer_runtime::informer;
 use coffer_template::{Engine, Limit, Meter};
 use kube::api::ListParams;
 
-use super::ledger::Input;
+use super::copies::Tokens;
 use crate::generator::{self, Run};
 use crate::lookup::SecretPages;
 use crate::object::Meta;
@@ -25,8 +24,14 @@ use crate::view::View;
 use crate::wire;
 
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
-/// What was read of each Secret, by name. The generations are not set.
-pub(super) type Versions = HashMap<String, Input>;
+/// By the name of the Secret.
+pub(super) type Versions = HashMap<String, Version>;
+
+/// What was read of a Secret besides its content.
+pub(super) struct Version {
+    pub(super) resource_version: String,
+    pub(super) tokens: Tokens,
+}
 
 pub(super) enum Found {
     Secrets(Vec<SourceSecret>, Versions),
@@ -136,14 +141,10 @@ async fn generate(
 
 /// Counts a source against the budget, and notes its version.
 async fn hold(mut secret: Secret, versions: &mut Versions) -> Result<SourceSecret, String> {
-    let version = secret.metadata.resource_version.take().unwrap_or_default();
-    let credentials = Credentials::all(&secret.metadata).flat_map(|record| record.entries.into_values());
-    let times: BTreeSet<i64> =
-        credentials.filter(|it| !it.state.is_empty()).map(|it| it.since.as_second()).collect();
-    let issued = times.first().zip(times.last()).map(|(first, last)| [*first, *last]);
+    let resource_version = secret.metadata.resource_version.take().unwrap_or_default();
+    let version = Version { resource_version, tokens: Tokens::of(&secret) };
     let source = convert(secret);
-    versions
-        .insert(source.name.clone(), Input { secret: source.name.clone(), version, generation: 0, issued });
+    versions.insert(source.name.clone(), version);
     let texts = source.labels.iter().chain(&source.annotations).map(|(key, value)| key.len() + value.len());
     let size = budget::size(&source.data) + texts.sum::<usize>();
     Budget::current().keep(size).await?;

@@ -8,13 +8,13 @@ use coffer_model::eso::push_secret::{Entry, Spec, StoreRef, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{SecretMap, SourceSecret};
-use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ObjectKey;
 use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
 use super::PushSecret;
+use super::circle::Writer;
 use super::entries::{self, Write};
 use super::ledger::{Input, Key, Ledger, Location, Record};
 use super::ownership::{Rules, Standing};
@@ -35,7 +35,7 @@ pub(super) struct Survey<'a> {
     /// Whether the PushSecret is being deleted, or its deletion is rehearsed.
     pub(super) is_ending: bool,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
-    writers: HashMap<String, Vec<Arc<ExternalSecret>>>,
+    writers: HashMap<String, Vec<Arc<Writer>>>,
 }
 
 impl<'a> Survey<'a> {
@@ -54,30 +54,32 @@ impl<'a> Survey<'a> {
     }
 
     pub(super) fn input(&self, source: &SourceSecret) -> Input {
-        let read = self.versions.get(&source.name).cloned().unwrap_or_default();
-        Input { generation: self.object.meta.generation, ..read }
+        let read =
+            self.versions.get(&source.name).map(|it| (source.name.clone(), it.resource_version.clone()));
+        let (secret, version) = read.unwrap_or_default();
+        Input { secret, version, generation: self.object.meta.generation }
     }
 
     /// Whether the value of `record` is the one that `source` gives for its entry, whatever was edited since.
     pub(super) fn is_value_of(&self, record: &Record, source: &SourceSecret) -> bool {
-        let (entry, now) = (&record.entry, self.versions.get(&source.name));
+        let entry = &record.entry;
         // The keys of a bundle depend on its dataTo rule.
         let is_plain = |spec: &Arc<Spec>| {
             spec.template.is_none() && (!entry.route.secret_key.is_empty() || spec.data.contains(entry))
         };
-        let is_same =
-            |(then, now): (&Input, &Input)| (&then.secret, &then.version) == (&now.secret, &now.version);
-        self.object.spec.as_ref().is_ok_and(is_plain) && record.input.as_ref().zip(now).is_some_and(is_same)
+        self.object.spec.as_ref().is_ok_and(is_plain) && self.has_read(record, source)
     }
 
-    /// The ExternalSecrets that have written the source Secret `name`.
-    pub(super) fn writers_of(&mut self, name: &str) -> Vec<Arc<ExternalSecret>> {
+    /// Whether `source` is unchanged since the value of `record` was made from it.
+    pub(super) fn has_read(&self, record: &Record, source: &SourceSecret) -> bool {
+        let read = record.input.as_ref().zip(self.versions.get(&source.name));
+        read.is_some_and(|(then, now)| then.secret == source.name && then.version == now.resource_version)
+    }
+
+    /// The ExternalSecrets that keep the source Secret `name` up to date.
+    pub(super) fn writers_of(&mut self, name: &str) -> Vec<Arc<Writer>> {
         let key = ObjectKey::new(&self.object.meta.namespace, name);
-        let find = || {
-            let writes = |it: &ExternalSecret| !it.deleting && it.targets_secret(&key) && it.is_bound();
-            self.view.caches.external_secrets.select(&key.namespace, |_, it| writes(it).then(|| it.clone()))
-        };
-        self.writers.entry(name.to_owned()).or_insert_with(find).clone()
+        self.writers.entry(name.to_owned()).or_insert_with(|| Writer::all(self.view, &key)).clone()
     }
 
     /// The stores that this operator pushes to, and the errors of references that do not resolve.

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cleanup::{Cleared, LEFT, deletion_failed};
 use super::controller::Controller;
+use super::copies::Tokens;
 use super::entries::Write;
 use super::generated::{Origin, Outlook};
 use super::journal::Journal;
@@ -164,6 +165,10 @@ impl<'a> Attempt<'a> {
         object.check_rotation(!self.run.revocable().is_empty())?;
         self.render(spec, &mut secrets).await?;
         self.survey.locate_legacy().await;
+        if self.survey.versions.values().any(|read| read.tokens.has_names()) {
+            // Otherwise each push would extend the time of a record whose value it keeps.
+            self.survey.ledger.assume(&Tokens::unknown(object, self.started));
+        }
         self.survey.ledger.shelf.expire(self.started);
         self.room = self.survey.ledger.room();
         let mut rules = object.rules(spec);
@@ -416,14 +421,17 @@ impl<'a> Attempt<'a> {
         // A replacement writes all values in each attempt, while the retry of a first push only completes them.
         let run = if rules.leaves_values() { self.run_id() } else { self.attempt_id() };
         (record.origin, record.input) = (self.origin(run), Some(input.clone()));
+        let tokens = self.survey.versions.get(&source.name).map(|read| read.tokens.clone());
+        record.tokens.clone_from(&tokens);
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
-        let claim = (location, known.as_ref(), rules);
+        let (claim, mut inspected) = ((location, known.as_ref(), rules), None);
         if let Some(message) =
-            Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim)).await?
+            Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut inspected))
+                .await?
         {
             return Err(message);
         }
@@ -448,16 +456,19 @@ impl<'a> Attempt<'a> {
         let step = match rules.without_reading(prior).filter(|_| !blanks::may_erase(write, rules)) {
             Some(step) => step,
             None => {
-                let found = remote.inspect(source, write).await?;
+                let found = match inspected {
+                    Some(found) => found,
+                    None => remote.inspect(source, write).await?,
+                };
                 is_equal = matches!(found, Found::Equal | Found::Marked { equal: true });
                 if differs(found) {
                     // Under the new input, the next push would take the old value for another writer's change.
                     record.input = known.as_ref().and_then(|known| known.input.clone());
-                } else if found == Found::Unknown
-                    && let Some((now, known)) = record.input.as_mut().zip(known.as_ref())
-                {
+                }
+                if !is_equal {
                     // Unless it is written below, the store keeps the credentials that it has.
-                    now.issued = known.input.as_ref().and_then(|earlier| earlier.issued);
+                    let none = || tokens.as_ref().map(|_| Tokens::default());
+                    record.tokens = known.as_ref().map_or_else(none, |known| known.tokens.clone());
                 }
                 // `rules` also has IfNotExists while a push under Replace restores what went missing.
                 let policy = object.spec.as_ref().map_or(rules.policy, |spec| spec.update_policy);
@@ -467,7 +478,7 @@ impl<'a> Attempt<'a> {
                         seed::standing(self.survey.view, remote, &known, (policy, &input, found)).await?;
                     prior = Some(known.standing);
                     // Saved at once, because the next change of the source would hide it.
-                    self.survey.ledger.put(known);
+                    self.survey.ledger.put(Record { wait: None, ..known });
                 }
                 if let Some(message) =
                     conflict::obstacle(&controller.cache, object, location, (rules, prior, found))
@@ -504,6 +515,7 @@ impl<'a> Attempt<'a> {
             }
             Step::Create => {
                 (record.replica, record.version) = (remote.is_named_as(&write.entry, source), unread.clone());
+                record.tokens.clone_from(&tokens);
                 if !announced {
                     return Ok(Some(record));
                 }
@@ -527,7 +539,7 @@ impl<'a> Attempt<'a> {
         let location = Some(delivered.map_err(|error| remote.write_failed(write, &error))?);
         // Without an identity, the receipt would cover any later secret of this name.
         let identity = remote.identity(&write.entry).await.unwrap_or_else(|_| record.identity.clone());
-        let receipt = Record { location, standing, input: Some(input), version, identity, ..record };
+        let receipt = Record { location, standing, input: Some(input), version, identity, tokens, ..record };
         self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);

@@ -72,8 +72,5 @@ async fn is_ours(
         }
     }
     // An edit in the store can keep the marker.
-    let now = survey.input(source);
-    let is_edited = !now.secret.is_empty()
-        && record.input.as_ref().is_some_and(|it| (&it.secret, &it.version) == (&now.secret, &now.version));
-    Ok(matches!(found, Found::Marked { .. }) && !is_edited)
+    Ok(matches!(found, Found::Marked { .. }) && !survey.has_read(record, source))
 }

@@ -168,3 +168,100 @@ async fn the_annotation_overwrites_a_value_that_was_not_read() {
     test.adopt("p").await;
     assert_eq!(test.backends.shown(), "main/k#a=1");
 }
+
+#[tokio::test]
+async fn a_change_that_the_refresh_does_not_bring_is_reverted_after_it() {
+    let test = circle(external_secret("s", "1h", &["a=k#a"]), &[">k"]).await;
+    for _ in 0..2 {
+        test.backends.set("main/k", "b", "2");
+        test.world.pass(seconds(700)).await;
+        test.expect_message("p", "ExternalSecret es has not read");
+        test.world.pass(seconds(2 * HOUR - 700)).await;
+        assert_eq!([test.backends.shown(), ready(&test.get("p"))], ["main/k#a=1", "True Synced"]);
+    }
+}
+
+#[tokio::test]
+async fn no_push_waits_for_an_external_secret_that_never_refreshes() {
+    for (field, value) in [
+        ("refreshPolicy", json!("CreatedOnce")),
+        ("refreshInterval", json!("0s")),
+        ("target", json!({"immutable": true})),
+    ] {
+        let test = circle(with(extract(), field, value), &["a>k#a"]).await;
+        test.backends.set("main/k", "a", "2");
+        test.world.pass(seconds(700)).await;
+        assert_eq!(test.backends.shown(), "main/k#a=1", "{field}");
+    }
+}
+
+#[tokio::test]
+async fn no_push_waits_in_a_store_that_cannot_compare() {
+    let test = circle(extract(), &["a>k#a"]).await;
+    test.provider("readable", json!({"blind": true}));
+    test.world.pass(seconds(700)).await;
+    assert_eq!(ready(&test.get("p")), "True Synced");
+}
+
+#[tokio::test]
+async fn a_lasting_token_keeps_no_other_token_of_its_secret_valid() {
+    let (test, tokens) = issuing().await;
+    let merge = json!({"name": "es", "creationPolicy": "Merge"});
+    let mut lasting = with(generated("Token", "t", "100h"), "target", merge.clone());
+    lasting["spec"]["dataFrom"][0]["rewrite"] = json!([{"regexp": {"source": "token", "target": "other"}}]);
+    test.world.api.track_fields();
+    test.world.api.edit(ES, "ns", "es", |it| it["spec"]["target"] = merge);
+    test.world.settle().await;
+    test.world.api.put(ES, "ns", "lasting", lasting);
+    test.world.settle().await;
+    let kept = tokens.0.lock().issued;
+    test.apply("p", copy(&["token>t"])).await;
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    let last = tokens.0.lock().issued;
+    assert_eq!((kept + 5, live(&tokens)), (last, vec![kept, last - 1, last]));
+}
+
+#[tokio::test]
+async fn a_deleted_secret_keeps_only_the_token_that_was_copied() {
+    let (test, tokens) = issuing().await;
+    test.apply("p", with(copy(&["token>t"]), "refreshInterval", json!("0s"))).await;
+    test.world.pass(seconds(3 * HOUR + 600)).await;
+    test.world.api.delete_object(ES, "ns", "es");
+    test.world.pass_collecting(seconds(60)).await;
+    test.world.pass_collecting(seconds(HOUR)).await;
+    assert_eq!((test.world.secret("es"), live(&tokens)), (None, vec![1]));
+}
+
+/// Makes the record of `p` one that does not know its tokens.
+async fn forget_tokens(test: &Pushing) {
+    test.world.api.edit(PUSHES, "ns", "p", |object| {
+        let entry = &mut object["status"]["syncedPushSecrets"]["SecretStore/s"]["t"];
+        let record = entry["metadata"]["coffer.dev/receipts"][0].as_object_mut().unwrap();
+        record.remove("tokens");
+    });
+    test.world.settle().await;
+}
+
+#[tokio::test]
+async fn a_record_that_names_no_tokens_keeps_those_from_before_its_push() {
+    for (field, value) in [("refreshInterval", "0s"), ("updatePolicy", "IfNotExists")] {
+        let (test, tokens) = issuing().await;
+        test.apply("p", with(copy(&["token>t"]), field, json!(value))).await;
+        test.world.pass(seconds(600)).await;
+        forget_tokens(&test).await;
+        test.backends.set("main/t", "", "Bearer 1");
+        test.world.pass(seconds(5 * HOUR)).await;
+        assert_eq!(live(&tokens), [1, 5, 6], "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_names_no_tokens_still_shows_another_writers_change() {
+    let (test, _) = issuing().await;
+    let once = with(copy(&["token>t"]), "updatePolicy", json!("IfNotExists"));
+    test.apply("p", with(once, "refreshInterval", json!("10m"))).await;
+    forget_tokens(&test).await;
+    test.backends.set("main/t", "", "theirs");
+    test.world.pass(seconds(700)).await;
+    assert_eq!(test.standings("p"), "t:skipped");
+}

@@ -624,3 +624,24 @@ async fn a_value_that_changed_without_its_source_is_not_deleted_in_a_store_witho
         }
     }
 }
+
+#[tokio::test]
+async fn a_value_that_can_never_be_read_again_stays_and_holds_up_no_deletion() {
+    let test = Pushing::new();
+    test.provider("readable", json!({}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.provider("readable", json!({"undecodable": true}));
+    test.world.settle().await;
+    assert_eq!(test.finalize("p").await, "main/k=1");
+    test.expect_event("p", "may have been replaced");
+}
+
+#[tokio::test]
+async fn a_writer_that_cannot_compare_deletes_by_its_receipt() {
+    let test = Pushing::new();
+    test.provider("readable", json!({"blind": true}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    assert_eq!(test.finalize("p").await, "");
+}

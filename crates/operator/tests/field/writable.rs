@@ -80,6 +80,7 @@ impl Backends {
     ///   "invalid" if reading them fails.
     /// - `history`: whether a deletion would destroy earlier versions.
     /// - `opaque`: whether it cannot tell that a value exists.
+    /// - `blind`: whether it cannot compare values, and `undecodable`: whether an inspection fails for good.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
     /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
@@ -299,6 +300,10 @@ fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
 
 #[async_trait]
 impl SecretWriter for Writer {
+    fn recognizes_values(&self) -> bool {
+        self.spec["blind"] != true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         self.spec["versions"].is_string().then_some("")
     }
@@ -353,6 +358,9 @@ impl SecretWriter for Writer {
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
+        if self.spec["undecodable"] == true {
+            return Err(ProviderError::Config("not an object".to_owned()));
+        }
         let classify = |object: &mut Object| {
             let mut stored = object.fields.clone();
             stored.retain(|key, _| push.remote.property.is_empty() || *key == push.remote.property);

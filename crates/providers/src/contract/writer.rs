@@ -44,6 +44,11 @@ pub trait SecretWriter: Send + Sync {
         Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }
 
+    /// Whether [`Self::inspect`] always finds a pushed value equal, so that any other result shows a change.
+    fn recognizes_values(&self) -> bool {
+        false
+    }
+
     /// Deletes what a push to `destination` wrote, and nothing else, and returns what it left on purpose.
     /// A writer overrides it if it can leave something, or if more than the remote key and property decide
     /// the address.

@@ -60,6 +60,9 @@ impl Suite<'_> {
             [Found::Foreign, Found::Foreign] if self.has(Feature::Opaque) => {}
             _ => panic!("the pushed value and another one are {found:?}"),
         }
+        // A webhook's templates decide whether a read returns what was pushed.
+        let recognizes = !self.has(Feature::Opaque) && self.subject.key() != "webhook";
+        assert_eq!(entry.writer.recognizes_values(), recognizes, "{}", self.subject.key());
 
         let mut elsewhere = [address.clone(), address.clone(), address];
         elsewhere[0].backend.push('2');

@@ -456,6 +456,10 @@ impl InvalidatingWriter {
 
 #[async_trait]
 impl SecretWriter for InvalidatingWriter {
+    fn recognizes_values(&self) -> bool {
+        self.writer.recognizes_values()
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         self.writer.version_prefix()
     }

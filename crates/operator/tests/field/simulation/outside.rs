@@ -211,6 +211,10 @@ fn text(push: &Push<'_>) -> Option<String> {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         (self.backend != UNVERSIONED && self.services.link.mistake != Some(Mistake::LosesVersions))
             .then_some("")

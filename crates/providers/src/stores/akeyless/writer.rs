@@ -21,6 +21,10 @@ type Members = BTreeMap<String, String>;
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (key, pushed) = (&push.remote.key, pushed_members(push)?);
         let _writing = self.writing.lock().await;

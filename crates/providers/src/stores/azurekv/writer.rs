@@ -28,6 +28,10 @@ struct Metadata {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
     }

@@ -189,6 +189,10 @@ impl SecretsClient for Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (destination, value) = (push.destination(), push.text()?);
         let mut body = json!({

@@ -56,6 +56,10 @@ impl SecretsClient for Api {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (key, value) = (&push.remote.key, push.text()?);
         let pushed = self.update(json!({"secrets": {key: utf8(&value)?}})).await;

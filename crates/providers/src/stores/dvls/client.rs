@@ -127,6 +127,10 @@ impl SecretsClient for Api {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (key, value) = (&push.remote.key, push.text()?);
         if push.secret_key.is_empty() || value.is_empty() {

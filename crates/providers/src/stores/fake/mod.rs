@@ -164,6 +164,10 @@ impl SecretsClient for Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
         if self.is_in_spec(&push.remote.key) {
             return Err(config("key already exists"));

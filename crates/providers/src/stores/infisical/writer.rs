@@ -19,6 +19,10 @@ use crate::{json, property};
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let value = push.text().and_then(|_| text_value(push))?;
         let _writing = self.writing.lock().await;

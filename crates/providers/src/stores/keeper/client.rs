@@ -83,6 +83,10 @@ impl SecretsClient for Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.secret_key.is_empty() {
             return Err(config("pushing a whole Secret is not supported by Keeper"));

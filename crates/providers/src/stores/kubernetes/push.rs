@@ -43,6 +43,10 @@ struct Options {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
     }

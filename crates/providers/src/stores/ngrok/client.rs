@@ -98,6 +98,10 @@ impl Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (name, value) = (&push.remote.key, write_only::value(push)?);
         let Metadata { description, metadata } = push.metadata_spec()?;

@@ -30,6 +30,10 @@ struct Metadata {
 
 #[async_trait]
 impl SecretWriter for Connect {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.secret_key.is_empty() {
             return Err(config("the 1Password provider cannot push a whole Secret: set secretKey"));

@@ -60,6 +60,10 @@ impl Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let Metadata { tags, field_type } = push.metadata_spec()?;
         let field = |label: &str, value: &SecretBytes| {

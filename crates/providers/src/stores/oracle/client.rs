@@ -83,6 +83,10 @@ impl SecretsClient for Api {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let spec = &self.spec;
         if spec.encryption_key.is_empty() {

@@ -80,6 +80,10 @@ impl SecretsClient for Api {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (PushRef { key: path, property }, data) = (push.remote, data(push)?);
         let _writing = self.writing.lock().await;

@@ -152,6 +152,10 @@ impl SecretsClient for Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.secret_key.is_empty() {
             return Err(config("pushing the whole secret is not yet implemented"));

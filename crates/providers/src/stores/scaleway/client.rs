@@ -108,6 +108,10 @@ impl SecretsClient for Api {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.secret_key.is_empty() {
             return Err(config("the scaleway provider cannot push a whole Secret: set secretKey"));

@@ -41,6 +41,10 @@ struct Target<'a> {
 
 #[async_trait]
 impl SecretWriter for Api {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (PushRef { key, property }, value) = (push.remote, push.text()?);
         let (destination, value) = (push.destination(), utf8(&value)?);

@@ -48,6 +48,10 @@ impl Current {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         self.mount.versioned.then_some("")
     }

@@ -28,6 +28,10 @@ struct Metadata {
 
 #[async_trait]
 impl SecretWriter for CertificateManager {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn stores_keys(&self) -> bool {
         false
     }

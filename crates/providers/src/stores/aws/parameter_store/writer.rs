@@ -37,6 +37,10 @@ struct Tier {
 
 #[async_trait]
 impl SecretWriter for ParameterStore {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
     }

@@ -60,6 +60,10 @@ struct Desired {
 
 #[async_trait]
 impl SecretWriter for SecretsManager {
+    fn recognizes_values(&self) -> bool {
+        true
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         Some("uuid/")
     }

@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 use super::member::Member;
 use super::onset::Onsets;
 use super::record::{Halt, Hold};
-use crate::Input;
+use crate::consumers::pod::Pod;
 use crate::secret::Timeline;
+use crate::{Input, UseKind};
 
 pub(super) enum Standing {
     Void,
@@ -76,7 +77,11 @@ pub(super) fn fails_on_earlier_value(
     let keys = timeline.periods.iter().filter(|(key, _)| member.asks_for(input, key));
     let earlier = keys.flat_map(|(_, periods)| periods.iter().skip(1)).filter_map(|it| it.since);
     earlier.filter(|time| spared.max(timeline.created) < *time).any(|time| {
-        member.ailing(input).any(|pod| !Onsets::default().was_failing(pod, time, member.now))
+        let has_read = |pod: &Pod| {
+            time <= member.last_read(pod, input)
+                || pod.uses.iter().any(|it| it.is_of(input.kind, &input.name) && it.kind == UseKind::File)
+        };
+        member.ailing(input).any(|pod| has_read(pod) && !Onsets::default().was_failing(pod, time, member.now))
             && member.proven(input) <= Some(time)
     })
 }

@@ -220,24 +220,24 @@ impl Secret {
         self.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second())
     }
 
-    /// Whether the history has the Secret at one of `revisions`, or cannot be read for another reason than a
-    /// compaction. An evenly spaced sample is read.
+    /// Whether the history has the Secret at one of `revisions`. `None` if it cannot be read for another reason than
+    /// a compaction. An evenly spaced sample is read.
     pub(crate) async fn existed(
         client: &Client,
         kind: InputKind,
         key: &ObjectKey,
         revisions: &BTreeSet<u64>,
-    ) -> bool {
+    ) -> Option<bool> {
         for revision in revisions.iter().step_by(revisions.len().div_ceil(MAX_HISTORY).max(1)) {
             let mut found = false;
-            let listed =
-                list::each(client, &path_at(kind, key, *revision), &mut |_: IgnoredAny| found = true).await;
-            if found || listed.is_err_and(|error| !matches!(error, Error::Api(status) if status.code == 410))
+            match list::each(client, &path_at(kind, key, *revision), &mut |_: IgnoredAny| found = true).await
             {
-                return true;
+                _ if found => return Some(true),
+                Err(Error::Api(status)) if status.code == 410 => {}
+                listed => listed.ok()?,
             }
         }
-        false
+        Some(false)
     }
 
     /// The first revision up to `latest` that is not compacted.

@@ -142,7 +142,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             let revisions = optional.filter_map(|(pod, _)| pod.revision).collect();
             // A compaction during a wait would otherwise end it.
             self.deleted = self.options.awaited.contains(&self.key.name)
-                || Secret::existed(client, self.kind, &self.key, &revisions).await;
+                || Secret::existed(client, self.kind, &self.key, &revisions).await.unwrap_or(true);
         }
         let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));

@@ -18,7 +18,7 @@ pub(crate) struct Past(Mutex<HashMap<Name, bool>>);
 
 impl Past {
     pub(crate) async fn deleted(&self, client: &Client, drift: &Drift) -> HashSet<Name> {
-        let (latest, mut first) = (drift.last_revision(), None);
+        let (latest, mut first, mut unknown) = (drift.last_revision(), None, Vec::new());
         for (name @ (kind, key), pod) in &drift.absent_volumes() {
             if self.0.lock().contains_key(name) {
                 continue;
@@ -29,9 +29,17 @@ impl Past {
             };
             let samples = (0..SAMPLES).map(|it| latest - ((latest - oldest) >> it));
             let revisions = BTreeSet::from_iter(samples.chain(*pod));
-            let existed = Secret::existed(client, *kind, key, &revisions).await;
-            self.0.lock().insert(name.clone(), existed);
+            match Secret::existed(client, *kind, key, &revisions).await {
+                Some(existed) => drop(self.0.lock().insert(name.clone(), existed)),
+                None => unknown.push(name.clone()),
+            }
         }
-        self.0.lock().iter().filter(|(_, existed)| **existed).map(|(name, _)| name.clone()).collect()
+        self.0
+            .lock()
+            .iter()
+            .filter(|(_, existed)| **existed)
+            .map(|(name, _)| name.clone())
+            .chain(unknown)
+            .collect()
     }
 }

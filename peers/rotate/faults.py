@@ -224,19 +224,27 @@ def copied(case: Case) -> None:
     until("the deletion of both Secrets", lambda: not case.current() and not case.record())
     time.sleep(10)
     case.check("users after the deletion", case.users(), [user])
+    case.kubectl("delete", "secret/copy")
     revoke_by_hand(case)
 
 
-def broken(case: Case) -> None:
+def broken(case: Case, is_deleted: bool = False) -> None:
     """A workload that fails for another reason does not make the others lose their user."""
-    case.begin(RETIRE, maximum=4 * LIFETIME)
+    case.begin(RETIRE | {"coffer.dev/refresh-at": "30%"}, maximum=5 * LIFETIME)
     old = case.current()
     case.deploy("file", "variable", progressDeadlineSeconds=10)
     case.kubectl("set", "env", "deployment/file", "PGHOST=/nowhere")
+    until("the halt", lambda: "Deployment/file" in case.record().get("halt", ""))
+    if is_deleted:
+        case.kubectl("delete", "deployment/file")
     until("the end of the first user", lambda: old not in case.users())
     time.sleep(5)
-    case.check("the rotation has halted", "Deployment/file" in case.record().get("halt", ""), True)
     case.check("failed logins of the other Deployment", case.results("variable-*").count("failed"), 0)
+
+
+def abandoned(case: Case) -> None:
+    """Neither does one that was deleted after its failure."""
+    broken(case, is_deleted=True)
 
 
 def unrecorded(case: Case) -> None:

@@ -27,7 +27,8 @@ PARTS: dict[str, list[Scenario]] = {
     "baseline": [measure.short_leases, measure.long_leases],
     "faults": [
         *(faults.killed, faults.held, faults.undo, faults.sealed, faults.emergency),
-        *(faults.recreated, faults.untried, faults.revoked, faults.copied, faults.broken, faults.unrecorded),
+        *(faults.recreated, faults.untried, faults.revoked, faults.copied),
+        *(faults.broken, faults.abandoned, faults.unrecorded),
         *(faults.adopted, faults.reread, faults.deleted, faults.kept, faults.orphaned),
     ],
 }

@@ -23,7 +23,7 @@ use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Pod;
 use crate::gather::Subject;
-use crate::target::Target;
+use crate::target::{self, Target};
 use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
 
 /// The shortest pause between two rounds.
@@ -93,6 +93,20 @@ pub struct Reports {
     /// Whether new pods have failed, or their workload was stopped before they had worked. A refused write is neither.
     #[serde(skip)]
     pub has_failed: bool,
+    /// The workloads whose failure has kept others from their restart. In one namespace, they can be excluded.
+    #[serde(skip)]
+    pub culprits: Vec<Target>,
+}
+
+impl Reports {
+    fn new(items: Vec<Report>) -> Self {
+        let verdict = items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current);
+        Self { verdict, items, has_failed: false, culprits: Vec::new() }
+    }
+
+    fn refusal(namespace: &str, problem: String) -> Self {
+        Self::new(vec![Report::new(namespace, Vec::new(), vec![problem])])
+    }
 }
 
 /// Restarts the workloads that hold a stale key. While it waits, `progress` receives a line for each step.
@@ -107,15 +121,10 @@ pub fn roll<'a>(
 ) -> BoxFuture<'a, Result<Reports, Error>> {
     Box::pin(async move {
         let command = Command { client, request, options };
-        let (items, has_failed) = match command.scope().await {
-            Ok(scope) => command.run(scope, progress).await?,
-            Err(problem) => (vec![Report::new(&request.namespace, Vec::new(), vec![problem])], false),
-        };
-        Ok(Reports {
-            verdict: items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current),
-            items,
-            has_failed,
-        })
+        match command.scope().await {
+            Ok(scope) => command.run(scope, progress).await,
+            Err(problem) => Ok(Reports::refusal(&request.namespace, problem)),
+        }
     })
 }
 
@@ -158,6 +167,8 @@ struct Tally {
     recreated: BTreeMap<ObjectRef, Input>,
     /// Those of the latest round.
     statuses: BTreeMap<ObjectRef, Status>,
+    /// As in [`Reports`], for the latest round.
+    culprits: BTreeSet<String>,
     /// Whether a workload that was in trouble has been reverted, deleted or scaled down.
     is_stopped: bool,
 }
@@ -217,16 +228,12 @@ impl Command<'_> {
         }
     }
 
-    async fn run(
-        &self,
-        mut scope: Scope,
-        progress: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<(Vec<Report>, bool), Error> {
+    async fn run(&self, mut scope: Scope, progress: &mut (dyn FnMut(&str) + Send)) -> Result<Reports, Error> {
         let (request, clock) = (self.request, &self.options.clock);
         let (begun, mut evidence) = (clock.monotonic(), self.gather(&scope).await?);
         if let Some((it, problem)) = evidence.iter().find_map(|it| Some((it, complete(&it.inventory).err()?)))
         {
-            return Ok((vec![Report::new(&it.namespace, Vec::new(), vec![problem])], false));
+            return Ok(Reports::refusal(&it.namespace, problem));
         }
         let asked_at = evidence.iter().map(|it| it.inventory.now.as_second()).min().or(Some(0));
         let rules = Rules {
@@ -301,7 +308,8 @@ impl Command<'_> {
                 tally.problems.remove(&namespace).unwrap_or_default(),
             )
         };
-        Ok((tally.steps.into_iter().map(report).collect(), has_failed))
+        let culprits = tally.culprits.into_iter().flat_map(|it| target::parse(&[it])).flatten().collect();
+        Ok(Reports { has_failed, culprits, ..Reports::new(tally.steps.into_iter().map(report).collect()) })
     }
 
     /// The inputs are read first, so that the inventory's time is later than their changes.
@@ -333,6 +341,7 @@ impl Command<'_> {
             engine.advance(&members).await
         };
         tally.statuses.clear();
+        tally.culprits.clear();
         for (member, status) in members.iter().zip(&mut round.statuses) {
             // Somebody has rolled it back because of the value, so evictions are no remedy.
             if let (Status::Stuck(Hindrance::Reverted, _), Some(halt)) = (&status, &round.stopped)
@@ -373,6 +382,10 @@ impl Command<'_> {
                     .or_default()
                     .insert(object.clone(), step);
             }
+            tally.culprits.extend(matches!(status, Status::Failed(_)).then(|| object.to_string()));
+            tally
+                .culprits
+                .extend(member.suspect.iter().filter(|_| !member.stale.is_empty()).map(|(_, by)| by.clone()));
             tally.statuses.insert(object.clone(), status);
         }
     }

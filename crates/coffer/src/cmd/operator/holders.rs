@@ -182,23 +182,26 @@ impl Inspection for Case {
     async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
         let mut options = Options::new(self.options.clock.clone());
         options.files_read_once = self.options.files_read_once;
-        let (mut request, mut first_failure) = (self.request.clone(), None);
+        let (mut request, mut failure) = (self.request.clone(), None);
         loop {
-            let reports = match restart::roll(&self.client, &request, &options, progress).await {
+            let mut reports = match restart::roll(&self.client, &request, &options, progress).await {
                 Ok(reports) => reports,
                 Err(error) => return Rollout::Incomplete(ApiError::from(error).message),
             };
-            let steps = reports.items.iter().flat_map(|it| &it.workloads);
-            let failed =
-                Vec::from_iter(steps.filter(|it| it.action == Action::Failed).map(|it| it.name.clone()));
-            let mut failed = target::parse(&failed).unwrap_or_default();
-            failed.retain(|it| !request.excluded.contains(it));
-            let rollout = rollout(&reports);
-            if failed.is_empty() || self.tolerance < request.excluded.len() + failed.len() {
-                return first_failure.unwrap_or(rollout);
+            reports.culprits.retain(|it| !request.excluded.contains(it));
+            let is_tolerated =
+                0 < self.tolerance && request.excluded.len() + reports.culprits.len() <= self.tolerance;
+            match rollout(&reports) {
+                Rollout::Complete => return failure.map_or(Rollout::Complete, Rollout::Failed),
+                // A halt would end the restarts for good.
+                Rollout::Failed(why) if is_tolerated && reports.culprits.is_empty() => {
+                    return Rollout::Incomplete(why);
+                }
+                rollout if !is_tolerated || reports.culprits.is_empty() => return rollout,
+                Rollout::Failed(why) => failure = failure.or(Some(why)),
+                _ => {}
             }
-            first_failure.get_or_insert(rollout);
-            request.excluded.extend(failed);
+            request.excluded.append(&mut reports.culprits);
         }
     }
 }

@@ -63,6 +63,14 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+impl Global {
+    /// Without the flags that select an API server, or how to talk to it.
+    pub(crate) fn unconnected(&self) -> Self {
+        let (kubeconfig, context, as_user, as_group, request_timeout) = Default::default();
+        Self { kubeconfig, context, as_user, as_group, request_timeout, ..self.clone() }
+    }
+}
+
 /// What several commands understand, before or after the command.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Shared options")]

@@ -1,7 +1,8 @@
 //! Which of the flags that several commands share act on which command. Where one does not act it is
 //! not shown, and giving it is wrong usage: nothing that a user typed is silently ignored.
 
-use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use std::ffi::OsString;
+
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
@@ -79,7 +80,7 @@ const MEANINGS: &[(&[&str], &str, &str)] = &[
 pub(crate) fn parse() -> Cli {
     let mut command = parser();
     let arguments = super::go_flags::translate(std::env::args_os().collect());
-    let arguments = super::kube_flags::translate(arguments);
+    let arguments = without_strategy(super::kube_flags::translate(arguments));
     let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     refuse_idle(&command, &matches)
         .and_then(|()| Cli::from_arg_matches(&matches))
@@ -110,7 +111,6 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
     names.iter().fold(command, |command, name| {
         let path: Vec<&str> = path.iter().copied().chain([name.as_str()]).collect();
         command.mut_subcommand(name, |mut subcommand| {
-            subcommand = subcommand.mut_args(with_strategy);
             if EVERYWHERE.contains(&path.as_slice()) {
                 let all =
                     Arg::new("all_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
@@ -135,21 +135,14 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
     })
 }
 
-/// Lets `--dry-run` take kubectl's values.
-fn with_strategy(flag: Arg) -> Arg {
-    if flag.get_id() != "dry_run" {
-        return flag;
+/// Takes kubectl's strategies off `--dry-run`, which has only one in each command.
+fn without_strategy(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    for argument in arguments.iter_mut().take_while(|it| *it != "--") {
+        if argument == "--dry-run=client" || argument == "--dry-run=server" {
+            *argument = "--dry-run".into();
+        }
     }
-    let strategies = PossibleValuesParser::new(["client", "server", "true", "none", "false"]);
-    flag.action(ArgAction::Set)
-        .value_parser(strategies.map(|it| !["none", "false"].contains(&it.as_str())))
-        .value_name("client")
-        .num_args(0..=1)
-        .require_equals(true)
-        .default_missing_value("client")
-        .default_value("none")
-        .hide_default_value(true)
-        .hide_possible_values(true)
+    arguments
 }
 
 /// Whether the command has a flag of its own with that name.
@@ -234,19 +227,12 @@ mod tests {
     }
 
     #[test]
-    fn a_dry_run_takes_the_values_of_kubectl() {
-        for (flag, expected) in [
-            ("-v", false),
-            ("--dry-run", true),
-            ("--dry-run=client", true),
-            ("--dry-run=server", true),
-            ("--dry-run=none", false),
-        ] {
-            let matches =
-                parser().try_get_matches_from(["coffer", "restart", flag, "secret/db"]).expect(flag);
-            let command = Cli::from_arg_matches(&matches).expect(flag).command;
-            assert!(matches!(command, crate::cli::Command::Restart(it) if it.dry_run == expected), "{flag}");
-        }
+    fn a_dry_run_takes_the_strategies_of_kubectl() {
+        let words = |line: &str| Vec::from_iter(line.split(' ').map(OsString::from));
+        assert_eq!(
+            without_strategy(words("--dry-run=client --dry-run=server --dry-run=none -- --dry-run=client")),
+            words("--dry-run --dry-run --dry-run=none -- --dry-run=client")
+        );
     }
 
     /// Upstream's is 1, for all stores together.

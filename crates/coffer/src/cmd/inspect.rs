@@ -80,7 +80,7 @@ pub(super) async fn secret(
     name: &str,
 ) -> Result<Option<(Explained, Written)>, Failure> {
     let reader = Reader::new(store, config).await?;
-    let direct = Global { kubeconfig: None, context: None, ..global.clone() };
+    let direct = global.unconnected();
     let place = stored::open(if store.api_server { global } else { &direct }, store).await?;
     for root in reader.roots() {
         let found = reader.find(&place, &format!("{root}secrets/{namespace}/{name}")).await?;

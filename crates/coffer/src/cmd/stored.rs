@@ -57,10 +57,16 @@ pub(super) async fn open(global: &Global, flags: &StoreFlags) -> Result<Place, F
     Ok(Place::Store(store::connect_once(&(&etcd).into(), &clock).await?))
 }
 
-/// Rejects `--kubeconfig` and `--context` where they would be ignored.
+/// Rejects the flags of a connection to an API server where they would be ignored.
 pub(super) fn reject_kubeconfig(global: &Global, condition: &str) -> Result<(), Failure> {
-    match global.kubeconfig.as_ref().map(|_| "--kubeconfig").or(global.context.as_ref().map(|_| "--context"))
-    {
+    let given = [
+        ("--kubeconfig", global.kubeconfig.is_some()),
+        ("--context", global.context.is_some()),
+        ("--as", global.as_user.is_some()),
+        ("--as-group", !global.as_group.is_empty()),
+        ("--request-timeout", global.request_timeout.is_some()),
+    ];
+    match given.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)) {
         Some(flag) => Err(Failure::usage(format!("{flag} has no effect {condition}"))),
         None => Ok(()),
     }

@@ -193,7 +193,7 @@ impl Reports for Commands {
     }
 
     async fn audit(&self) -> Result<Assessment, Unavailable> {
-        let direct = Global { kubeconfig: None, context: None, ..self.global.clone() };
+        let direct = self.global.unconnected();
         let flags = self.audit.clone();
         let global = if flags.store.api_server { self.global.clone() } else { direct };
         let mut outcome =

@@ -47,6 +47,8 @@ WHEELS = {
     "ruff": ("ruff==0.17.8", "ruff"),
     "mypy": ("mypy==2.5.0", "mypy"),
     "deno": ("deno==2.9.8", "deno"),
+    "zig": ("ziglang==0.17.1", "python-zig"),
+    "cargo-zigbuild": ("cargo-zigbuild==0.24.1", "cargo-zigbuild"),
     "playwright": ("playwright==1.66.1", "python3"),
 }
 # PyPI packages that only carry programs: name -> (requirement, archives on the way in, program in the last).
@@ -77,6 +79,7 @@ DEBS = {
 }
 # conda-forge packages, installed with micromamba: name -> (requirement, program in the environment).
 CONDA = {
+    "actionlint": ("actionlint=1.7.12", "bin/actionlint"),
     "vault": ("vault=2.0.1", "bin/vault"),
     "kube-apiserver-1.30": ("kubernetes-server=1.30.3", "bin/kube-apiserver"),
     "kube-apiserver-1.34": ("kubernetes-server=1.34.3", "bin/kube-apiserver"),
@@ -150,7 +153,7 @@ BY_NAME = {
     *CONDA,
     *RELEASES,
     *CRATES,
-    "slapd",
+    *("slapd", "zig", "cargo-zigbuild"),
     *("etcd-3.4", "etcd-3.5", "etcd-3.6", "containerd", "docker-registry"),
     *("external-secrets", "external-secrets.test", "reloader"),
     *SDKS,

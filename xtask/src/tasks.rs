@@ -78,7 +78,7 @@ pub(crate) enum Task {
 pub(crate) enum Conformance {
     /// Check the libraries' API against commit df2d590 with cargo-semver-checks
     Api,
-    /// Run the demo from the archive, the image (needs root) and cargo install; verify the crates
+    /// Run the demo from the archives, the images (needs root) and cargo install; compile the clients and crates
     Packages {
         /// Defaults to all
         parts: Vec<dist::Part>,

@@ -1,8 +1,8 @@
 //! The files of the archive, laid out as an installation prefix such as `~/.local`.
 
 use std::path::Path;
-use std::process::Command;
 
+use super::platform::{Platform, command};
 use super::tree::{Tree, read};
 use crate::peers::stdout;
 
@@ -16,15 +16,24 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/site-functions/_coffer"),
 ];
 
-/// The binary with the completions and manual pages that it prints, and the named documents.
-pub(super) fn files(binary: &Path, documents: &[(&str, Vec<u8>)]) -> anyhow::Result<Tree> {
+/// The binary with the named documents and, for Linux, the completions and manual pages that it prints.
+pub(super) fn files(
+    platform: Platform,
+    binary: &Path,
+    documents: &[(&str, Vec<u8>)],
+) -> anyhow::Result<Tree> {
     let mut files = Tree::default();
-    files.program("bin/coffer", read(binary)?);
-    files.link("bin/kubectl-coffer", "coffer");
-    for (shell, path) in COMPLETIONS {
-        files.file(path, stdout(Command::new(binary).args(["completion", shell]))?);
+    files.program(platform.executable(), read(binary)?);
+    // Windows lets only an administrator unpack a link.
+    if platform.os != "windows" {
+        files.link("bin/kubectl-coffer", "coffer");
     }
-    add_pages(&mut files, binary, &["coffer"])?;
+    if platform.is_linux() {
+        for (shell, path) in COMPLETIONS {
+            files.file(path, stdout(command(binary).args(["completion", shell]))?);
+        }
+        add_pages(&mut files, binary, &["coffer"])?;
+    }
     for (name, content) in documents {
         files.file(&format!("share/doc/coffer/{name}"), content.as_slice());
     }
@@ -34,7 +43,7 @@ pub(super) fn files(binary: &Path, documents: &[(&str, Vec<u8>)]) -> anyhow::Res
 
 /// Adds the manual page of a command, and those of the subcommands that it lists.
 fn add_pages(files: &mut Tree, binary: &Path, words: &[&str]) -> anyhow::Result<()> {
-    let page = stdout(Command::new(binary).arg("man").args(&words[1..]))?;
+    let page = stdout(command(binary).arg("man").args(&words[1..]))?;
     let name = words.join("-");
     let text = page.replace("\\-", "-");
     files.file(&format!("share/man/man1/{name}.1"), page);

@@ -1,13 +1,14 @@
 //! `cargo xtask conformance packages`: installs Coffer in each documented way and runs it outside the checkout.
 
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
 use clap::ValueEnum;
 
-use super::{Release, VERSION, archive, stem, time};
+use super::platform::{ARM64, HOST};
+use super::{Release, VERSION, archive, build, cross_build, time, write};
 use crate::cluster::{Cluster, Maker, Setup};
 use crate::control_plane::{BINARY, target_directory};
 use crate::peers::{cache, cargo, install, root, run, stdout};
@@ -16,6 +17,9 @@ use crate::peers::{cache, cargo, install, root, run, stdout};
 pub(crate) enum Part {
     Archive,
     Image,
+    Arm64,
+    Clients,
+    Workflow,
     Install,
     Crates,
 }
@@ -27,6 +31,9 @@ pub(crate) fn conformance(parts: &[Part]) -> anyhow::Result<()> {
         let check = match part {
             Part::Archive => unpacked_archive,
             Part::Image => container,
+            Part::Arm64 => emulated,
+            Part::Clients => clients,
+            Part::Workflow => workflow,
             Part::Install => git_install,
             Part::Crates => crates,
         };
@@ -39,9 +46,14 @@ pub(crate) fn conformance(parts: &[Part]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes the packages of the binary in [`BINARY`], or of a new build.
+/// The binary that `variable` names, or a new build.
+fn release(variable: &str, build: impl FnOnce() -> anyhow::Result<PathBuf>) -> anyhow::Result<Release> {
+    let supplied = std::env::var_os(variable).map(std::path::absolute).transpose()?;
+    Release::new(supplied.clone().map_or_else(build, Ok)?, supplied.is_some(), time()?)
+}
+
 fn packages(directory: &Path, time: jiff::Timestamp) -> anyhow::Result<()> {
-    Release::new(std::env::var_os(BINARY).map(std::path::absolute).transpose()?, time)?.write(directory)
+    write(&[release(BINARY, build)?], None, time, directory)
 }
 
 fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
@@ -56,7 +68,7 @@ fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
     std::fs::create_dir(&prefix)?;
     run(Command::new("tar")
         .arg("-xzf")
-        .arg(out.join(format!("{}.tar.gz", stem())))
+        .arg(out.join(format!("{}.tar.gz", HOST.stem())))
         .arg("--strip-components=1")
         .current_dir(&prefix))?;
     verify(&prefix, archive::CHECKSUMS)?;
@@ -77,10 +89,14 @@ fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
 /// The kubelet finds the image by its short name, and runs it under the `restricted` Pod Security Standard.
 fn container(directory: &Path) -> anyhow::Result<()> {
     packages(directory, time()?)?;
+    run_image(directory, &directory.join(format!("{}.oci.tar", HOST.stem())))
+}
+
+fn run_image(directory: &Path, image: &Path) -> anyhow::Result<()> {
     let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "" };
     // Nothing in this cluster runs Coffer from the machine.
     let cluster = Cluster::start_with(setup, "coffer".into())?;
-    cluster.import(&directory.join(format!("{}.oci.tar", stem())))?;
+    cluster.import(image)?;
     let pod = serde_json::json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -107,6 +123,43 @@ fn container(directory: &Path) -> anyhow::Result<()> {
         kubectl(&["describe", "pod/demo"])?;
     }
     expect(cluster.command("kubectl").args(["logs", "demo"]), HELD).and(ended)
+}
+
+/// qemu-user runs the demo from the arm64 archive and from the files of that image. The kubelet then picks its own
+/// platform from the image for both.
+fn emulated(directory: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(HOST != ARM64, "the other parts test arm64 on this machine");
+    let (out, prefix, image) =
+        (directory.join("packages"), directory.join("prefix"), directory.join("image"));
+    let releases = [release(BINARY, build)?, release("COFFER_ARM64_BINARY", || cross_build(ARM64))?];
+    write(&releases, None, time()?, &out)?;
+    std::fs::create_dir(&prefix)?;
+    let archive = out.join(format!("{}.tar.gz", ARM64.stem()));
+    run(Command::new("tar").arg("-xzf").arg(archive).arg("--strip-components=1").current_dir(&prefix))?;
+    demo(ARM64.emulator(&ARM64.sysroot()).arg("bin/coffer").current_dir(&prefix))?;
+    releases[1].image_files()?.unpack(&image, time()?)?;
+    demo(ARM64.emulator(&image).arg("usr/local/bin/coffer").current_dir(&image))?;
+    run_image(directory, &out.join(format!("coffer-{VERSION}.oci.tar")))
+}
+
+/// Compiles the client for Windows with MinGW. Linking for macOS needs Apple's SDK, so that is only type-checked.
+fn clients(_: &Path) -> anyhow::Result<()> {
+    const TARGETS: [&str; 2] = ["x86_64-pc-windows-gnu", "aarch64-apple-darwin"];
+    install(&["zig", "cargo-zigbuild"])?;
+    run(Command::new("rustup").args(["target", "add"]).args(TARGETS))?;
+    let selection = ["--locked", "--package", "coffer", "--features", super::FEATURES, "--target"];
+    run(cargo().arg("build").args(selection).arg(TARGETS[0]))?;
+    run(Command::new(cache()?.join("bin/cargo-zigbuild"))
+        .arg("check")
+        .args(selection)
+        .arg(TARGETS[1])
+        .env("CARGO_ZIGBUILD_PYTHON_PATH", cache()?.join("venv/bin/python3"))
+        .current_dir(root()))
+}
+
+fn workflow(_: &Path) -> anyhow::Result<()> {
+    install(&["actionlint"])?;
+    run(Command::new(cache()?.join("bin/actionlint")).current_dir(root()))
 }
 
 /// Installs the last commit. The dependencies are shared with `cargo build --release`.

@@ -1,14 +1,15 @@
 //! The container image: one layer with the binary and what it needs at run time, and no shell.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
+use super::VERSION;
+use super::platform::{HOST, Platform};
 use super::tree::{Tree, gzip, read, sha256};
-use super::{VERSION, architecture};
 
 const ENTRYPOINT: &str = "/usr/local/bin/coffer";
 const HOME: &str = "/home/nonroot";
@@ -28,15 +29,15 @@ fn stored_name() -> String {
 /// The image's file system.
 pub(super) fn files(binary: &Path) -> anyhow::Result<Tree> {
     let mut files = Tree::default();
-    let program = read(binary)?;
-    anyhow::ensure!(is_native(&program), "{} is not a Linux executable for this processor", binary.display());
-    files.program(&ENTRYPOINT[1..], program);
+    let platform = Platform::of(binary)?;
+    anyhow::ensure!(platform.is_linux(), "{} is not for Linux", binary.display());
+    files.program(&ENTRYPOINT[1..], read(binary)?);
 
-    let libraries = libraries(binary)?;
-    for library in &libraries {
-        files.program(&library.strip_prefix("/")?.to_string_lossy(), read(library)?);
+    let libraries = libraries(platform, binary)?;
+    for (path, source) in &libraries {
+        files.program(&path.to_string_lossy(), read(source)?);
     }
-    describe_libraries(&mut files, &libraries)?;
+    describe_libraries(&mut files, &libraries.into_values().collect())?;
 
     files.directory("tmp", 0o1777, 0);
     files.directory(&HOME[1..], 0o755, USER);
@@ -54,21 +55,17 @@ pub(super) fn files(binary: &Path) -> anyhow::Result<Tree> {
     Ok(files)
 }
 
-/// Whether this is an ELF file for the processor whose libraries the image gets.
-fn is_native(program: &[u8]) -> bool {
-    let machine = match std::env::consts::ARCH {
-        "x86_64" => 62u16,
-        "aarch64" => 183,
-        _ => return false,
+/// The files of the loader and the shared libraries, by the relative paths at which the loader looks for them.
+fn libraries(platform: Platform, binary: &Path) -> anyhow::Result<BTreeMap<PathBuf, PathBuf>> {
+    let (mut ldd, root) = match platform {
+        HOST => (Command::new("ldd"), PathBuf::from("/")),
+        _ => (platform.emulator(&platform.sysroot()), platform.sysroot()),
     };
-    program.starts_with(b"\x7fELF") && program.get(18..20) == Some(&machine.to_le_bytes())
-}
-
-/// The loader and the shared libraries, by the paths at which the loader looks for them.
-fn libraries(binary: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let mut ldd = Command::new("ldd");
+    if platform != HOST {
+        ldd.args(["-E", "LD_TRACE_LOADED_OBJECTS=1"]);
+    }
     ldd.arg(binary).env("LC_ALL", "C").env_remove("LD_LIBRARY_PATH").env_remove("LD_PRELOAD");
-    let output = ldd.output().context("cannot start ldd")?;
+    let output = ldd.output().with_context(|| format!("cannot start {}", ldd.get_program().display()))?;
     let errors = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(
         errors.contains("not a dynamic executable") || (output.status.success() && errors.is_empty()),
@@ -76,10 +73,16 @@ fn libraries(binary: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
         binary.display()
     );
     let mut libraries = listed(str::from_utf8(&output.stdout)?)?;
+    let locate = |path: &Path| {
+        let relative = path.strip_prefix("/").unwrap_or(path);
+        (relative.to_owned(), root.join(relative))
+    };
     if let Some(libc) = libraries.iter().find(|library| library.ends_with("libc.so.6")).cloned() {
-        libraries.extend(RESOLVERS.iter().map(|name| libc.with_file_name(name)).filter(|path| path.exists()));
+        libraries.extend(
+            RESOLVERS.iter().map(|name| libc.with_file_name(name)).filter(|path| locate(path).1.exists()),
+        );
     }
-    Ok(libraries)
+    Ok(libraries.iter().map(|path| locate(path)).collect())
 }
 
 /// The paths in the output of ldd.
@@ -128,24 +131,46 @@ fn describe_libraries(files: &mut Tree, libraries: &BTreeSet<PathBuf>) -> anyhow
     Ok(())
 }
 
-/// An OCI image layout as a tar archive. It also has the `manifest.json` that Docker before 25 requires.
-pub(super) fn archive(files: &Tree, time: jiff::Timestamp) -> anyhow::Result<Vec<u8>> {
-    const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-    let mut layout = Tree::default();
-    let mut blob = |media_type: &str, content: Vec<u8>| -> (String, Value) {
-        let hash = sha256(&content);
-        let path = format!("blobs/sha256/{hash}");
-        let descriptor =
-            json!({"mediaType": media_type, "digest": format!("sha256:{hash}"), "size": content.len()});
-        layout.file(&path, content);
-        (path, descriptor)
+/// An OCI image layout as a tar archive. For one platform, it also has the `manifest.json` that Docker before 25
+/// requires.
+pub(super) fn archive(images: &[(Platform, Tree)], time: jiff::Timestamp) -> anyhow::Result<Vec<u8>> {
+    const INDEX: &str = "application/vnd.oci.image.index.v1+json";
+    let index = |manifests: &[Value]| {
+        json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}).to_string()
     };
+    let (mut layout, mut manifests, mut docker) = (Tree::default(), Vec::new(), Vec::new());
+    for (platform, files) in images {
+        let (manifest, entry) = add_image(&mut layout, *platform, files, time)?;
+        manifests.push(manifest);
+        docker.push(entry);
+    }
+    let mut named = match manifests.as_slice() {
+        [only] => {
+            layout.file("manifest.json", json!(docker).to_string());
+            only.clone()
+        }
+        _ => blob(&mut layout, INDEX, index(&manifests).into()).1,
+    };
+    named["annotations"] =
+        json!({"io.containerd.image.name": stored_name(), "org.opencontainers.image.ref.name": VERSION});
+    layout.file("oci-layout", json!({"imageLayoutVersion": "1.0.0"}).to_string());
+    layout.file("index.json", index(&[named]));
+    layout.tar(time)
+}
 
+/// Returns the descriptor of its manifest, and its entry for Docker.
+fn add_image(
+    layout: &mut Tree,
+    platform: Platform,
+    files: &Tree,
+    time: jiff::Timestamp,
+) -> anyhow::Result<(Value, Value)> {
+    const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
     let tar = files.tar(time)?;
-    let (layer_path, layer) = blob("application/vnd.oci.image.layer.v1.tar+gzip", gzip(&tar)?);
+    let (layer_path, layer) = blob(layout, "application/vnd.oci.image.layer.v1.tar+gzip", gzip(&tar)?);
     let config = json!({
         "created": time.to_string(),
-        "architecture": architecture(),
+        "architecture": platform.architecture,
         "os": "linux",
         "config": {
             "Entrypoint": [ENTRYPOINT],
@@ -160,19 +185,23 @@ pub(super) fn archive(files: &Tree, time: jiff::Timestamp) -> anyhow::Result<Vec
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{}", sha256(&tar))]},
         "history": [{"created": time.to_string(), "created_by": "cargo xtask dist"}],
     });
-    let (config_path, config) = blob("application/vnd.oci.image.config.v1+json", config.to_string().into());
+    let (config_path, config) =
+        blob(layout, "application/vnd.oci.image.config.v1+json", config.to_string().into());
     let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
-    let (_, mut manifest) = blob(MANIFEST, manifest.to_string().into());
-    manifest["platform"] = json!({"architecture": architecture(), "os": "linux"});
-    manifest["annotations"] =
-        json!({"io.containerd.image.name": stored_name(), "org.opencontainers.image.ref.name": VERSION});
+    let (_, mut manifest) = blob(layout, MANIFEST, manifest.to_string().into());
+    manifest["platform"] = json!({"architecture": platform.architecture, "os": "linux"});
+    Ok((
+        manifest,
+        json!({"Config": config_path, "RepoTags": [format!("coffer:{VERSION}")], "Layers": [layer_path]}),
+    ))
+}
 
-    let index = "application/vnd.oci.image.index.v1+json";
-    let index = json!({"schemaVersion": 2, "mediaType": index, "manifests": [manifest]});
-    let docker =
-        json!([{"Config": config_path, "RepoTags": [format!("coffer:{VERSION}")], "Layers": [layer_path]}]);
-    layout.file("oci-layout", json!({"imageLayoutVersion": "1.0.0"}).to_string());
-    layout.file("index.json", index.to_string());
-    layout.file("manifest.json", docker.to_string());
-    layout.tar(time)
+/// Returns its path and its descriptor.
+fn blob(layout: &mut Tree, media_type: &str, content: Vec<u8>) -> (String, Value) {
+    let hash = sha256(&content);
+    let path = format!("blobs/sha256/{hash}");
+    let descriptor =
+        json!({"mediaType": media_type, "digest": format!("sha256:{hash}"), "size": content.len()});
+    layout.file(&path, content);
+    (path, descriptor)
 }

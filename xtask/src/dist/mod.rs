@@ -1,8 +1,10 @@
-//! `cargo xtask dist`: the archive, the container image, their SBOM and their checksums.
+//! `cargo xtask dist`: the archives, the container images, their SBOMs and their checksums.
 
 mod archive;
 mod conformance;
 mod image;
+mod krew;
+mod platform;
 mod sbom;
 #[cfg(test)]
 mod tests;
@@ -15,7 +17,8 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 pub(crate) use self::conformance::{Part, conformance};
-use self::tree::{Tree, gzip, read};
+use self::platform::{HOST, Platform};
+use self::tree::{Tree, gzip, read, sha256};
 use crate::control_plane::target_directory;
 use crate::peers::{cargo, root, run, stdout};
 
@@ -23,11 +26,17 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The features of the packaged binary.
 pub(crate) const FEATURES: &str = "all-providers,pkcs11";
 
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 pub(crate) struct Arguments {
-    /// Package this executable instead of building one
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    /// Package these executables, one for each platform, instead of building one
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    binary: Vec<PathBuf>,
+    /// Also build for arm64, with Debian's cross compiler
+    #[arg(long, conflicts_with_all = ["binary", "image_root"])]
+    arm64: bool,
+    /// Where the archives will be published; adds a manifest for krew
+    #[arg(long, conflicts_with = "image_root")]
+    url: Option<String>,
     /// Where the packages go; defaults to `packages` in the target directory
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
@@ -39,15 +48,27 @@ pub(crate) struct Arguments {
 /// `cargo xtask dist`.
 pub(crate) fn task(arguments: Arguments) -> anyhow::Result<()> {
     let absolute = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
-    let binary = absolute(arguments.binary)?;
-    match (absolute(arguments.out)?, absolute(arguments.image_root)?) {
-        (_, Some(directory)) => {
-            anyhow::ensure!(!directory.exists(), "{} exists; name a new directory", directory.display());
-            let release = Release::new(binary, time()?)?;
-            release.image_files()?.unpack(&directory, release.time)
+    let (out, image_root) = (absolute(arguments.out)?, absolute(arguments.image_root)?);
+    if let Some(directory) = &image_root {
+        anyhow::ensure!(!directory.exists(), "{} exists; name a new directory", directory.display());
+    }
+    let (time, mut releases) = (time()?, Vec::new());
+    for binary in &arguments.binary {
+        releases.push(Release::new(std::path::absolute(binary)?, true, time)?);
+    }
+    if releases.is_empty() {
+        releases.push(Release::new(build()?, false, time)?);
+    }
+    if arguments.arm64 && HOST != platform::ARM64 {
+        releases.push(Release::new(cross_build(platform::ARM64)?, false, time)?);
+    }
+    match (image_root, releases.as_slice()) {
+        (Some(directory), [release]) => release.image_files()?.unpack(&directory, time),
+        (Some(_), _) => anyhow::bail!("--image-root takes one binary"),
+        (None, _) => {
+            let out = out.map_or_else(|| target_directory().map(|it| it.join("packages")), Ok)?;
+            write(&releases, arguments.url.as_deref(), time, &out)
         }
-        (Some(out), None) => Release::new(binary, time()?)?.write(&out),
-        (None, None) => Release::new(binary, time()?)?.write(&target_directory()?.join("packages")),
     }
 }
 
@@ -62,24 +83,17 @@ pub(crate) fn build_with(flags: &[&str]) -> anyhow::Result<PathBuf> {
     Ok(target_directory()?.join("release/coffer"))
 }
 
+/// Builds the binary that is packaged for Linux on another processor.
+fn cross_build(platform: Platform) -> anyhow::Result<PathBuf> {
+    let linker = format!("target.{}.linker='{}-gcc'", platform.triple, platform.toolchain());
+    build_with(&["--features", FEATURES, "--target", platform.triple, "--config", &linker])?;
+    Ok(target_directory()?.join(platform.triple).join("release/coffer"))
+}
+
 /// Writes the image `coffer:VERSION` around any build of Coffer. It has no SBOM, which describes one build.
 pub(crate) fn image(binary: &Path, archive: &Path) -> anyhow::Result<()> {
-    let content = image::archive(&image::files(binary)?, time()?)?;
+    let content = image::archive(&[(Platform::of(binary)?, image::files(binary)?)], time()?)?;
     std::fs::write(archive, content).with_context(|| format!("cannot write {}", archive.display()))
-}
-
-/// The processor, by the name that OCI and Kubernetes use.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
-}
-
-/// The start of each package's file name, and the archive's top directory.
-fn stem() -> String {
-    format!("coffer-{VERSION}-linux-{}", architecture())
 }
 
 /// The time of every file: `SOURCE_DATE_EPOCH`, or the last commit's, or without a repository one second after
@@ -101,7 +115,7 @@ fn time() -> anyhow::Result<jiff::Timestamp> {
 
 /// Rejects a binary that the SBOM would describe wrongly: another version, or a build without [`FEATURES`].
 fn check_complete(binary: &Path) -> anyhow::Result<()> {
-    let ask = |arguments: &[&str]| stdout(Command::new(binary).args(arguments));
+    let ask = |arguments: &[&str]| stdout(platform::command(binary).args(arguments));
     let version = ask(&["--version"])?;
     let (shown, version) = (binary.display(), version.trim());
     anyhow::ensure!(version == format!("coffer {VERSION}"), "{shown} is {version:?}, not coffer {VERSION}");
@@ -125,21 +139,22 @@ fn check_complete(binary: &Path) -> anyhow::Result<()> {
 
 /// A binary and the documents that accompany it in each package.
 struct Release {
+    platform: Platform,
     binary: PathBuf,
     sbom: Vec<u8>,
     notices: Vec<u8>,
-    time: jiff::Timestamp,
 }
 
 impl Release {
-    /// Builds the binary unless one is supplied.
-    fn new(supplied: Option<PathBuf>, time: jiff::Timestamp) -> anyhow::Result<Self> {
-        let is_supplied = supplied.is_some();
-        let binary = supplied.map_or_else(build, Ok)?;
-        check_complete(&binary)?;
-        let crates = sbom::Crates::resolve()?;
+    /// Only a binary for Linux can be run here, and so checked.
+    fn new(binary: PathBuf, is_supplied: bool, time: jiff::Timestamp) -> anyhow::Result<Self> {
+        let platform = Platform::of(&binary)?;
+        if platform.is_linux() {
+            check_complete(&binary)?;
+        }
+        let crates = sbom::Crates::resolve(platform.triple)?;
         let sbom = format!("{:#}\n", crates.sbom(&read(&binary)?, is_supplied, time)?).into();
-        Ok(Self { binary, sbom, notices: crates.notices()?.into(), time })
+        Ok(Self { platform, binary, sbom, notices: crates.notices()?.into() })
     }
 
     fn documents(&self) -> anyhow::Result<[(&'static str, Vec<u8>); 3]> {
@@ -157,20 +172,35 @@ impl Release {
         }
         Ok(files)
     }
+}
 
-    /// Writes the packages, the SBOM and `SHA256SUMS` into a directory.
-    fn write(&self, out: &Path) -> anyhow::Result<()> {
-        let stem = stem();
-        let prefix = archive::files(&self.binary, &self.documents()?)?.below(&stem);
-        let mut packages = Tree::default();
-        packages.file(&format!("{stem}.tar.gz"), gzip(&prefix.tar(self.time)?)?);
-        packages.file(&format!("{stem}.oci.tar"), image::archive(&self.image_files()?, self.time)?);
-        packages.file(&format!("{stem}.cdx.json"), self.sbom.as_slice());
-        let checksums = packages.checksums();
-        packages.file("SHA256SUMS", checksums.as_str());
-        packages.unpack(out, self.time)?;
-        eprintln!("xtask: wrote the packages to {}", out.display());
-        print!("{checksums}");
-        Ok(())
+/// Writes the packages, their SBOMs and `SHA256SUMS` into a directory.
+fn write(releases: &[Release], url: Option<&str>, time: jiff::Timestamp, out: &Path) -> anyhow::Result<()> {
+    let (mut packages, mut archives, mut images) = (Tree::default(), Vec::new(), Vec::new());
+    for release @ Release { platform, binary, sbom, .. } in releases {
+        let stem = platform.stem();
+        anyhow::ensure!(archives.iter().all(|(it, _)| it != platform), "two binaries are for {stem}");
+        let archive =
+            gzip(&archive::files(*platform, binary, &release.documents()?)?.below(&stem).tar(time)?)?;
+        archives.push((*platform, sha256(&archive)));
+        packages.file(&format!("{stem}.tar.gz"), archive);
+        packages.file(&format!("{stem}.cdx.json"), sbom.as_slice());
+        if platform.is_linux() {
+            let image = [(*platform, release.image_files()?)];
+            packages.file(&format!("{stem}.oci.tar"), image::archive(&image, time)?);
+            images.extend(image);
+        }
     }
+    if 1 < images.len() {
+        packages.file(&format!("coffer-{VERSION}.oci.tar"), image::archive(&images, time)?);
+    }
+    if let Some(url) = url {
+        packages.file("coffer.yaml", format!("{:#}\n", krew::manifest(url, &archives)));
+    }
+    let checksums = packages.checksums();
+    packages.file("SHA256SUMS", checksums.as_str());
+    packages.unpack(out, time)?;
+    eprintln!("xtask: wrote the packages to {}", out.display());
+    print!("{checksums}");
+    Ok(())
 }

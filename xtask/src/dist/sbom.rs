@@ -29,15 +29,23 @@ pub(super) struct Crates {
 }
 
 impl Crates {
-    /// The crates that [`super::build`] compiles on this machine.
-    pub(super) fn resolve() -> anyhow::Result<Self> {
+    /// The crates that [`super::build`] compiles for the target `triple`.
+    pub(super) fn resolve(triple: &str) -> anyhow::Result<Self> {
         let tree = |edges| {
-            let selection = ["--package", "coffer", "--features", FEATURES, "--edges", edges];
+            let selection =
+                ["--package", "coffer", "--features", FEATURES, "--edges", edges, "--target", triple];
             graph(&stdout(
                 cargo().args(["tree", "--locked", "--color=never", "--prefix=depth"]).args(selection),
             )?)
         };
-        let options = ["--locked", "--format-version=1", "--all-features", "--filter-platform=host-tuple"];
+        let options = [
+            "--locked",
+            "--format-version=1",
+            "--all-features",
+            "--filter-platform=host-tuple",
+            "--filter-platform",
+            triple,
+        ];
         let metadata: Value = serde_json::from_str(&stdout(cargo().arg("metadata").args(options))?)?;
         let id =
             |package: &Value| Some((package["name"].as_str()?.into(), package["version"].as_str()?.into()));

@@ -7,8 +7,9 @@ use std::process::Command;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::platform::{ALL, AMD64, ARM64, HOST, Platform};
 use super::tree::{Tree, sha256};
-use super::{Arguments, VERSION, archive, check_complete, image, sbom, task};
+use super::{Arguments, VERSION, archive, check_complete, image, krew, sbom, task};
 
 const TIME: Timestamp = Timestamp::constant(1_700_000_000, 0);
 
@@ -71,7 +72,7 @@ fn the_archive_has_the_plugin_a_page_for_each_command_and_checksums() {
         ("man kms-plugin check", "leaf"),
     ];
     let binary = stand_in(directory.path(), &answers);
-    let files = archive::files(&binary, &[("LICENSE", b"terms".to_vec())]).unwrap();
+    let files = archive::files(HOST, &binary, &[("LICENSE", b"terms".to_vec())]).unwrap();
     let tar = directory.path().join("archive.tar");
     std::fs::write(&tar, files.below("top").tar(TIME).unwrap()).unwrap();
     let prefix = directory.path().join("prefix");
@@ -148,7 +149,7 @@ fn the_image_runs_its_binary_as_a_user_with_libraries_and_roots() {
 
 #[test]
 fn the_dockerfile_configures_the_same_container() {
-    let layout = entries(&image::archive(&Tree::default(), TIME).unwrap());
+    let layout = entries(&image::archive(&[(HOST, Tree::default())], TIME).unwrap());
     let documents = layout.values().filter_map(|(_, content)| serde_json::from_slice::<Value>(content).ok());
     let config = &documents.into_iter().find(|document| document["rootfs"].is_object()).unwrap()["config"];
     let dockerfile = std::fs::read_to_string(crate::peers::root().join("Dockerfile")).unwrap();
@@ -167,7 +168,7 @@ fn the_dockerfile_configures_the_same_container() {
 fn a_binary_that_could_not_start_gets_no_image() {
     let directory = tempfile::tempdir().unwrap();
     let error = image::files(&stand_in(directory.path(), &[])).err().unwrap();
-    assert!(error.to_string().ends_with("is not a Linux executable for this processor"), "{error}");
+    assert!(error.to_string().ends_with("is not an executable for a platform of Coffer"), "{error}");
     let error = image::listed("\tlibc.so.6 => /lib/libc.so.6 (0x1)\n\tlibz.so.1 => not found\n").unwrap_err();
     assert!(error.to_string().ends_with("libz.so.1 => not found"), "{error}");
 }
@@ -197,13 +198,13 @@ fn only_a_complete_binary_of_this_version_is_packaged() {
 fn an_existing_image_root_fails_before_the_build() {
     let directory = tempfile::tempdir().unwrap();
     let error =
-        task(Arguments { binary: None, out: None, image_root: Some(directory.path().into()) }).unwrap_err();
+        task(Arguments { image_root: Some(directory.path().into()), ..Arguments::default() }).unwrap_err();
     assert!(error.to_string().contains("name a new directory"), "{error}");
 }
 
 #[test]
 fn the_sbom_lists_the_crates_of_the_packaged_build_only() {
-    let crates = sbom::Crates::resolve().unwrap();
+    let crates = sbom::Crates::resolve(HOST.triple).unwrap();
     let sbom = crates.sbom(b"binary", true, TIME).unwrap();
     let components = sbom["components"].as_array().unwrap();
     let component = |name: &str| components.iter().find(|component| component["name"] == name);
@@ -252,4 +253,58 @@ fn the_release_profile_leaves_no_crate_unoptimized() {
     assert!(effective.contains_key("coffer"));
     effective.retain(|_, level| !matches!(*level, "3" | "\"s\""));
     assert_eq!(effective, BTreeMap::new());
+}
+
+#[test]
+fn one_name_stands_for_the_images_of_both_processors() {
+    let layout =
+        entries(&image::archive(&[(AMD64, Tree::default()), (ARM64, Tree::default())], TIME).unwrap());
+    let follow = |descriptor: &Value| {
+        let path = format!("blobs/{}", descriptor["digest"].as_str().unwrap().replace(':', "/"));
+        serde_json::from_slice::<Value>(&layout[&path].1).unwrap()
+    };
+    let index: Value = serde_json::from_slice(&layout["index.json"].1).unwrap();
+    assert_eq!(index["manifests"][0]["annotations"]["org.opencontainers.image.ref.name"], VERSION);
+    for (position, architecture) in ["amd64", "arm64"].into_iter().enumerate() {
+        let manifest = &follow(&index["manifests"][0])["manifests"][position];
+        assert_eq!(manifest["platform"]["architecture"], architecture);
+        assert_eq!(follow(&follow(manifest)["config"])["architecture"], architecture);
+    }
+}
+
+#[test]
+fn krew_binstall_and_the_workflow_name_the_files_of_each_platform() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = |path: &str| std::fs::read_to_string(crate::peers::root().join(path)).unwrap();
+    let elf = |machine: u8| [b"\x7fELF".as_slice(), &[0; 14], &[machine, 0]].concat();
+    let mach = |processor: u8| vec![0xcf, 0xfa, 0xed, 0xfe, processor, 0, 0, 1];
+    let headers = [elf(62), elf(183), mach(7), mach(12), b"MZ..PE\0\0\x64\x86".to_vec()];
+    for (platform, header) in ALL.into_iter().zip(headers) {
+        let binary = directory.path().join(platform.triple);
+        std::fs::write(&binary, header).unwrap();
+        assert_eq!(Platform::of(&binary).unwrap(), platform);
+        assert!(text(".github/workflows/release.yml").contains(&format!("target: {} }}", platform.triple)));
+        let stem = platform.stem().replace(VERSION, "{ version }");
+        let binstall = format!(
+            "[package.metadata.binstall.overrides.{}]\npkg-url = \"{{ repo }}/releases/download/v{{ version }}/{stem}.tar.gz\"\nbin-dir = \"{stem}/{}\"\n",
+            platform.triple,
+            platform.executable()
+        );
+        assert!(text("crates/coffer/Cargo.toml").contains(&binstall), "{binstall}");
+        let entry =
+            &krew::manifest("https://example.com/v/", &[(platform, "00".into())])["spec"]["platforms"][0];
+        assert_eq!(entry["uri"], format!("https://example.com/v/{}.tar.gz", platform.stem()));
+        if !platform.is_linux() {
+            let documents = [("LICENSE", Vec::new()), ("THIRD-PARTY-LICENSES", Vec::new())];
+            let files = archive::files(platform, &binary, &documents).unwrap().below(&platform.stem());
+            let files = entries(&files.tar(TIME).unwrap());
+            assert!(
+                entry["files"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .all(|it| files.contains_key(it["from"].as_str().unwrap()))
+            );
+        }
+    }
 }

@@ -167,7 +167,7 @@ fn the_metrics_reference_is_current() {
         The API server serves `/metrics` on its HTTPS port. The metrics of the operator, the webhook, the restarter and the monitor, such as\n\
         `controller_runtime_*`, `externalsecret_*` and `workqueue_*`, are on `--metrics-addr` of their own commands.\n\
         Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\
-        The [key manager](../keys.md) and the [replicator](../sync.md) list theirs on their own pages.\n\n\
+        The [key manager](keys.md#metrics) and the [replicator](sync.md#probes-and-metrics) list theirs on their own pages.\n\n\
         | Name | Type | Labels | Description |\n|---|---|---|---|\n"
         .to_owned();
     page.extend(rows);

@@ -382,6 +382,8 @@ impl Tracer<'_> {
                 followed: &followed,
                 is_ignored: &is_ignored,
                 has_given_value: needles.has_given_value(),
+                is_rotating: secret
+                    .is_some_and(|it| it.lifetimes.retained.iter().any(|values| !values.is_empty())),
                 verifies: options.verify && needles.knows_old_value(),
             };
             let found = containers::search(client, options, &scan.drift, &scope, needles).boxed().await;

@@ -24,6 +24,10 @@ pub(super) struct Content {
     pub(super) written: i64,
     /// Whether no key was removed after `written`. A write that only removes fields leaves no time.
     pub(super) is_dated: bool,
+    /// Whether it is a Secret of a type in which people put a password.
+    pub(super) is_generic: bool,
+    /// Whether a controller owns or hashes it.
+    pub(super) is_managed: bool,
 }
 
 impl Content {
@@ -42,6 +46,9 @@ impl Content {
             revision: object.version().parse().ok(),
             created,
             is_immutable,
+            is_generic: ["Opaque", "kubernetes.io/basic-auth"].contains(&object.secret_type.as_str()),
+            is_managed: hashed.is_some()
+                || object.metadata.owner_references.iter().flatten().next().is_some(),
             is_dated: hashed.is_some() || is_immutable && written.is_some(),
             written: written.unwrap_or(created).max(created),
             keys,

@@ -26,6 +26,7 @@ struct Cluster {
     ledger: Ledger,
     has_history: bool,
     is_plain_wait: bool,
+    is_rotating: bool,
     copies: Vec<ObjectRef>,
 }
 
@@ -122,6 +123,7 @@ impl Cluster {
             followed: &Vec::from_iter(&self.copies),
             is_ignored: &|it| it.name == "ignored",
             has_given_value: !self.is_plain_wait,
+            is_rotating: self.is_rotating,
             verifies: true,
         };
         let options = Options { files_read_once: true, ..Options::new(Arc::new(SystemClock::new())) };
@@ -390,4 +392,27 @@ fn a_cached_predecessor_is_searched_under_its_own_keys() {
     cluster.create("copy", 300)["data"] = json!({"b": "b2xk"});
     cluster.start("p", 400, &[("file", "copy")]);
     assert!(cluster.attempt(500, |all| all[0].paths().contains("/copy/a")));
+}
+
+#[test]
+fn a_rotation_waits_for_the_pods_of_a_secret_that_a_person_has_replaced() {
+    let mut cluster = Cluster { is_plain_wait: true, ..Cluster::default() };
+    let owners = json!([{"apiVersion": "v1", "kind": "Owner", "name": "o", "uid": "1"}]);
+    cluster.create("db", 0);
+    for name in ["edited", "owned", "far/edited"] {
+        cluster.create(name, 0)["type"] = "Opaque".into();
+    }
+    cluster.edit("owned")["metadata"]["ownerReferences"] = owners.clone();
+    cluster.create("tls", 0)["type"] = "kubernetes.io/tls".into();
+    for name in ["edited", "owned", "tls", "recreated"] {
+        cluster.start(name, 100, &[("env", name)]);
+    }
+    cluster.start("far/edited", 100, &[("env", "edited")]);
+    ["edited", "owned", "tls", "far/edited"].iter().for_each(|name| cluster.rotate(name, 200));
+    let recreated = cluster.create("recreated", 200);
+    (recreated["type"], recreated["metadata"]["ownerReferences"]) = ("Opaque".into(), owners);
+    cluster.rotate("db", DAY);
+    assert_eq!(cluster.unreadable(DAY), NONE);
+    cluster.is_rotating = true;
+    assert_eq!(cluster.unreadable(DAY), ["edited Changed", "recreated Changed"]);
 }

@@ -46,7 +46,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
     let notices = [
         plan.adds_annotation.then(|| {
             format!(
-                "adding the annotation {RETIRE}={WHEN_UNUSED}; while it stays, each new value is a rotation"
+                "adding the annotation {RETIRE}={WHEN_UNUSED}; while it stays, each new value is a rotation, so add it to your manifest"
             )
         }),
         (!plan.unrecorded.is_empty())
@@ -54,7 +54,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
         plan.emergency
             .then(|| format!("these holders fail until they have the new value: {}", holders(plan))),
         (plan.restores.is_some() && plan.reads_stores)
-            .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
+            .then(|| "the store is not changed; periodic refreshes fail until you correct it".to_owned()),
     ];
     notices.into_iter().flatten().map(|text| format!("coffer: {}", printable(&text))).collect()
 }

@@ -156,6 +156,9 @@ pub struct Generation {
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
+    /// If it was undone, the hash of its values.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub undone: String,
     /// The operator's records in the target, which an undo puts back.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
@@ -232,7 +235,9 @@ impl Rotation {
     /// Without the operator's records, which have hashes of values. A report shows only this form.
     #[must_use]
     pub fn without_digests(mut self) -> Self {
-        self.generations.iter_mut().for_each(|generation| generation.annotations.clear());
+        for generation in &mut self.generations {
+            (generation.annotations, generation.undone) = Default::default();
+        }
         self
     }
 

@@ -296,7 +296,8 @@ impl Controller {
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
             Some(Ok(fetched)) => {
                 let credentials = standing.credentials(&run, fetched.expires, self.shared.clock.now());
-                let deliver = self.deliver(object, spec, fetched, (&run, credentials)).boxed();
+                let undone = if matches!(why, Why::Due | Why::Expiring) { &standing.undone[..] } else { &[] };
+                let deliver = self.deliver(object, spec, fetched, (&run, credentials, undone)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;
                 end.map(|end| End { since: run.oldest(), ..end })
             }
@@ -323,7 +324,7 @@ impl Controller {
         object: &ExternalSecret,
         spec: &Spec,
         fetched: fetch::Fetched,
-        run: (&Run, Option<Credentials>),
+        run: (&Run, Option<Credentials>, &[String]),
     ) -> End {
         let fetch::Fetched { data, absent, unmatched, stores, versions, .. } = fetched;
         for entry in &absent {
@@ -351,7 +352,7 @@ impl Controller {
         data: SecretMap,
         absent: &[EntryPath],
         (unmatched, stores): (Unmatched, &ReadStores),
-        (run, credentials): (&Run, Option<Credentials>),
+        (run, credentials, undone): (&Run, Option<Credentials>, &[String]),
     ) -> End {
         let sources = match self.load_sources(object, spec).await {
             Ok(sources) => sources,
@@ -374,6 +375,11 @@ impl Controller {
         let stored = takeover::stored_values(spec, &data, &run.values());
         let merges_random = takeover::merges_random(&self.shared.resolver, spec, &sources).boxed().await;
         let content = self.shared.resolver.render(object, spec, data, &sources).await;
+        if !undone.is_empty() && content.as_ref().is_ok_and(|it| undone.contains(&hash::data_hash(&it.data)))
+        {
+            let why = "it would bring back the values that were undone. Correct the store, or run coffer refresh to deliver them anyway";
+            return failed(Ending::Held, why).saying(format!(": {why}"));
+        }
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
             generated: run.values(),

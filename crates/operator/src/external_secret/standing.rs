@@ -32,6 +32,8 @@ pub(super) struct Standing {
     companion: String,
     /// Why no refresh may replace the values, unless they are about to expire.
     pub(super) hold: Option<String>,
+    /// The hashes of the values that were undone, and that only an edit or a request delivers again.
+    pub(super) undone: Vec<String>,
     /// Whether the companion cannot be written.
     is_blocked: bool,
     /// Why the annotations allow no refresh.
@@ -130,6 +132,8 @@ impl Controller {
         };
         let Step { credentials, terms, record, urgency, hold, is_blocked } = step;
         standing.urgency = urgency;
+        let previous = record.iter().flat_map(|it| it.previous());
+        standing.undone = previous.map(|it| it.undone.clone()).filter(|it| !it.is_empty()).collect();
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         standing.hold = hold.filter(|_| standing.is_traced);
         standing.is_blocked = is_blocked && standing.is_traced;

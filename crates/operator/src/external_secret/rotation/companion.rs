@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage};
+use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget;
 use coffer_resolver::spec::ExternalSecret;
@@ -71,6 +72,9 @@ impl Companion {
             replaced.interrupted = was_rolling;
             replaced.fate = Fate::Kept;
             replaced.failed |= new.restores.is_some();
+            if let Some(values) = all.get(&replaced.number).filter(|_| new.restores.is_some()) {
+                replaced.undone = hash::data_hash(values);
+            }
         }
         record.generations.retain(|it| !is_settled(it, verified) && Some(it.number) != new.restores);
         (new.states, new.annotations) = (states, annotations);

@@ -266,6 +266,33 @@ async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
 }
 
 #[tokio::test]
+async fn only_a_request_delivers_a_value_again_that_was_undone() {
+    for (next, is_requested) in [("new", false), (WRONG, true)] {
+        let mut site = Site::new(rotated(external_secret("store", "5m", &["token=key"])), LONG, 0, None);
+        site.world.store("store", json!({}));
+        site.world.remote.set("key", "old");
+        site.start().await;
+        site.pass(20).await;
+        site.deploy(2);
+        site.world.remote.set("key", WRONG);
+        site.rotate_and_pass(20).await;
+        site.undo(1);
+        for _ in 0..2 {
+            site.pass(700).await;
+            assert_eq!(site.services.delivered().as_deref(), Some("old"));
+            assert!(site.message().contains("were undone"), "{}", site.message());
+            site.start().await;
+        }
+        site.world.remote.set("key", next);
+        if is_requested {
+            site.rotate();
+        }
+        site.pass(400).await;
+        assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some(next), READY));
+    }
+}
+
+#[tokio::test]
 async fn an_undo_passes_over_a_generation_whose_rollout_was_interrupted() {
     for (is_pinned, expected) in [(true, 1), (false, 2)] {
         let mut site = Site::running(rotated(leased("24h")), LONG).await;

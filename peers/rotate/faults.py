@@ -1,5 +1,6 @@
 """Rotations that are held up, fail or are interrupted, and the ends of an ExternalSecret."""
 
+import json
 import subprocess
 import time
 
@@ -258,6 +259,38 @@ def unrecorded(case: Case) -> None:
     errors = case.run("--emergency", "--wait", code=1).stderr
     case.check("the command names the holder", "Deployment/variable may have had an older lease" in errors, True)
     case.check("remaining users", sorted(case.users()), sorted([str(old), str(case.current())]))
+
+
+def inherited(case: Case) -> None:
+    """An emergency also revokes the lease of a predecessor."""
+    case.begin(RETIRE, HOUR)
+    case.add_bare_pod()
+    old, spec = case.current(), case.get("externalsecrets/db", "apis/external-secrets.io/v1")["spec"]
+    case.kubectl("delete", "externalsecret/db")
+    until("the deletion of both Secrets", lambda: not case.current() and not case.record())
+    case.create("external-secrets.io/v1", "ExternalSecret", "db", RETIRE, spec=spec)
+    until("the successor", case.record)
+    case.check("the first user before the emergency", old in case.users(), True)
+    case.rotate("--emergency")
+    case.check_one_user()
+
+
+def borrowed(case: Case) -> None:
+    """The pod of a copy that a person has just overwritten holds the rotation."""
+    case.begin(RETIRE, HOUR)
+    old = case.current()
+    case.create("v1", "Secret", "copy", data=case.get("secrets/db")["data"])
+    pod = json.loads(json.dumps(case.pod("variable")).replace('"name": "db"', '"name": "copy"'))
+    until("the service account", lambda: case.get("serviceaccounts/default"))
+    case.create("v1", "Pod", "borrower", spec=pod)
+    case.kubectl("wait", "--for=condition=Ready", "--timeout=3m", "pod/borrower")
+    time.sleep(2)
+    case.kubectl("patch", "secret/copy", "-p", '{"stringData": {"username": "own", "password": "Another-one-1"}}')
+    case.run("--wait", code=124, timeout=10 * SETTLING)
+    case.check("the holders", (case.record()["holders"], old in case.users()), (["Pod/borrower"], True))
+    case.kubectl("delete", "pod/borrower")
+    case.rotate("--status", "--wait")
+    case.check_one_user()
 
 
 def outlast(case: Case, *flags: str) -> None:

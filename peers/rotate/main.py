@@ -28,7 +28,7 @@ PARTS: dict[str, list[Scenario]] = {
     "faults": [
         *(faults.killed, faults.held, faults.undo, faults.sealed, faults.emergency),
         *(faults.recreated, faults.untried, faults.revoked, faults.copied),
-        *(faults.broken, faults.abandoned, faults.unrecorded),
+        *(faults.broken, faults.abandoned, faults.unrecorded, faults.inherited, faults.borrowed),
         *(faults.adopted, faults.reread, faults.deleted, faults.kept, faults.orphaned),
     ],
 }

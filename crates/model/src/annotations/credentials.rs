@@ -18,11 +18,20 @@ pub const NOTE: &str = "coffer.dev/credential";
 
 /// Whether a GeneratorState was copied or restored. It then revokes nothing.
 pub fn is_copy(state: &ObjectMeta) -> bool {
-    let note: Option<Json> =
-        state.annotations.as_ref().and_then(|all| serde_json::from_str(all.get(NOTE)?).ok());
-    note.is_some_and(|note| {
+    note(state).is_some_and(|note| {
         note["uid"].as_str().is_some_and(|uid| !uid.is_empty() && Some(uid) != state.uid.as_deref())
     })
+}
+
+/// Whether a GeneratorState is that of a credential which a deleted ExternalSecret has delivered to the Secret `name`.
+pub fn is_left_in(state: &ObjectMeta, name: &str) -> bool {
+    let has_owner =
+        state.deletion_timestamp.is_none() && state.owner_references.iter().flatten().next().is_some();
+    !has_owner && note(state).is_some_and(|note| note["holder"]["secret"] == name)
+}
+
+fn note(state: &ObjectMeta) -> Option<Json> {
+    serde_json::from_str(state.annotations.as_ref()?.get(NOTE)?).ok()
 }
 
 /// The annotation with the record of the ExternalSecret `name`.

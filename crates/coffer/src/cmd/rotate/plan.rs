@@ -90,6 +90,8 @@ impl Plan {
             }
             let is_own = |it: &Object| {
                 it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == object.uid)
+                    || !spec.target.creation.keeps_foreign_keys()
+                        && credentials::is_left_in(&it.metadata, &object.target().name)
             };
             revokes.extend(states.into_iter().filter(is_own).filter_map(|it| it.metadata.name));
         }

@@ -382,8 +382,7 @@ impl Tracer<'_> {
                 followed: &followed,
                 is_ignored: &is_ignored,
                 has_given_value: needles.has_given_value(),
-                is_rotating: secret
-                    .is_some_and(|it| it.lifetimes.retained.iter().any(|values| !values.is_empty())),
+                retired_since: secret.and_then(|it| it.lifetimes.retired_since(it.created())),
                 verifies: options.verify && needles.knows_old_value(),
             };
             let found = containers::search(client, options, &scan.drift, &scope, needles).boxed().await;

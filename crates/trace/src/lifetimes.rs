@@ -48,6 +48,19 @@ impl Lifetimes {
         }
         Ok(found)
     }
+
+    /// When the oldest value that may still be held came into a Secret that was `created` then.
+    pub(crate) fn retired_since(&self, created: i64) -> Option<i64> {
+        let held = self
+            .rotations
+            .iter()
+            .flat_map(|all| all.previous().iter().filter(|it| all.verified <= it.number));
+        // The first generation is whatever the operator found.
+        held.map(|it| {
+            if it.number == 1 { created.min(it.delivered.as_second()) } else { it.delivered.as_second() }
+        })
+        .min()
+    }
 }
 
 /// The first expiry that an object states by itself. That of a lease which is renewed is in the companion.

@@ -28,8 +28,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) is_ignored: &'a (dyn Fn(&ObjectRef) -> bool + Sync),
     /// Whether a person is about to revoke a value.
     pub(crate) has_given_value: bool,
-    /// Whether a rotation of the operator is unfinished.
-    pub(crate) is_rotating: bool,
+    /// During a rotation of the operator, the time before which none of the values that it retires existed.
+    pub(crate) retired_since: Option<i64>,
     /// Whether containers are read.
     pub(crate) verifies: bool,
 }
@@ -108,13 +108,12 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
         // A mirror has the name of its source.
         let may_be_copy =
             is_traced || object.name == scope.own.name || drift.deleted.contains(&drift::name(pod, usage));
-        // A person may have given a borrower its own credential just before the rotation.
-        let may_have_been_copy = scope.is_rotating
-            && !is_traced
+        // A person may have given a borrower its own credential before the rotation.
+        let may_have_been_copy = !is_traced
             && usage.from == InputKind::Secret
-            && drift
-                .content(&drift::name(pod, usage))
-                .is_some_and(|it| it.is_generic && (!it.is_managed || pod.created < it.created));
+            && drift.content(&drift::name(pod, usage)).zip(scope.retired_since).is_some_and(|(it, since)| {
+                it.is_generic && since <= it.written && (!it.is_managed || pod.created < it.created)
+            });
         for doubt in doubts {
             let tolerated = match doubt {
                 // Stock add-ons mount optional objects that never existed, and no file shows that.

@@ -26,7 +26,7 @@ struct Cluster {
     ledger: Ledger,
     has_history: bool,
     is_plain_wait: bool,
-    is_rotating: bool,
+    retired_since: Option<i64>,
     copies: Vec<ObjectRef>,
 }
 
@@ -123,7 +123,7 @@ impl Cluster {
             followed: &Vec::from_iter(&self.copies),
             is_ignored: &|it| it.name == "ignored",
             has_given_value: !self.is_plain_wait,
-            is_rotating: self.is_rotating,
+            retired_since: self.retired_since,
             verifies: true,
         };
         let options = Options { files_read_once: true, ..Options::new(Arc::new(SystemClock::new())) };
@@ -413,6 +413,8 @@ fn a_rotation_waits_for_the_pods_of_a_secret_that_a_person_has_replaced() {
     (recreated["type"], recreated["metadata"]["ownerReferences"]) = ("Opaque".into(), owners);
     cluster.rotate("db", DAY);
     assert_eq!(cluster.unreadable(DAY), NONE);
-    cluster.is_rotating = true;
+    cluster.retired_since = Some(300);
+    assert_eq!(cluster.unreadable(DAY), NONE);
+    cluster.retired_since = Some(0);
     assert_eq!(cluster.unreadable(DAY), ["edited Changed", "recreated Changed"]);
 }

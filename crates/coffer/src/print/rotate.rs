@@ -54,7 +54,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
         plan.emergency
             .then(|| format!("these holders fail until they have the new value: {}", holders(plan))),
         (plan.restores.is_some() && plan.reads_stores)
-            .then(|| "the store is not changed; periodic refreshes fail until you correct it".to_owned()),
+            .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
     ];
     notices.into_iter().flatten().map(|text| format!("coffer: {}", printable(&text))).collect()
 }

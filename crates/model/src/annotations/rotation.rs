@@ -1,6 +1,6 @@
 //! The settings of a rotation, and the companion Secret that has its progress and its values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_types::time::Timestamp;
@@ -126,6 +126,32 @@ impl Fate {
     }
 }
 
+/// The values in which a generation differed from the one that an undo has restored.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Undone {
+    keys: BTreeSet<String>,
+    hash: String,
+}
+
+impl Undone {
+    /// `None` if they are equal.
+    pub fn new(undone: &SecretMap, restored: &SecretMap) -> Option<Self> {
+        let keys = undone.keys().chain(restored.keys()).filter(|key| undone.get(*key) != restored.get(*key));
+        let keys = BTreeSet::from_iter(keys.cloned());
+        (!keys.is_empty()).then(|| Self { hash: Self::hash(&keys, undone), keys })
+    }
+
+    /// Whether `values` has all of them again.
+    pub fn is_in(&self, values: &SecretMap) -> bool {
+        self.hash == Self::hash(&self.keys, values)
+    }
+
+    fn hash(keys: &BTreeSet<String>, values: &SecretMap) -> String {
+        let chosen = keys.iter().filter_map(|key| Some((key.clone(), values.get(key)?.clone())));
+        crate::hash::data_hash(&chosen.collect())
+    }
+}
+
 /// One set of values that the target has had.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -156,9 +182,9 @@ pub struct Generation {
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
-    /// If it was undone, the hash of its values.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub undone: String,
+    /// What an undo has taken back of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undone: Option<Undone>,
     /// The operator's records in the target, which an undo puts back.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::rotation::Undone;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
@@ -296,7 +297,7 @@ impl Controller {
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
             Some(Ok(fetched)) => {
                 let credentials = standing.credentials(&run, fetched.expires, self.shared.clock.now());
-                let undone = if matches!(why, Why::Due | Why::Expiring) { &standing.undone[..] } else { &[] };
+                let undone = standing.undone.as_ref().filter(|_| matches!(why, Why::Due | Why::Expiring));
                 let deliver = self.deliver(object, spec, fetched, (&run, credentials, undone)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;
                 end.map(|end| End { since: run.oldest(), ..end })
@@ -324,7 +325,7 @@ impl Controller {
         object: &ExternalSecret,
         spec: &Spec,
         fetched: fetch::Fetched,
-        run: (&Run, Option<Credentials>, &[String]),
+        run: (&Run, Option<Credentials>, Option<&Undone>),
     ) -> End {
         let fetch::Fetched { data, absent, unmatched, stores, versions, .. } = fetched;
         for entry in &absent {
@@ -352,7 +353,7 @@ impl Controller {
         data: SecretMap,
         absent: &[EntryPath],
         (unmatched, stores): (Unmatched, &ReadStores),
-        (run, credentials, undone): (&Run, Option<Credentials>, &[String]),
+        (run, credentials, undone): (&Run, Option<Credentials>, Option<&Undone>),
     ) -> End {
         let sources = match self.load_sources(object, spec).await {
             Ok(sources) => sources,
@@ -375,8 +376,7 @@ impl Controller {
         let stored = takeover::stored_values(spec, &data, &run.values());
         let merges_random = takeover::merges_random(&self.shared.resolver, spec, &sources).boxed().await;
         let content = self.shared.resolver.render(object, spec, data, &sources).await;
-        if !undone.is_empty() && content.as_ref().is_ok_and(|it| undone.contains(&hash::data_hash(&it.data)))
-        {
+        if undone.zip(content.as_ref().ok()).is_some_and(|(undone, content)| undone.is_in(&content.data)) {
             let why = "it would bring back the values that were undone. Correct the store, or run coffer refresh to deliver them anyway";
             return failed(Ending::Held, why).saying(format!(": {why}"));
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
-use coffer_model::annotations::rotation::{RETIRE, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{RETIRE, Stage, Undone, WHEN_UNUSED};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
@@ -32,8 +32,8 @@ pub(super) struct Standing {
     companion: String,
     /// Why no refresh may replace the values, unless they are about to expire.
     pub(super) hold: Option<String>,
-    /// The hashes of the values that were undone, and that only an edit or a request delivers again.
-    pub(super) undone: Vec<String>,
+    /// The values that were undone, and that no periodic refresh delivers again.
+    pub(super) undone: Option<Undone>,
     /// Whether the companion cannot be written.
     is_blocked: bool,
     /// Why the annotations allow no refresh.
@@ -132,8 +132,9 @@ impl Controller {
         };
         let Step { credentials, terms, record, urgency, hold, is_blocked } = step;
         standing.urgency = urgency;
-        let previous = record.iter().flat_map(|it| it.previous());
-        standing.undone = previous.map(|it| it.undone.clone()).filter(|it| !it.is_empty()).collect();
+        // A target that has lost the restored values needs any.
+        let intact = record.as_ref().filter(|it| Stage::Delivering < it.stage);
+        standing.undone = intact.and_then(|it| it.previous().last()?.undone.clone());
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         standing.hold = hold.filter(|_| standing.is_traced);
         standing.is_blocked = is_blocked && standing.is_traced;

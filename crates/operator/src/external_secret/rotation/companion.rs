@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage};
-use coffer_model::hash;
+use coffer_model::annotations::rotation::{
+    self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, Undone,
+};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget;
 use coffer_resolver::spec::ExternalSecret;
@@ -72,15 +73,23 @@ impl Companion {
             replaced.interrupted = was_rolling;
             replaced.fate = Fate::Kept;
             replaced.failed |= new.restores.is_some();
-            if let Some(values) = all.get(&replaced.number).filter(|_| new.restores.is_some()) {
-                replaced.undone = hash::data_hash(values);
-            }
         }
         record.generations.retain(|it| !is_settled(it, verified) && Some(it.number) != new.restores);
         (new.states, new.annotations) = (states, annotations);
         all.insert(new.number, values);
         record.generations.push(new);
         record.halt.clear();
+    }
+
+    /// Notes what was undone, if the current generation restores the one that `request` names.
+    pub(super) fn note_undo(&mut self, request: &str) {
+        if let [.., replaced, current] = self.record.generations.as_mut_slice()
+            && current.restores.is_some_and(|number| request.parse() == Ok(number))
+            && let Some((undone, restored)) =
+                self.values.get(&replaced.number).zip(self.values.get(&current.number))
+        {
+            replaced.undone = Undone::new(undone, restored);
+        }
     }
 
     /// `existing`, or a new Secret, with this content.

@@ -153,6 +153,9 @@ impl Case<'_> {
                 self.follow(&mut companion, target).await?;
             }
         }
+        if let Some(request) = self.existing.and_then(|it| it.annotation(UNDO)) {
+            companion.note_undo(request);
+        }
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
         let mut states = self.states(&companion.record, credentials.as_ref()).await?;
         self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;

@@ -268,8 +268,10 @@ async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
 #[tokio::test]
 async fn only_a_request_delivers_a_value_again_that_was_undone() {
     for (next, is_requested) in [("new", false), (WRONG, true)] {
-        let mut site = Site::new(rotated(external_secret("store", "5m", &["token=key"])), LONG, 0, None);
+        let mut site =
+            Site::new(rotated(external_secret("store", "5m", &["token=key", "other=other"])), LONG, 0, None);
         site.world.store("store", json!({}));
+        site.world.remote.set("other", "one");
         site.world.remote.set("key", "old");
         site.start().await;
         site.pass(20).await;
@@ -277,6 +279,7 @@ async fn only_a_request_delivers_a_value_again_that_was_undone() {
         site.world.remote.set("key", WRONG);
         site.rotate_and_pass(20).await;
         site.undo(1);
+        site.world.remote.set("other", "two");
         for _ in 0..2 {
             site.pass(700).await;
             assert_eq!(site.services.delivered().as_deref(), Some("old"));
@@ -289,6 +292,10 @@ async fn only_a_request_delivers_a_value_again_that_was_undone() {
         }
         site.pass(400).await;
         assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some(next), READY));
+        // Only an undo locks a value out.
+        site.world.remote.set("key", "old");
+        site.pass(400).await;
+        assert_eq!(site.services.delivered().as_deref(), Some("old"));
     }
 }
 

@@ -188,7 +188,7 @@ fn conclude(
                 .next("revoke it at its source"))
         }
         Ending::Partial(holders) => Err(Failure::problem(format!(
-            "{} may have had an older lease, which was issued without the annotation and is not revoked",
+            "{} may have had an older lease, which is not revoked, because it is from before the annotation or from a backup",
             holders.join(", ")
         ))
         .next("list the leases of that role at the server, and revoke the old ones there")),

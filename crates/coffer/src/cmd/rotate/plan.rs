@@ -36,7 +36,7 @@ pub(crate) struct Plan {
     /// Those of them that the operator has yet to create.
     #[serde(skip)]
     pub(crate) unrecorded: Vec<String>,
-    /// The holders that may have a lease from before the annotation which the target no longer has.
+    /// The holders that may have an older lease from before the annotation, and the restored GeneratorStates.
     pub(crate) unrevocable: Vec<String>,
     pub(crate) emergency: bool,
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
@@ -73,6 +73,7 @@ impl Plan {
         let live = record.iter().flat_map(|it| &it.generations).filter(|it| !it.fate.has_ended());
         let mut revokes: BTreeSet<String> = live.flat_map(|it| it.states.clone()).collect();
         revokes.extend(credentials.states().map(str::to_owned));
+        let mut unrevocable = Vec::new();
         if emergency {
             let states = subject.states().await?;
             let is_revocable = |name: &String| {
@@ -93,7 +94,15 @@ impl Plan {
                     || !spec.target.creation.keeps_foreign_keys()
                         && credentials::is_left_in(&it.metadata, &object.target().name)
             };
-            revokes.extend(states.into_iter().filter(is_own).filter_map(|it| it.metadata.name));
+            for Object { metadata, .. } in states.into_iter().filter(is_own) {
+                let Some(name) = &metadata.name else { continue };
+                if credentials::is_copy(&metadata) {
+                    revokes.remove(name);
+                    unrevocable.push(format!("GeneratorState/{name}"));
+                } else {
+                    revokes.insert(name.clone());
+                }
+            }
         }
         if emergency && revokes.is_empty() {
             return Err(Failure::problem(format!(
@@ -108,6 +117,7 @@ impl Plan {
             generators: spec.generators().map(|(_, it)| format!("{}/{}", it.kind, it.name)).collect(),
             reads_stores: spec.reads_stores(),
             revokes,
+            unrevocable,
             unrecorded: credentials
                 .entries
                 .into_values()

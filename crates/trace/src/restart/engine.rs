@@ -57,6 +57,8 @@ pub(super) struct Round {
     pub(super) stopped: Option<Halt>,
     /// The indexes of the members that were restarted or lost a pod, or may have.
     pub(super) moved: BTreeSet<usize>,
+    /// Those of the members that can try a value without downtime, and will do so soon.
+    pub(super) scouts: BTreeSet<usize>,
     /// Whether a record could not be written.
     pub(super) is_unrecorded: bool,
 }
@@ -183,7 +185,7 @@ impl Engine {
                 acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
             );
         }
-        let mut round = Round { statuses, moved, is_unrecorded, ..Round::default() };
+        let mut round = Round { statuses, moved, scouts: plan.scouts, is_unrecorded, ..Round::default() };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
         for (lane, halt) in plan.halts {
             match lane {

@@ -35,6 +35,20 @@ pub(super) fn seats<'s>(
     for (input, halt) in assessed.iter().flat_map(|it| &it.halts) {
         caused.entry(&halt.by).or_default().extend(halt.keys.iter().map(|key| (input, key)));
     }
+    let mut worked = BTreeMap::new();
+    let mut untried = |member: &'s Member<'_>, attempt: Option<&'s Attempt>| {
+        let namespace = &member.controller.object.namespace;
+        let inputs = member.lacked().chain(attempt.into_iter().flat_map(|it| &it.inputs));
+        let keys = inputs.filter_map(|input| Some((input, member.change(input)?.all_keys())));
+        let mut keys =
+            BTreeSet::from_iter(keys.flat_map(|(input, all)| all.into_iter().map(move |it| (input, it))));
+        keys.retain(|(input, key)| {
+            let proves =
+                |it: &Member<'_>| it.controller.object.namespace == *namespace && it.works_with(input, key);
+            !*worked.entry((namespace, *input, key.clone())).or_insert_with(|| members.iter().any(proves))
+        });
+        keys
+    };
     let seat =
         |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
             let doubt = attempt.as_ref().and_then(|it| progress::doubt(member, it));
@@ -45,6 +59,7 @@ pub(super) fn seats<'s>(
                 stage: stage.clone(),
                 wave: controller.schedule.wave.unwrap_or_default(),
                 has_downtime: controller.has_downtime,
+                untried: untried(member, attempt),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),
                 oldest: member.live().map(|pod| pod.created).min(),

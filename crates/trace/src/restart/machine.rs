@@ -8,14 +8,18 @@
 //! | due, or has a pod to evict | has a final halt | halt |
 //! | due, but no repair | has a provisional halt, a repair that is due, or an unfinished workload in a lower wave | wait |
 //! | due | has `max_parallel` workloads that roll or are being repaired | wait |
+//! | due, but no repair, and would stop all its pods for an untried key | has a scout that gets that key | wait |
 //! | due and not deferred | | start |
 //! | rolling, with a pod to evict | | evict |
+//!
+//! A scout keeps its old pods if a value is bad, and rolls or will do so without anybody's help. It never waits for
+//! a workload that waits for a scout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::halts::{self, Recorded};
 use super::record::Halt;
-use super::stage::Stage;
+use super::stage::{Deferral, Stage};
 use crate::Input;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +37,8 @@ pub(super) struct Seat<'a> {
     pub(super) wave: i32,
     /// Whether a restart stops all its pods. If it can, another workload tries a change first.
     pub(super) has_downtime: bool,
+    /// The changed keys that its restart delivers, and with which no workload of its namespace has worked.
+    pub(super) untried: BTreeSet<(&'a Input, String)>,
     /// When it was last restarted. The oldest goes first, so that frequent changes starve none.
     pub(super) restarted: Option<i64>,
     /// The creation of its oldest pod.
@@ -73,6 +79,8 @@ pub(super) struct Plan<'a> {
     /// One for each seat.
     pub(super) orders: Vec<Order>,
     pub(super) halts: BTreeMap<Lane<'a>, Halt>,
+    /// The indexes of the seats that can try a value for others.
+    pub(super) scouts: BTreeSet<usize>,
 }
 
 impl<'a> Seat<'a> {
@@ -103,12 +111,13 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
         repairs.flat_map(|it| it.carries.keys().map(|lane| (*lane, &*it.name))).collect();
     first.extend(halts.iter().map(|(lane, halt)| (*lane, &*halt.by)));
     let mut queue = Vec::from_iter(seats.iter().enumerate());
-    let proven =
-        seats.iter().flat_map(|seat| seat.proven.iter().filter(|it| seat.changed.get(it.0) < Some(it.1)));
-    let proven = BTreeSet::from_iter(proven.map(|(lane, _)| lane));
-    let is_risky = |seat: &Seat<'_>| seat.has_downtime && seat.wants.iter().any(|it| !proven.contains(it));
+    let is_risky = |seat: &Seat<'_>| seat.has_downtime && !seat.untried.is_empty();
     queue.sort_by_key(|(_, seat)| (!is_repair(seat), seat.wave, is_risky(seat), seat.restarted));
     let mut orders = vec![Order::None; seats.len()];
+    let rolling = || seats.iter().enumerate().filter(|(_, it)| matches!(it.stage, Stage::Rolling(..)));
+    let mut moving = BTreeSet::from_iter(rolling().map(|(_, it)| &*it.name));
+    let mut scouts =
+        BTreeSet::from_iter(rolling().filter(|(_, it)| !it.has_downtime).map(|(index, _)| index));
     for (index, seat) in queue {
         let halt = seat.lanes().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);
         let is_repair = is_repair(seat);
@@ -124,7 +133,20 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     .find(|it| (1..=it.len()).contains(&max_parallel));
                 let first =
                     seat.lanes().find_map(|lane| first.get(&lane).copied()).or(earlier.map(|it| &*it.name));
-                match first.filter(|_| !is_repair).or(full.map(|it| it[0])) {
+                let scout = || {
+                    let awaited = (is_risky(seat) && !is_repair && max_parallel != 0).then_some(&scouts)?;
+                    let mut awaited = awaited.iter().map(|index| &seats[*index]);
+                    awaited.find(|it| !it.untried.is_disjoint(&seat.untried)).map(|it| &*it.name)
+                };
+                let first = first.filter(|_| !is_repair).or(full.map(|it| it[0])).or_else(scout);
+                if !seat.has_downtime
+                    && deferral.is_none_or(Deferral::is_brief)
+                    && first.is_none_or(|it| moving.contains(it))
+                {
+                    moving.insert(&seat.name);
+                    scouts.insert(index);
+                }
+                match first {
                     Some(first) => Order::Wait(first.to_owned()),
                     None if deferral.is_some() && !is_repair => Order::None,
                     None => {
@@ -136,5 +158,5 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
             _ => Order::None,
         };
     }
-    Plan { orders, halts }
+    Plan { orders, halts, scouts }
 }

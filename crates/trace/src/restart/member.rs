@@ -143,6 +143,18 @@ impl<'a> Member<'a> {
         self.working(input).map(|pod| self.last_read(pod, input)).max()
     }
 
+    /// Whether a pod works with the present value of this key.
+    pub(super) fn works_with(&self, input: &Input, key: &str) -> bool {
+        let takes = |pod: &Pod| self.named.contains(input) || pod.uses.iter().any(|it| binds(it, input, key));
+        self.change(input).is_some_and(|change| {
+            self.working(input).any(|pod| {
+                takes(pod)
+                    && !self.stale_pods.contains_key(pod.name.as_str())
+                    && change.changed < self.last_read(pod, input)
+            })
+        })
+    }
+
     /// The last time at which the pod has read `input`, whether or not that run has lasted.
     pub(super) fn last_read(&self, pod: &Pod, input: &Input) -> i64 {
         let starts = self.readers(pod, input).filter_map(|(name, run)| match run {
@@ -186,10 +198,7 @@ impl<'a> Member<'a> {
 
     /// Whether its next pod would take this key.
     pub(super) fn asks_for(&self, input: &Input, key: &str) -> bool {
-        let takes = |usage: &Use| {
-            usage.is_of(input.kind, &input.name)
-                && usage.bindings(&[key], &OtherKeys::new()).values().any(|it| it == key)
-        };
+        let takes = |usage: &Use| binds(usage, input, key);
         // An injected container is only in the pods.
         let is_in_template = |uses: &&Vec<Use>| uses.iter().any(|it| it.is_of(input.kind, &input.name));
         self.named.contains(input)
@@ -244,6 +253,11 @@ impl<'a> Member<'a> {
         self.stale.insert(input.clone());
         self.stale_pods.insert(&pod.name, pod);
     }
+}
+
+fn binds(usage: &Use, input: &Input, key: &str) -> bool {
+    usage.is_of(input.kind, &input.name)
+        && usage.bindings(&[key], &OtherKeys::new()).values().any(|it| it == key)
 }
 
 /// The `times` of the keys that `usage` takes.

@@ -86,6 +86,13 @@ pub(super) enum Deferral {
     Window(i64),
 }
 
+impl Deferral {
+    /// A window can be weeks away, and a budget may never allow an eviction.
+    pub(super) fn is_brief(self) -> bool {
+        matches!(self, Self::Moment | Self::Cooldown | Self::Copy)
+    }
+}
+
 impl fmt::Display for Deferral {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -528,3 +528,42 @@ pub(super) fn a_mutable_successor_of_an_immutable_secret_restarts_nothing(ns: &N
     let why = until("the event", || ns.event("a", "RestartSkipped"));
     assert!(why.contains("immutable") && ns.restarted().is_empty(), "{why}");
 }
+
+pub(super) fn a_copy_is_tried_where_that_causes_no_downtime(ns: &Namespace<'_>) {
+    let rolling = Namespace::create(ns.cluster, "scout-rolling");
+    for (it, body) in [(ns, recreated()), (&rolling, auto())] {
+        let label = json!({"metadata": {"labels": {"scout": ""}}});
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
+        it.input("secrets/db");
+        it.workload("deployments/a", DB, body);
+    }
+    ns.sentinel();
+    let _ = [ns, &rolling].map(Namespace::settle);
+    let operator = ns.operator("--restart-namespace-selector=scout --restart-delay=10s");
+    [ns, &rolling].iter().for_each(|it| it.rotate(BAD));
+    wait_for_halts(&operator, 2);
+    assert_eq!(ns.restarted(), [""; 0]);
+    [ns, &rolling].iter().for_each(|it| it.rotate(NEW));
+    [ns, &rolling].iter().for_each(|it| it.wait_for(&["a"], NEW));
+}
+
+pub(super) fn a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window(ns: &Namespace<'_>) {
+    ["secrets/db", "secrets/other"].iter().for_each(|it| ns.input(it));
+    let (mut cooling, mut closed) = (auto(), auto());
+    cooling["metadata"]["annotations"]["deployment.reloader.stakater.com/pause-period"] = "30s".into();
+    closed["metadata"]["annotations"]["coffer.dev/restart-window"] = "0 0 1 1 * 1m".into();
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], cooling);
+    ns.workload("deployments/b", DB, recreated());
+    ns.workload("deployments/c", &["secrets/db/b"], closed);
+    ns.workload("deployments/d", &["secrets/db/b"], recreated());
+    ns.sentinel();
+    ns.settle();
+    let _operator = ns.operator("");
+    ns.change("secrets/db", &[("b", NEW)]);
+    ns.wait_for(&["d"], NEW);
+    ns.change("secrets/other", &[("a", NEW)]);
+    until("the restart", || ns.event("a", "Restarted"));
+    ns.rotate(BAD);
+    until("the halt", || ns.event("b", "RestartHalted"));
+    assert_eq!(ns.restarted(), ["a", "d"]);
+}

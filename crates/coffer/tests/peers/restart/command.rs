@@ -624,3 +624,18 @@ pub(super) fn evictions_that_a_command_continues_count_as_its_restart(ns: &Names
     });
     assert_eq!(ns.actions("secret/db --evict --wait", 0), ["StatefulSet/quorum restarted"]);
 }
+
+pub(super) fn a_key_that_has_worked_proves_no_other(ns: &Namespace<'_>) {
+    ns.input("secrets/other");
+    deploy(ns, &["a"], &json!({}));
+    let recreate = json!({"spec": {"strategy": {"type": "Recreate"}}});
+    for (first, second, key) in [("b", "d", "secrets/db/b"), ("c", "e", "secrets/other/a")] {
+        ns.workload(&format!("deployments/{first}"), &["secrets/db/a", key], recreate.clone());
+        ns.workload(&format!("deployments/{second}"), &[key], json!({}));
+    }
+    let start = ns.settle();
+    ns.change("secrets/db", &[("a", NEW), ("b", NEW)]);
+    ns.change("secrets/other", &[("a", NEW)]);
+    ns.restart("secret/db secret/other --wait", 0);
+    assert_eq!(ns.turns(start), ["a", "d", "b", "e", "c"]);
+}

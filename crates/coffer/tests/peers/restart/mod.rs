@@ -18,6 +18,8 @@ type Scenario = fn(&Namespace<'_>);
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
+    ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
+    ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
     ("deleted", command::a_failure_outlasts_its_workload),
     ("far", command::a_failure_outlasts_its_workload_in_another_namespace),
@@ -27,6 +29,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("probation", command::a_pod_that_is_ready_before_it_crashes_exposes_no_other_workload),
     ("stuck", command::a_repair_that_needs_an_eviction_fails_instead_of_being_in_progress),
     ("downtime", command::a_workload_with_downtime_does_not_try_a_value_first),
+    ("untried", command::a_key_that_has_worked_proves_no_other),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
     ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),

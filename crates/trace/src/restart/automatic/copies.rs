@@ -9,7 +9,7 @@ use super::trial::{Activity, Admission, Finding, PATIENCE, Trial};
 use crate::Input;
 use crate::restart::engine::{Round, Status};
 use crate::restart::member::Member;
-use crate::restart::record::Record;
+use crate::restart::record::{KeyChange, Record};
 use crate::restart::stage::Deferral;
 
 /// How long a finished trial is kept for the copies that are late.
@@ -35,6 +35,8 @@ pub(super) struct Copies {
     joined: HashMap<String, Contents>,
     /// The inputs of the restarts that an earlier leader has left, by namespace.
     unexamined: BTreeMap<String, BTreeSet<Input>>,
+    /// The changes that wait for their namespace's next round, each with its time.
+    announced: BTreeMap<String, BTreeMap<Input, Duration>>,
     /// The first round.
     began: Option<Duration>,
     swept: Duration,
@@ -48,6 +50,11 @@ impl Copies {
         }
     }
 
+    /// Notes a change that may turn out to be a copy.
+    pub(super) fn announce(&mut self, namespace: &str, input: &Input, now: Duration) {
+        self.announced.entry(namespace.to_owned()).or_default().entry(input.clone()).or_insert(now);
+    }
+
     /// Holds back the members that another namespace has to precede. [`Self::note`] must follow.
     pub(super) fn admit(&mut self, visit: &Visit<'_>, members: &mut [Member<'_>]) {
         let Visit { namespace, contents, records, now } = *visit;
@@ -58,6 +65,11 @@ impl Copies {
         for (input, hash) in contents {
             let unexamined = self.unexamined.iter().find(|it| it.1.contains(input)).map(|it| it.0);
             let trial = self.trials.entry((input.clone(), *hash)).or_default();
+            let began = *trial.began.get_or_insert(now);
+            // Later changes do not count, so that they cannot starve this one.
+            let mut others = self.announced.iter().filter(|it| it.0 != namespace && now < began + PATIENCE);
+            let may_get_scout =
+                others.any(|(_, inputs)| inputs.get(input).is_some_and(|time| *time <= began));
             for (member, record) in members.iter_mut().zip(records) {
                 let Some(change) = member.change(input).cloned() else { continue };
                 let attempt = record.attempt.as_ref().filter(|it| it.inputs.contains(input));
@@ -72,14 +84,17 @@ impl Copies {
                 if halt.is_some_and(|it| it.is_inherited() && trial.has_worked(&it.keys)) {
                     member.cured.insert(input.clone());
                 }
-                match (trial.admit(namespace, &change, now), unexamined) {
+                let is_risky = member.controller.has_downtime && attempt.is_none();
+                let scout = trial.scout(namespace, &change, now).filter(|_| is_risky).cloned();
+                match (trial.admit(namespace, &change, now), unexamined.cloned().or(scout)) {
                     (Admission::Proven, _) => {}
                     (Admission::Inherit(halt), _) => {
                         member.cured.remove(input);
                         member.inherited.insert(input.clone(), halt);
                     }
                     (Admission::Wait(other), _) => member.awaits_copy = Some(other),
-                    (Admission::Try, Some(other)) => member.awaits_copy = Some(other.clone()),
+                    (Admission::Try, Some(other)) => member.awaits_copy = Some(other),
+                    (Admission::Try, None) if is_risky && may_get_scout => member.is_early = true,
                     (Admission::Try, None) => trial.claim(namespace, now),
                 }
             }
@@ -95,6 +110,7 @@ impl Copies {
         round: &Round,
     ) -> BTreeSet<String> {
         let Visit { namespace, contents, now, .. } = *visit;
+        self.announced.remove(namespace);
         let earlier = self.joined.remove(namespace).unwrap_or_default();
         let (mut concerned, mut joined) = (BTreeSet::new(), Contents::new());
         for (input, hash) in BTreeSet::from_iter(earlier.iter().chain(contents)) {
@@ -140,6 +156,10 @@ impl Copies {
 fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Round) -> Finding {
     let halt = round.halted.get(input).or(round.doubted.get(input)).filter(|it| !it.is_inherited());
     let mut finding = Finding { halt: halt.cloned(), ..Finding::default() };
+    for member in round.scouts.iter().map(|index| &members[*index]) {
+        let change = member.change(input).filter(|_| member.lacked().any(|it| it == input));
+        finding.offered.extend(change.into_iter().flat_map(KeyChange::all_keys));
+    }
     for ((member, status), record) in members.iter().zip(&round.statuses).zip(visit.records) {
         let Some(change) = member.change(input) else { continue };
         // A halt from before the change is about another content.

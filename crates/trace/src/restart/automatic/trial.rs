@@ -7,6 +7,7 @@
 //! | have all worked | goes on |
 //! | include an unproven one with which another namespace has failed | inherits that halt, which its record then keeps |
 //! | are unproven while another namespace is trying | waits |
+//! | include an unproven one for which another namespace has a scout | waits, if it would stop all its pods |
 //! | otherwise | tries them |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,10 @@ pub(super) struct Trial {
     pub(super) open: BTreeSet<String>,
     /// Those that roll it or are about to, each with the last sign of that.
     trying: BTreeMap<String, Duration>,
+    /// The keys that each can soon try without downtime, with the last sign of that.
+    offers: BTreeMap<String, (BTreeSet<String>, Duration)>,
+    /// Its first round.
+    pub(super) began: Option<Duration>,
     /// The keys with which a workload has worked, each with the first such namespace.
     worked: BTreeMap<String, String>,
     /// With its namespace. A provisional one becomes final if that stops trying.
@@ -45,6 +50,8 @@ pub(super) struct Finding {
     pub(super) is_open: bool,
     pub(super) activity: Activity,
     pub(super) worked: BTreeSet<String>,
+    /// The keys that its scouts get.
+    pub(super) offered: BTreeSet<String>,
     pub(super) halt: Option<Halt>,
 }
 
@@ -84,6 +91,15 @@ impl Trial {
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
+    /// Another namespace that can try one of the unproven keys without downtime.
+    pub(super) fn scout(&self, namespace: &str, change: &KeyChange, now: Duration) -> Option<&String> {
+        let mut keys = change.all_keys();
+        keys.retain(|key| !self.worked.contains_key(key));
+        let mut others =
+            self.offers.iter().filter(|(other, (_, seen))| *other != namespace && now < *seen + PATIENCE);
+        others.find(|(_, (offered, _))| !offered.is_disjoint(&keys)).map(|(other, _)| other)
+    }
+
     /// Keeps other namespaces waiting until the round of this one has ended.
     pub(super) fn claim(&mut self, namespace: &str, now: Duration) {
         self.trying.entry(namespace.to_owned()).or_insert(now);
@@ -92,13 +108,17 @@ impl Trial {
 
     /// Returns whether that is news for the others.
     pub(super) fn note(&mut self, namespace: &str, finding: Finding, now: Duration) -> bool {
-        let Finding { is_open, activity, worked, halt } = finding;
+        let Finding { is_open, activity, worked, offered, halt } = finding;
         let summary = |it: &Self| (it.worked.len(), it.failure.as_ref().is_some_and(|it| !it.1.provisional));
         let before = summary(self);
         self.examined = now;
         match is_open {
             true => self.open.insert(namespace.to_owned()),
             false => self.open.remove(namespace),
+        };
+        match offered.is_empty() {
+            true => self.offers.remove(namespace),
+            false => self.offers.insert(namespace.to_owned(), (offered, now)),
         };
         match activity {
             Activity::None => drop(self.trying.remove(namespace)),

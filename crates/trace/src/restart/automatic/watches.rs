@@ -200,6 +200,7 @@ impl Restarter {
     /// A later change does not postpone one that is waiting.
     fn schedule(&self, open: &mut Open, namespace: &str, input: Input) {
         let now = self.options.clock.monotonic();
+        self.copies.lock().announce(namespace, &input, now);
         let due = open.entry(namespace.to_owned()).or_default().entry(input).or_default();
         if *due <= now {
             *due = now + self.settings.delay;

@@ -6,9 +6,9 @@ use super::exposure::Exposure;
 use super::halts::Recorded;
 use super::machine::{Lane, Seat};
 use super::member::Member;
-use super::progress;
 use super::record::{self, Attempt, Halt, Pending, Record};
 use super::stage::{Hindrance, Rules, Stage};
+use super::{plan, progress};
 use crate::Input;
 
 /// Where one member stands.
@@ -59,6 +59,8 @@ pub(super) fn seats<'s>(
                 stage: stage.clone(),
                 wave: controller.schedule.wave.unwrap_or_default(),
                 has_downtime: controller.has_downtime,
+                is_troubled: matches!(stage, Stage::Due { is_repair: false, .. })
+                    && plan::crash(member.live(), member.now).is_some(),
                 untried: untried(member, attempt),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),

@@ -37,6 +37,8 @@ pub(super) struct Seat<'a> {
     pub(super) wave: i32,
     /// Whether a restart stops all its pods. If it can, another workload tries a change first.
     pub(super) has_downtime: bool,
+    /// Whether a pod crashes or cannot start, so that a failure of its restart would say little about a value.
+    pub(super) is_troubled: bool,
     /// The changed keys that its restart delivers, and with which no workload of its namespace has worked.
     pub(super) untried: BTreeSet<(&'a Input, String)>,
     /// When it was last restarted. The oldest goes first, so that frequent changes starve none.
@@ -112,7 +114,9 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
     first.extend(halts.iter().map(|(lane, halt)| (*lane, &*halt.by)));
     let mut queue = Vec::from_iter(seats.iter().enumerate());
     let is_risky = |seat: &Seat<'_>| seat.has_downtime && !seat.untried.is_empty();
-    queue.sort_by_key(|(_, seat)| (!is_repair(seat), seat.wave, is_risky(seat), seat.restarted));
+    queue.sort_by_key(|(_, seat)| {
+        (!is_repair(seat), seat.wave, seat.is_troubled, is_risky(seat), seat.restarted)
+    });
     let mut orders = vec![Order::None; seats.len()];
     let rolling = || seats.iter().enumerate().filter(|(_, it)| matches!(it.stage, Stage::Rolling(..)));
     let mut moving = BTreeSet::from_iter(rolling().map(|(_, it)| &*it.name));

@@ -639,3 +639,15 @@ pub(super) fn a_key_that_has_worked_proves_no_other(ns: &Namespace<'_>) {
     ns.restart("secret/db secret/other --wait", 0);
     assert_eq!(ns.turns(start), ["a", "d", "b", "e", "c"]);
 }
+
+pub(super) fn a_workload_whose_release_is_stuck_goes_last(ns: &Namespace<'_>) {
+    let start = deploy(ns, &["a", "b"], &json!({"spec": {"replicas": 2}}));
+    let container = json!({"name": "c", "ready": false, "state": {"waiting": {"reason": "ErrImagePull"}}});
+    let ready = json!({"type": "Ready", "status": "False"});
+    let status = json!({"status": {"conditions": [ready], "containerStatuses": [container]}});
+    let pods = ns.get("pods?labelSelector=app=a");
+    ns.patch(&format!("pods/{}/status", text(&pods["items"][0]["metadata"]["name"])), &status);
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    assert_eq!(ns.turns(start), ["b", "a"]);
+}

@@ -30,6 +30,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("stuck", command::a_repair_that_needs_an_eviction_fails_instead_of_being_in_progress),
     ("downtime", command::a_workload_with_downtime_does_not_try_a_value_first),
     ("untried", command::a_key_that_has_worked_proves_no_other),
+    ("release", command::a_workload_whose_release_is_stuck_goes_last),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
     ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),

@@ -99,6 +99,8 @@ restarts:
   csi: false
   # Evicts pods where a rolling restart would not replace them.
   evict: false
+  # Grants `create` on pods, for a dry run before a restart that stops all pods of a workload.
+  checkAdmission: false
   # The workloads of one change that roll at once; 0 for all.
   maxParallel: 1
   # These default to 10s, 5s, 1m and 30s.

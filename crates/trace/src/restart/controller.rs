@@ -10,7 +10,7 @@ use super::record::{self, Method, Record};
 use super::reloader::Policy;
 use super::schedule::Schedule;
 use crate::cluster::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
-use crate::cluster::object::{Object, members, second, string, strings_with};
+use crate::cluster::object::{Object, filled, members, second, string, strings_with};
 use crate::consumers::uses::{self, Use};
 use crate::{InputKind, health};
 
@@ -72,6 +72,8 @@ pub(crate) struct Controller {
     pub(super) deadline: i64,
     /// When its controller gave up waiting for progress.
     pub(super) stalled_at: Option<i64>,
+    /// Why its controller cannot create a pod.
+    pub(super) refusal: Option<String>,
     pub(super) policy: Policy,
     pub(super) schedule: Schedule,
     pub(super) record: Record,
@@ -134,6 +136,7 @@ impl Controller {
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
                 .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),
+            refusal: filled(&object.condition("ReplicaFailure")["message"]).map(str::to_owned),
             policy,
             schedule: Schedule::new(&metadata.annotations),
             record,

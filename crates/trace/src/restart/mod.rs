@@ -4,6 +4,7 @@
 //! decisions are pure: `progress` and `stage` assess one workload, and `lanes`, `halts` and `machine` order them. A rollout's only state
 //! is the annotation of `record`. `plan` is the advice of a trace.
 
+mod admission;
 pub mod automatic;
 mod command;
 mod controller;

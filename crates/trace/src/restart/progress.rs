@@ -70,7 +70,7 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
     }
     let mut state =
         format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
-    state.extend(symptom.iter().map(|symptom| format!("; {symptom}")));
+    state.extend(symptom.iter().chain(&controller.refusal).map(|symptom| format!("; {symptom}")));
     // A StatefulSet lacks the pods that come after one that does not work.
     let is_quiet = symptom.is_none()
         && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)

@@ -1,14 +1,14 @@
-//! The proof that new pods of a workload would find the Secrets, ConfigMaps and keys that they require.
+//! The proof that new pods of a workload would be admitted, and find the Secrets, ConfigMaps and keys that they require.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use kube::Client;
 
-use super::Controller;
 use super::member::Member;
 use super::record::Method;
 use super::stage::Hindrance;
+use super::{Controller, admission};
 use crate::consumers::pod::Pod;
 use crate::secret::Secret;
 use crate::{Input, UseKind, text};
@@ -72,7 +72,12 @@ pub(super) async fn check<'a>(
             return Err((Hindrance::Blocked, format!("missing {missing}: a restart would fail")));
         }
     }
-    Ok(Startable { controller: member.controller, versions, recreated })
+    let controller = member.controller;
+    let stops_all = controller.has_downtime || (method != Method::Template && controller.wanted == 1);
+    if stops_all && member.live().next().is_some() {
+        admission::check(&Api::new(client.clone()), controller).await?;
+    }
+    Ok(Startable { controller, versions, recreated })
 }
 
 /// What the older pods of a workload have left in their nodes' caches under the name of an object.

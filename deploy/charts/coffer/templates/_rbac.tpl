@@ -82,7 +82,8 @@ subjects:
 - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [configmaps], verbs: [get{{ if .configMaps }}, list, watch{{ end }}]}
 - {apiGroups: [""], resources: [events], verbs: [create, patch]}
-- {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [""], resources: [pods], verbs: [list{{ if .checkAdmission }}, create{{ end }}]}
+- {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
 - {apiGroups: [apps], resources: [replicasets], verbs: [list]}
 - {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, watch, patch]}
 - {apiGroups: [argoproj.io], resources: [rollouts], verbs: [list, watch, patch]}

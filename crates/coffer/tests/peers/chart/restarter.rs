@@ -36,6 +36,7 @@ fn the_restarter_is_off_by_default_and_has_only_the_permissions_of_its_values() 
     for (value, expected) in [
         ("configMaps=true", &["list configmaps", "watch configmaps"][..]),
         ("evict=true", &["create pods/eviction"]),
+        ("checkAdmission=true", &["create pods"]),
         ("namespaceSelector=team", &["get namespaces"]),
     ] {
         let mut added = permissions(&format!("--set=restarts.{value}"));

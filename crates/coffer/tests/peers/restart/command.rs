@@ -651,3 +651,42 @@ pub(super) fn a_workload_whose_release_is_stuck_goes_last(ns: &Namespace<'_>) {
     ns.restart("secret/db --wait", 0);
     assert_eq!(ns.turns(start), ["b", "a"]);
 }
+
+pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.add("serviceaccounts/own", json!({}));
+    let spec = json!({"strategy": {"type": "Recreate"}, "template": {"spec": {"serviceAccountName": "own"}}});
+    ns.workload("deployments/a", DB, json!({"spec": spec}));
+    ns.workload("statefulsets/b", DB, json!({}));
+    let start = ns.settle();
+    ns.rotate(NEW);
+    let enforce = |level: &str| {
+        let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
+        ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);
+        next_second();
+    };
+    enforce("restricted");
+    let report = ns.restart("secret/db", 1);
+    assert_eq!(actions(&report), ["Deployment/a blocked", "StatefulSet/b blocked"]);
+    assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
+    enforce("privileged");
+
+    ns.delete("serviceaccounts/own");
+    let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
+    assert_eq!(user.actions("secret/db --wait", 1), ["Deployment/a blocked", "StatefulSet/b restarted"]);
+    assert_eq!(ns.fewest_ready("a", start), 1);
+    ns.add("serviceaccounts/own", json!({}));
+    ns.restart("secret/db --wait", 0);
+    ns.wait_for(&["a", "b"], NEW);
+}
+
+pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 20}}));
+    ns.settle();
+    let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
+    ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db --wait", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
+}

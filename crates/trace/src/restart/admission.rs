@@ -1,0 +1,141 @@
+//! Whether the API server would admit a new pod of a workload. Both permissions that this uses are optional.
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
+use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
+
+use super::Controller;
+use super::stage::Hindrance;
+use crate::cluster::kinds::PODS;
+use crate::cluster::list;
+use crate::cluster::object::{Object, filled, items, string};
+
+pub(super) async fn check(api: &Api, controller: &Controller) -> Result<(), (Hindrance, String)> {
+    match refusal(api, controller).await {
+        Ok(None) => Ok(()),
+        Ok(Some(why)) => Err((Hindrance::Blocked, format!("a restart would leave it without pods: {why}"))),
+        Err(error) => {
+            Err((Hindrance::Unknown, format!("cannot tell whether a new pod would be admitted: {error}")))
+        }
+    }
+}
+
+async fn refusal(api: &Api, controller: &Controller) -> Result<Option<String>, ApiError> {
+    let (ObjectKey { namespace, name }, mut found) = (controller.key(), None);
+    // Restarts may list workloads, but not get them.
+    let path =
+        format!("{}?fieldSelector=metadata.name%3D{name}", controller.resource.path(&namespace, "", ""));
+    list::each(api.client(), &path, &mut |it: Object| found = Some(it)).await?;
+    let Some(pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
+        return Ok(None);
+    };
+    let request = http::Request::post(format!("{}?dryRun=All", PODS.path(&namespace, "", "")))
+        .header("content-type", "application/json")
+        .body(pod.to_string().into_bytes())
+        .map_err(|error| ApiError::unreachable(error.to_string()))?;
+    let Err(error) = api.request::<IgnoredAny>(request).await else { return Ok(None) };
+    match answer(&error) {
+        Answer::Fits => Ok(None),
+        Answer::Refused => Ok(Some(error.message)),
+        Answer::Unknown => Err(error),
+        Answer::NotAsked => {
+            // The default one is created again by itself.
+            let account = filled(&pod["spec"]["serviceAccountName"]).filter(|it| *it != "default");
+            let Some(account) = account else { return Ok(None) };
+            match api.get::<IgnoredAny>(&SERVICE_ACCOUNTS, &ObjectKey::new(&namespace, account)).await {
+                Ok(None) => Ok(Some(format!("its ServiceAccount {account} does not exist"))),
+                Err(error) if error.code != 403 => Err(error),
+                _ => Ok(None),
+            }
+        }
+    }
+}
+
+/// A pod as its controller would create it.
+fn pod(controller: &Controller, workload: &Object) -> Json {
+    let (template, name) = (workload.template(), &controller.object.name);
+    let mut spec = template["spec"].clone();
+    let claims =
+        items(&workload.spec["volumeClaimTemplates"]).iter().map(|it| string(&it["metadata"]["name"]));
+    let mut volumes = Vec::from_iter(
+        claims
+            .map(|it| json!({"name": it, "persistentVolumeClaim": {"claimName": format!("{it}-{name}-0")}})),
+    );
+    let own =
+        items(&spec["volumes"]).iter().filter(|it| volumes.iter().all(|claim| claim["name"] != it["name"]));
+    volumes.extend(Vec::from_iter(own.cloned()));
+    if let Some(spec) = spec.as_object_mut() {
+        spec.insert("volumes".to_owned(), volumes.into());
+    }
+    let owner = json!({"apiVersion": controller.resource.api_version(), "kind": controller.resource.kind,
+        "name": name, "uid": controller.uid, "controller": true});
+    json!({"apiVersion": "v1", "kind": "Pod", "spec": spec,
+        "metadata": {"generateName": format!("{name}-"), "ownerReferences": [owner],
+            "labels": template["metadata"]["labels"], "annotations": template["metadata"]["annotations"]}})
+}
+
+/// What the failure of a dry run means.
+#[derive(Debug, PartialEq, Eq)]
+enum Answer {
+    /// It only lacks the quota that the old pods hold.
+    Fits,
+    Refused,
+    /// Coffer may not ask, or a webhook takes no dry runs.
+    NotAsked,
+    Unknown,
+}
+
+/// Only the message tells these apart.
+fn answer(error: &ApiError) -> Answer {
+    let says = |text| error.message.contains(text);
+    match error.code {
+        403 if says("cannot create resource \"pods\"") => Answer::NotAsked,
+        400 if says("does not support dry run") => Answer::NotAsked,
+        403 if says("exceeded quota: ") && !is_overdrawn(&error.message) => Answer::Fits,
+        400 | 403 | 422 => Answer::Refused,
+        _ => Answer::Unknown,
+    }
+}
+
+/// Whether the present pods exceed the quota already, so that not all of them could come back.
+fn is_overdrawn(message: &str) -> bool {
+    let lists = message.split_once(", used: ").and_then(|(_, rest)| rest.split_once(", limited: "));
+    let amounts = |list: &str| Vec::from_iter(list.split(',').map(|it| amount(it.split_once('=')?.1)));
+    lists.is_some_and(|(used, limits)| {
+        amounts(used).into_iter().zip(amounts(limits)).any(|(used, limit)| limit.is_some() && limit < used)
+    })
+}
+
+/// The approximate value of a canonical quantity.
+fn amount(text: &str) -> Option<f64> {
+    let (number, suffix) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
+    let (base, prefix) = suffix.strip_suffix('i').map_or((1000_f64, suffix), |it| (1024.0, it));
+    let powers = [("m", -1), ("", 0), ("k", 1), ("K", 1), ("M", 2), ("G", 3), ("T", 4), ("P", 5), ("E", 6)];
+    Some(number.parse::<f64>().ok()? * base.powi(powers.iter().find(|it| it.0 == prefix)?.1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_that_outlasts_the_old_pods_counts() {
+        let quota = |used: &str, limited: &str| {
+            format!(
+                "pods \"a\" is forbidden: exceeded quota: q, requested: x=1, used: {used}, limited: {limited}"
+            )
+        };
+        for (code, message, expected) in [
+            (403, quota("pods=2", "pods=2"), Answer::Fits),
+            (403, quota("cpu=900m,memory=1000Mi", "cpu=1,memory=1Gi"), Answer::Fits),
+            (403, quota("cpu=900m,memory=2Gi", "cpu=1,memory=1500Mi"), Answer::Refused),
+            (403, quota("pods=1", "pods=0"), Answer::Refused),
+            (403, "failed quota: q: must specify requests.cpu for: c".to_owned(), Answer::Refused),
+            (400, "admission webhook \"w\" does not support dry run".to_owned(), Answer::NotAsked),
+            (500, "failed calling webhook \"w\"".to_owned(), Answer::Unknown),
+        ] {
+            let error = ApiError { code, reason: String::new(), message };
+            assert_eq!(answer(&error), expected, "{error}");
+        }
+    }
+}

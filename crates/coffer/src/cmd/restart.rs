@@ -29,6 +29,8 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     let inputs = target::inputs(client, client.default_namespace(), &targets).await;
     request.inputs =
         Some(inputs.map_err(|error| trace::failed(&server, &error))?).filter(|_| !targets.is_empty());
+    request.external_secrets =
+        targets.iter().filter_map(Target::external_secret).map(str::to_owned).collect();
     request.namespace = if flags.all_namespaces { "" } else { client.default_namespace() }.to_owned();
     request.selector.clone_from(&flags.selector);
     request.timeout = flags.timeout.filter(|limit| !limit.is_zero());

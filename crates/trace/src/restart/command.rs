@@ -19,7 +19,8 @@ use super::record::{Attempt, Hold, KeyChange};
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
 use super::{Action, Controller, Report, Step, progress};
-use crate::cluster::{Inventory, kinds};
+use crate::cluster::object::{Object, filled};
+use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Pod;
 use crate::gather::Subject;
@@ -41,6 +42,8 @@ pub struct Request {
     pub namespace: String,
     /// The Secrets and ConfigMaps. With `None`, every Secret that a selected workload uses.
     pub inputs: Option<Vec<Input>>,
+    /// The ExternalSecrets that were named for them. Each that is not ready is a problem.
+    pub external_secrets: Vec<String>,
     /// Selects workloads by their labels.
     pub selector: Option<LabelSelector>,
     /// The workloads to leave alone. Each has to exist, or to have left a failure on record.
@@ -68,6 +71,7 @@ impl Default for Request {
         Self {
             namespace: String::new(),
             inputs: Some(Vec::new()),
+            external_secrets: Vec::new(),
             selector: None,
             excluded: Vec::new(),
             evict: false,
@@ -141,6 +145,8 @@ type Scope = BTreeMap<String, BTreeSet<Input>>;
 struct Evidence {
     namespace: String,
     subjects: Vec<(Input, Subject)>,
+    /// Describes the named ExternalSecrets that are not ready.
+    unsynced: Vec<String>,
     inventory: Inventory,
 }
 
@@ -316,7 +322,7 @@ impl Command<'_> {
     async fn gather(&self, scope: &Scope) -> Result<Vec<Evidence>, Error> {
         let mut all = Vec::new();
         for (namespace, inputs) in scope {
-            let mut subjects = Vec::new();
+            let (unsynced, mut subjects) = (self.unsynced(namespace).await?, Vec::new());
             for input in inputs {
                 let key = ObjectKey::new(namespace, &input.name);
                 subjects.push((input.clone(), Subject::read_as(self.client, input.kind, key, None).await?));
@@ -324,10 +330,33 @@ impl Command<'_> {
             all.push(Evidence {
                 namespace: namespace.clone(),
                 subjects,
+                unsynced,
                 inventory: self.inventory(namespace).await,
             });
         }
         Ok(all)
+    }
+
+    async fn unsynced(&self, namespace: &str) -> Result<Vec<String>, Error> {
+        let mut problems = Vec::new();
+        for name in &self.request.external_secrets {
+            let path = kinds::EXTERNAL_SECRETS.path(namespace, name, "");
+            let why = match list::get::<Object>(self.client, &path).await {
+                Ok(object) if object.condition("Ready")["status"] == "True" => continue,
+                Ok(object) => {
+                    let ready = object.condition("Ready");
+                    filled(&ready["message"])
+                        .or(filled(&ready["reason"]))
+                        .unwrap_or("never synced")
+                        .to_owned()
+                }
+                Err(Error::Api(status)) if status.code == 404 => "it was deleted".to_owned(),
+                Err(error) => return Err(error),
+            };
+            problems
+                .push(format!("ExternalSecret/{name} is not ready, so its Secret may be outdated: {why}"));
+        }
+        Ok(problems)
     }
 
     async fn round(&self, engine: &Engine, evidence: &[Evidence], tally: &mut Tally) {
@@ -397,7 +426,7 @@ impl Command<'_> {
         failures: &Failures,
         tally: &mut Tally,
     ) -> Vec<Member<'e>> {
-        let Evidence { namespace, subjects, inventory } = evidence;
+        let Evidence { namespace, subjects, unsynced, inventory } = evidence;
         let mut members = Member::all(inventory, self.request.probation);
         let foreign = |test| self.foreign(evidence, members.values(), test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
@@ -415,7 +444,7 @@ impl Command<'_> {
             let waits = member.uses().any(|usage| untried.contains_key(&usage.input()));
             member.is_early = waits;
         }
-        let (mut holders, mut problems, mut concerned) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut holders, mut problems, mut concerned) = (Vec::new(), unsynced.clone(), BTreeSet::new());
         for (input, subject @ Subject { key, secret, timeline, unreadable, .. }) in subjects {
             let mut evaluator = Evaluator::of(input.kind, inventory, self.options, key, timeline.as_ref());
             evaluator.unreadable = *unreadable;

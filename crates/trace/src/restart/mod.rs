@@ -44,7 +44,7 @@ pub struct Report {
     pub verdict: Verdict,
     /// Every consuming workload, by name.
     pub workloads: Vec<Step>,
-    /// Secrets and lists that could not be read.
+    /// Secrets and lists that could not be read, and named ExternalSecrets that are not ready.
     pub problems: Vec<String>,
 }
 

@@ -690,3 +690,27 @@ pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
     let report = ns.restart("secret/db --wait", 1);
     assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
 }
+
+pub(super) fn an_external_secret_that_is_not_ready_is_no_success(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    // Operators of other scenarios leave a store of another controller alone.
+    let store = json!({"controller": "other", "provider": {"fake": {"data": []}}});
+    let spec =
+        json!({"secretStoreRef": {"name": "s"}, "data": [{"secretKey": "a", "remoteRef": {"key": "a"}}]});
+    for (object, kind, spec) in
+        [("secretstores/s", "SecretStore", store), ("externalsecrets/db", "ExternalSecret", spec)]
+    {
+        ns.add(object, json!({"apiVersion": "external-secrets.io/v1", "kind": kind, "spec": spec}));
+    }
+    let report_ready = |status: &str| {
+        let condition = json!({"type": "Ready", "status": status, "message": "its state"});
+        ns.patch("externalsecrets/db/status", &json!({"status": {"conditions": [condition]}}));
+    };
+    report_ready("False");
+    ns.rotate(NEW);
+    let report = ns.restart("es/db --wait", 1);
+    assert_eq!(actions(&report), ["Deployment/a restarted"]);
+    assert!(text(&report["problems"][0]).ends_with("its state"), "{report}");
+    report_ready("True");
+    ns.restart("es/db --wait", 0);
+}

@@ -33,6 +33,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("release", command::a_workload_whose_release_is_stuck_goes_last),
     ("refused", command::no_pod_is_stopped_whose_successor_would_be_refused),
     ("podless", command::a_rollout_without_a_new_pod_shows_why),
+    ("unsynced", command::an_external_secret_that_is_not_ready_is_no_success),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),
     ("early", automatic::ending_a_failing_restart_early_or_changing_another_key_exposes_no_other),

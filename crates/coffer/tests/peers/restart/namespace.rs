@@ -37,6 +37,7 @@ impl<'a> Namespace<'a> {
     fn path(&self, object: &str) -> String {
         let group = match object.split(['/', '?']).next().unwrap_or_default() {
             "daemonsets" | "deployments" | "replicasets" | "statefulsets" => "apis/apps/v1",
+            "externalsecrets" | "secretstores" => "apis/external-secrets.io/v1",
             "jobs" => "apis/batch/v1",
             "poddisruptionbudgets" => "apis/policy/v1",
             "roles" | "rolebindings" => "apis/rbac.authorization.k8s.io/v1",

@@ -140,6 +140,7 @@ impl Workload {
                 "annotations": {"reloader.stakater.com/auto": "true", "coffer.dev/restart-wave": self.wave.to_string(),
                     ANNOTATION: self.record}},
             "spec": {"replicas": REPLICAS, "updateStrategy": {"type": format!("{:?}", self.strategy)},
+                "strategy": {"type": format!("{:?}", self.strategy)},
                 "template": {"metadata": {"annotations": {RESTARTED_AT: self.restarted_at}}, "spec": self.spec()}},
             "status": {"observedGeneration": 0, "replicas": self.pods.len(), "updatedReplicas": updated,
                 "availableReplicas": self.ready()}})
@@ -228,6 +229,10 @@ impl Cluster {
         let segments = Vec::from_iter(path.split('/').skip_while(|it| *it != "n").skip(1));
         if let ["secrets", name] = segments[..] {
             return (200, self.secret(name));
+        }
+        // Without a template, there is no pod to try for admission.
+        if let ["deployments"] = segments[..] {
+            return (200, json!({"metadata": {}, "items": []}));
         }
         let fault = self.fault.take();
         let code = match segments[..] {

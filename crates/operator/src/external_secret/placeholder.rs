@@ -1,17 +1,18 @@
-//! Puts back the generated values that a manifest with empty placeholders has wiped. Helm and GitOps tools apply such
-//! a manifest again at any time, which is no request for a new password.
+//! Puts back the generated values that a manifest has emptied or removed. Helm and GitOps tools apply such a manifest
+//! at any time, which is no request for a new password.
 
 use std::collections::BTreeSet;
 
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
-use coffer_resolver::managed::Owned;
+use coffer_resolver::managed::{self, Owned};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
+use super::machine;
 use super::provenance::{self, Provenance};
 use super::takeover::{self, Replaceable};
 use super::target;
@@ -21,24 +22,31 @@ use crate::lookup;
 const STATES: usize = 16;
 
 impl Controller {
-    /// Fills the wiped keys of the target from its last state before that, if the API server still has it.
-    pub(super) async fn put_back(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), ApiError> {
+    /// Fills the wiped keys of the target from its last state before that, if the API server still has it. Returns
+    /// whether it did.
+    pub(super) async fn put_back(&self, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
         let (api, key) = (&self.shared.api, object.target());
         if !has_generated(object, spec)
             || self.shared.caches.secrets.get(&key).is_none()
             || self.is_secret_intact(object, spec).await?
         {
-            return Ok(());
+            return Ok(false);
         }
+        let remembered = self.remember(object, |memory| memory.provenance());
+        // Without its record, a Secret that has kept another key of `object` does not show the loss.
+        let lacks_values = |secret: &Secret| {
+            let record = remembered.as_ref().filter(|_| Provenance::of(secret, object).is_none());
+            is_wiped(object, spec, secret) || record.is_some_and(|it| shows_wipe(it, spec, secret))
+        };
         let current = api.get::<Secret>(&SECRETS, &key).await?;
-        let Some(current) = current.filter(|it| is_wiped(object, spec, it)) else { return Ok(()) };
+        let Some(current) = current.filter(|it| lacks_values(it)) else { return Ok(false) };
         let mut earlier = lookup::secret_before(api, &key, &current).await?;
         for _ in 1..STATES {
-            let Some(state) = earlier.as_ref().filter(|it| is_wiped(object, spec, it)) else { break };
+            let Some(state) = earlier.as_ref().filter(|it| lacks_values(it)) else { break };
             earlier = lookup::secret_before(api, &key, state).await?;
         }
         let Some(wanted) = earlier.and_then(|earlier| refilled(object, spec, &current, &earlier)) else {
-            return Ok(());
+            return Ok(false);
         };
         let proof = Replaceable::with_filled_values(&current, &wanted);
         if let Err(end) = self.put(object, &key, proof, &wanted).await {
@@ -49,12 +57,14 @@ impl Controller {
                 key.name
             )));
         }
+        // The watch may still show the wiped version.
+        self.remember(object, |memory| memory.secret = None);
         let text = format!(
-            "generated values of secret {} were emptied, and have been put back. Leave those keys out of its manifest",
+            "generated values of secret {} were emptied or removed, and have been put back. Leave those keys out of its manifest",
             key.name
         );
         self.event(object, Severity::Warning, "ValuesPutBack", text);
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -69,19 +79,48 @@ pub(super) fn has_generated(owner: &ExternalSecret, spec: &Spec) -> bool {
 
 /// Whether `secret` is wiped, and was not created again since the last refresh, which asks for new values.
 pub(super) fn awaits_values(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
-    let created = secret.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
     // A refresh counts from its start, so the Secret that it creates may be younger.
-    let written = owner.status.refresh_time.map(|time| time.as_second());
-    (created <= written || secret.annotation(HASH_ANNOTATION).is_some()) && is_wiped(owner, spec, secret)
+    let was_written = Provenance::of(secret, owner).is_some()
+        || secret.annotation(HASH_ANNOTATION).is_some() && !has_only_neighbours(owner, secret);
+    (was_written || precedes_refresh(owner, secret)) && is_wiped(owner, spec, secret)
 }
 
-/// Whether generated values of `owner` were emptied in `secret`, or have gone together with its annotations. The
-/// removal of only a key is a request for a new value.
+/// Whether `secret` existed at the last refresh of `owner`.
+fn precedes_refresh(owner: &ExternalSecret, secret: &Secret) -> bool {
+    let created = secret.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
+    created <= owner.status.refresh_time.map(|time| time.as_second())
+}
+
+/// Whether another ExternalSecret wrote the hash of `secret`, and nothing in it is from `owner`.
+fn has_only_neighbours(owner: &ExternalSecret, secret: &Secret) -> bool {
+    secret.annotation(HASH_ANNOTATION).is_some()
+        && secret.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty())
+        && !managed::has_foreign_hash(secret)
+        && !target::manages_content(owner, secret)
+}
+
+/// Whether `secret` is wiped, whatever its hash says. The write of another ExternalSecret renews that.
+pub(super) fn is_wiped_despite_hash(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
+    is_wiped(owner, spec, secret)
+        && match Provenance::of(secret, owner) {
+            // ESO refreshes the values and their hash, but not the record.
+            Some(_) => !Owned::of(owner, secret).annotations.contains(HASH_ANNOTATION),
+            None => has_only_neighbours(owner, secret),
+        }
+}
+
+/// Whether generated values of `owner` were emptied in `secret`, have gone together with its annotations, or were
+/// removed although they are meant to last.
 pub(crate) fn is_wiped(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     let is_empty = |key: &String| secret.data.get(key).is_some_and(|value| value.expose().is_empty());
     has_generated(owner, spec)
         && match (Provenance::of(secret, owner), secret.annotation(HASH_ANNOTATION)) {
-            (Some(record), _) => !record.is_in(secret) && record.may_be_generated(spec).iter().any(is_empty),
+            (Some(record), _) => shows_wipe(&record, spec, secret),
+            (None, _) if has_only_neighbours(owner, secret) => {
+                precedes_refresh(owner, secret)
+                    || machine::says_missing(&owner.status)
+                    || secret.data.keys().any(is_empty)
+            }
             (None, Some(hash)) if hash == hash::data_hash(&secret.data) => false,
             (None, hash) => {
                 let own = Owned::of(owner, secret).data;
@@ -91,10 +130,20 @@ pub(crate) fn is_wiped(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> 
         }
 }
 
+fn shows_wipe(record: &Provenance, spec: &Spec, secret: &Secret) -> bool {
+    let is_empty = |key: &String| secret.data.get(key).is_some_and(|value| value.expose().is_empty());
+    !record.is_in(secret)
+        && (record.may_be_generated(spec).iter().any(is_empty)
+            || record.must_stay(spec).iter().any(|key| !secret.data.contains_key(key)))
+}
+
 /// `current` with the values of `owner` that only `earlier` has, if there are any.
 fn refilled(owner: &ExternalSecret, spec: &Spec, current: &Secret, earlier: &Secret) -> Option<Secret> {
     let mut keys: BTreeSet<String> = Owned::of(owner, earlier).data;
-    keys.extend(Provenance::of(earlier, owner).iter().flat_map(Provenance::keys).cloned());
+    let record = Provenance::of(earlier, owner);
+    let lasting = record.as_ref().map(|it| it.must_stay(spec)).unwrap_or_default();
+    let is_located = record.as_ref().is_some_and(|it| it.locates(spec));
+    keys.extend(record.iter().flat_map(Provenance::keys).cloned());
     let (mut wanted, name) = (current.clone(), provenance::annotation(owner));
     let is_replaced = current.annotation(&name).is_none();
     let own = earlier.data.iter().filter(|(key, _)| keys.contains(*key));
@@ -103,7 +152,9 @@ fn refilled(owner: &ExternalSecret, spec: &Spec, current: &Secret, earlier: &Sec
         current.data.get(key).is_some_and(|now| !now.expose().is_empty() && now != value)
     });
     for (key, value) in own {
-        if current.data.get(key).map_or(is_replaced && !is_edited, |now| now.expose().is_empty()) {
+        let returns =
+            if lasting.contains(key) { is_located || !is_edited } else { is_replaced && !is_edited };
+        if current.data.get(key).map_or(returns, |now| now.expose().is_empty()) {
             wanted.data.insert(key.clone(), value.clone());
         }
     }

@@ -17,6 +17,8 @@ use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::takeover;
+
 /// A longer record is left out. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 64 * 1024;
 /// Each value is searched for in the whole Secret. Real generators return fewer than twenty.
@@ -341,6 +343,26 @@ impl Provenance {
             return self.keys.clone();
         }
         self.generated.values().flat_map(|entry| entry.values.values()).map(|(key, ..)| key.clone()).collect()
+    }
+
+    /// The keys that may have values which `spec` generates once, and that do not get revoked.
+    pub(super) fn must_stay(&self, spec: &Spec) -> Vec<String> {
+        if !takeover::generates_once(spec) {
+            return Vec::new();
+        }
+        let current: BTreeSet<String> =
+            spec.generators().map(|(index, reference)| identity(spec, index, reference)).collect();
+        let lasts = |generator: &String| current.contains(generator) && !self.revocable.contains(generator);
+        let is_in_entry = |key: &String, lasting: bool| {
+            let mut entries = self.generated.values().filter(|entry| lasts(&entry.generator) == lasting);
+            entries.any(|entry| entry.values.values().any(|(at, ..)| at == key))
+        };
+        let hides = spec.renders_random
+            || current
+                .iter()
+                .any(|it| lasts(it) && !self.generated.values().any(|entry| entry.generator == *it));
+        let stays = |key: &&String| is_in_entry(key, true) || hides && !is_in_entry(key, false);
+        self.keys.iter().filter(stays).cloned().collect()
     }
 
     /// Whether it locates generated values, and `secret` still has all of them.

@@ -28,7 +28,7 @@ use super::provenance::Refresh;
 use super::resume::Cleared;
 use super::standing::Standing;
 use super::write::Fetched;
-use super::{generic, status, takeover, target};
+use super::{generic, placeholder, status, takeover, target};
 use crate::generator::{self, Delivery, Issuer, Run};
 use crate::generator_state::Holder;
 
@@ -104,8 +104,12 @@ impl Controller {
                 failed(Ending::GenericDisabled, generic::DISABLED)
             }
             Ok(spec) => {
-                self.put_back(object, spec).boxed().await?;
-                let why = match self.decide(object, spec, standing, now).await? {
+                // In this order, a wipe that causes a refresh cannot come too late to be put back.
+                let mut decision = self.decide(object, spec, standing, now).await?;
+                if self.put_back(object, spec).boxed().await? {
+                    decision = self.decide(object, spec, standing, now).await?;
+                }
+                let why = match decision {
                     Decision::Refresh(why) => why,
                     Decision::Wait(time) => {
                         self.export_conditions(object, &object.status);
@@ -449,8 +453,12 @@ impl Controller {
         }
         self.remember(object, |memory| memory.failed = !conclusion.refreshed);
         if conclusion.refreshed {
+            // Only the time of the last write tells a Secret that is created again from one that was wiped.
+            let keeps_time = end.ending == Ending::MergeTargetMissing
+                && spec.is_some_and(|spec| !spec.is_periodic() && placeholder::has_generated(object, spec));
             // Whole seconds, as the object keeps them.
-            new.refresh_time = Timestamp::from_second(started.as_second()).ok();
+            let time = Timestamp::from_second(started.as_second()).ok();
+            new.refresh_time = new.refresh_time.filter(|_| keeps_time).or(time);
             let newest = self.alive(object);
             new.synced =
                 object.synced_version(newest.as_deref().unwrap_or(object).source_versions.as_deref());

@@ -68,6 +68,8 @@ pub(crate) enum Blocked {
     Immutable,
     /// Values that were generated once have been wiped, and no earlier state has them.
     Wiped,
+    /// A repair would replace these keys, which are put back if someone removes them.
+    Edited(Vec<String>),
     /// The Secret was handed over to the ExternalSecret of this name.
     Promised(String),
     /// The takeover needs the annotation.
@@ -212,6 +214,12 @@ impl<'a> Write<'a> {
         }
         if replaced.is_empty() && !is_shared && (dropped.is_empty() || claimed.is_none()) {
             return Ok(dropped);
+        }
+        let own = Provenance::of(self.existing, self.owner).filter(|_| has_synced(self.owner));
+        if own.is_some_and(|it| it.must_stay(self.spec).iter().any(|key| replaced.contains(key)))
+            && dropped.is_empty()
+        {
+            return Err(Blocked::Edited(replaced));
         }
         Err(Blocked::NotAdopted { dropped, replaced })
     }
@@ -674,7 +682,7 @@ impl fmt::Display for Blocked {
             ),
             Self::Wiped => write!(
                 formatter,
-                "its generated values were emptied, and its earlier states are gone. Restore it from a backup. To \
+                "its generated values were emptied or removed, and its earlier states are gone. Restore it from a backup. To \
                  generate new values, delete the secret or annotate the ExternalSecret with {ADOPT}: \"true\""
             ),
             Self::Promised(name) => write!(
@@ -686,6 +694,12 @@ impl fmt::Display for Blocked {
                 formatter,
                 "it holds other values, which target.immutable would keep. Check target.name, or annotate the \
                  ExternalSecret with {ADOPT}: \"true\" to take it over as it is"
+            ),
+            Self::Edited(keys) => write!(
+                formatter,
+                "{} would be replaced. To keep the values, undo the edit or use creationPolicy None. To generate new \
+                 ones, delete the secret or annotate the ExternalSecret with {ADOPT}: \"true\"",
+                named(keys)
             ),
             Self::NotAdopted { dropped, replaced } => {
                 let losses = [(dropped, "dropped"), (replaced, "replaced")];

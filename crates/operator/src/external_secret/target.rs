@@ -10,6 +10,7 @@ use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
+use super::placeholder;
 use super::provenance::{self, Provenance};
 use crate::caches::is_anchor;
 
@@ -84,6 +85,9 @@ pub(crate) fn is_intact(
     let stored = secret.annotation(HASH_ANNOTATION);
     if remembered.is_some_and(|own| own.is_in(secret)) {
         return true;
+    }
+    if placeholder::is_wiped_despite_hash(owner, spec, secret) {
+        return false;
     }
     // An older copy has a hash that matches its own values.
     let may_be_older = remembered.is_some() && spec.target.creation == CreationPolicy::Owner

@@ -216,11 +216,9 @@ async fn an_external_secret_that_no_operator_serves_gets_a_warning() {
 
 #[tokio::test]
 async fn a_repair_replaces_no_value_beside_or_in_place_of_one_that_was_generated_once() {
-    let edits: [fn(&mut serde_json::Value); 4] = [
-        |secret| secret["data"] = json!({"moved": secret["data"]["password"]}),
+    let edits: [fn(&mut serde_json::Value); 2] = [
         |secret| secret["data"]["password"] = encode("by hand").into(),
         |secret| *secret = json!({"data": {"password": encode("by hand")}}),
-        |secret| drop(secret["data"].as_object_mut().unwrap().remove("password")),
     ];
     for edit in edits {
         let world = setting();

@@ -199,16 +199,16 @@ async fn a_secret_of_an_earlier_operator_is_recognized_without_a_record() {
 }
 
 #[tokio::test]
-async fn only_its_own_loss_replaces_a_password() {
+async fn a_repair_keeps_the_password() {
     type Edit = fn(&mut Json);
-    let edits: [(&str, Edit, bool); 5] = [
-        ("a foreign key", |secret| secret["data"]["mine"] = encode("x").into(), true),
-        ("the label", |secret| secret["metadata"]["labels"] = json!({}), true),
-        ("a fetched key", |secret| secret["data"]["user"] = encode("x").into(), true),
-        ("a derived key", |secret| secret["data"]["url"] = encode("x").into(), true),
-        ("the password", |secret| secret["data"] = json!({}), false),
+    let edits: [(&str, Edit); 5] = [
+        ("a foreign key", |secret| secret["data"]["mine"] = encode("x").into()),
+        ("the label", |secret| secret["metadata"]["labels"] = json!({})),
+        ("a fetched key", |secret| secret["data"]["user"] = encode("x").into()),
+        ("a derived key", |secret| secret["data"]["url"] = encode("x").into()),
+        ("the password", |secret| secret["data"] = json!({})),
     ];
-    for (what, edit, kept) in edits {
+    for (what, edit) in edits {
         for creation in ["Owner", "CreateOrMerge"] {
             let (world, _) = setting();
             let template =
@@ -228,7 +228,7 @@ async fn only_its_own_loss_replaces_a_password() {
             let after = world.secret("es").unwrap();
             assert_eq!(
                 (after["password"] == before, after["password"].len()),
-                (kept, 24),
+                (true, 24),
                 "{what} {creation}"
             );
             assert!(after["url"] == format!("db://v:{}", after["password"]), "{what} {creation}");

@@ -1,12 +1,21 @@
 //! A manifest that is applied over a value that was generated once is no request for a new one.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::target_world::{MISSING, SYNCED, message, once, password, reading, setting, state};
-use crate::world::{ES, SECRETS, World, seconds};
+use crate::api::{Fault, Interceptor};
+use crate::target_world::{
+    MISSING, SYNCED, adopt, message, once, password, reading, rotating, setting, state,
+};
+use crate::world::{ES, SECRETS, World, encode, seconds};
 
-/// What `kubectl apply` does with an empty key, and `kubectl replace` with and without one.
-const WIPES: [fn(&mut Json); 3] = [
+/// What `kubectl apply` does with a key that is no longer in the manifest and with an empty one, and `kubectl replace`
+/// with and without one.
+const WIPES: [fn(&mut Json); 4] = [
+    |secret| drop(secret["data"].as_object_mut().unwrap().remove("password")),
     |secret| secret["data"]["password"] = "".into(),
     |secret| *secret = json!({"data": {"password": ""}}),
     |secret| *secret = json!({}),
@@ -96,4 +105,97 @@ async fn a_wiped_orphan_that_cannot_be_put_back_is_not_ready() {
             operator.end().await;
         }
     }
+}
+
+/// Like [`merged`], with an ExternalSecret that merges the key `k`. While the flag is set, a write of a password
+/// meets a conflict.
+async fn shared(object: &Json) -> (World, String, Arc<AtomicBool>, Interceptor) {
+    let (world, value) = merged(object).await;
+    world.api.put(ES, "ns", "neighbour", reading(json!({"name": "es", "creationPolicy": "Merge"})));
+    let loses = Arc::new(AtomicBool::new(false));
+    let flag = loses.clone();
+    let race: Interceptor = Arc::new(move |method, place, body| {
+        let has_password = body["data"]["password"].as_str().is_some_and(|it| !it.is_empty());
+        let is_late = method == Method::PUT && place.0 == SECRETS && has_password;
+        if is_late && flag.load(Ordering::Relaxed) { Fault::Reject(409) } else { Fault::None }
+    });
+    (world, value, loses, race)
+}
+
+#[tokio::test]
+async fn a_password_is_put_back_after_a_neighbour_has_repaired_its_own_key() {
+    let periodic = rotating(json!({"creationPolicy": "Merge"}));
+    for object in
+        objects("Merge").into_iter().chain([password(json!({"creationPolicy": "CreateOrMerge"})), periodic])
+    {
+        let is_periodic = object["spec"]["refreshPolicy"].is_null();
+        for (index, wipe) in WIPES.into_iter().enumerate().skip(is_periodic.into()) {
+            for restarts in [false, true] {
+                let (world, before, loses, race) = shared(&object).await;
+                let start =
+                    || world.start("", |it| it.client = world.api.intercepted_client("", race.clone()));
+                let mut operator = start().await;
+                loses.store(true, Ordering::Relaxed);
+                world.api.edit(SECRETS, "ns", "es", |secret| {
+                    secret["data"]["k"] = "".into();
+                    wipe(secret);
+                });
+                world.pass(seconds(2)).await;
+                assert_eq!(
+                    world.secret("es").unwrap()["k"],
+                    "v",
+                    "{index} {object} {}",
+                    message(&world, "neighbour")
+                );
+                if restarts {
+                    operator.end().await;
+                    operator = start().await;
+                }
+                loses.store(false, Ordering::Relaxed);
+                world.pass(seconds(60)).await;
+                assert!(value(&world) == before, "{index} {restarts} {object}");
+                assert_eq!(
+                    [state(&world, "es"), state(&world, "neighbour")],
+                    [SYNCED; 2],
+                    "{index} {object}"
+                );
+                operator.end().await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_shared_secret_that_is_created_again_gets_a_new_password() {
+    for data in [json!({}), json!({"password": ""})] {
+        for is_missed in [false, true] {
+            let (world, before, loses, race) = shared(&password(json!({"creationPolicy": "Merge"}))).await;
+            let operator = world.start("", |it| it.client = world.api.intercepted_client("", race)).await;
+            loses.store(true, Ordering::Relaxed);
+            world.api.delete_object(SECRETS, "ns", "es");
+            if is_missed {
+                world.settle().await;
+            }
+            world.api.put(SECRETS, "ns", "es", json!({"data": data}));
+            world.pass(seconds(2)).await;
+            loses.store(false, Ordering::Relaxed);
+            world.pass(seconds(60)).await;
+            assert!(value(&world).len() == 24 && value(&world) != before, "{data} {is_missed}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_annotation_replaces_an_overwritten_password_but_not_a_removed_one() {
+    let (world, before) = merged(&password(json!({"creationPolicy": "Merge"}))).await;
+    let operator = world.start("second", |_| {}).await;
+    adopt(&world).await;
+    world.api.edit(SECRETS, "ns", "es", WIPES[0]);
+    world.pass(seconds(5)).await;
+    assert!(value(&world) == before);
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["password"] = encode("new").into());
+    world.pass(seconds(5)).await;
+    assert!(value(&world).len() == 24 && value(&world) != before);
+    operator.end().await;
 }

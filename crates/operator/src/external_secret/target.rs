@@ -14,6 +14,9 @@ use super::placeholder;
 use super::provenance::{self, Provenance};
 use crate::caches::is_anchor;
 
+/// The manifest from which `kubectl apply` learns which keys of an object to remove.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
 /// Why the Secret cannot become what is wanted; the text is upstream's event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -177,7 +180,7 @@ pub(crate) struct Wanted {
 pub(crate) fn build(
     owner: &ExternalSecret,
     spec: &Spec,
-    content: Rendered,
+    mut content: Rendered,
     existing: Option<&Secret>,
 ) -> Result<Wanted, Refusal> {
     let key = owner.target();
@@ -188,6 +191,11 @@ pub(crate) fn build(
     let creation = spec.target.creation;
     if spec.target.immutable {
         secret.immutable = Some(true);
+    }
+    if creation.keeps_foreign_keys() && content.annotations.remove(LAST_APPLIED).is_some() {
+        content
+            .annotations
+            .extend(secret.annotation(LAST_APPLIED).map(|it| (LAST_APPLIED.into(), it.into())));
     }
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {

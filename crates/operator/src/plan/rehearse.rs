@@ -390,7 +390,7 @@ impl Case<'_> {
         };
         let mut keys = difference::between(existing, &wanted);
         if self.spec.target.creation.keeps_foreign_keys() {
-            // Each ExternalSecret that merges into the target copies its own manifest there.
+            // Each ExternalSecret that merges into a generic target copies its own manifest there.
             keys.remove("annotations/kubectl.kubernetes.io/last-applied-configuration");
         }
         keys.extend(

@@ -303,3 +303,18 @@ async fn a_replaced_generic_target_is_repaired_but_a_retained_one_is_not_taken_o
     assert_eq!(data("theirs"), json!({"other": "x"}));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_merge_leaves_the_last_applied_configuration_of_the_secret() {
+    const APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+    for policy in ["Merge", "CreateOrMerge"] {
+        let world = setting();
+        world.api.put(SECRETS, "ns", "es", json!({"metadata": {"annotations": {APPLIED: "of the Secret"}}}));
+        let mut object = reading(json!({"creationPolicy": policy}));
+        object["metadata"]["annotations"] = json!({APPLIED: "of the ExternalSecret", "note": "copied"});
+        world.api.put(ES, "ns", "es", object);
+        world.start("operator", |_| {}).await.end().await;
+        let annotations = &world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["annotations"];
+        assert_eq!([&annotations[APPLIED], &annotations["note"]], ["of the Secret", "copied"]);
+    }
+}

@@ -28,7 +28,7 @@ pub(crate) fn says_missing(status: &Status) -> bool {
 }
 
 /// Whether the Ready condition is the one that `ending` gives. Some endings share theirs.
-pub(super) fn says(status: &Status, ending: Ending) -> bool {
+pub(crate) fn says(status: &Status, ending: Ending) -> bool {
     conclude(ending).ready.is_some_and(|(_, reason, message)| {
         status.conditions.iter().any(|ready| ready.reason == reason && ready.message.starts_with(message))
     })

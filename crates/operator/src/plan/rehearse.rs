@@ -205,6 +205,9 @@ impl Case<'_> {
                 .map_err(unknown)?;
         }
         let out_of_date = self.is_out_of_date();
+        if !out_of_date && machine::says(&self.object.status, Ending::Expired) {
+            return Err(unknown("a credential in the target has expired, and no refresh has replaced it"));
+        }
         if !out_of_date && !self.spec.is_periodic() {
             let is_lost = !exists
                 || self.secret.as_ref().is_some_and(|it| {

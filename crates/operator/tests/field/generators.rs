@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_providers::contract::{Generated, Generator, ProviderContext, ProviderError};
+use coffer_providers::contract::{Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
@@ -25,6 +25,8 @@ pub(crate) struct Ledger {
     pub(crate) loses_responses: bool,
     /// How long the response to a request takes.
     pub(crate) delay: Duration,
+    /// How long a token lasts, if it expires.
+    pub(crate) lifetime: Option<Duration>,
 }
 
 impl Tokens {
@@ -55,6 +57,12 @@ impl Generator for Tokens {
             context.clock().sleep(delay).await;
         }
         Ok(Generated { data: [("token".to_owned(), id.to_string().into())].into(), state: Some(json!(id)) })
+    }
+
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued, ProviderError> {
+        let mut issued = Issued::from(self.generate(spec, context).await?);
+        issued.lifetime = self.0.lock().lifetime.map(|it| Lifetime::until(context.clock().now() + it));
+        Ok(issued)
     }
 
     async fn cleanup(

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::generators::Tokens;
 use crate::target_world::{reading, setting};
-use crate::world::{ES, SECRETS, STORES, World, encode, external_secret, generated, with};
+use crate::world::{ES, SECRETS, STORES, World, encode, external_secret, generated, seconds, with};
 
 #[tokio::test]
 async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
@@ -137,4 +137,18 @@ async fn a_template_with_a_generator_is_unknown_when_its_store_gives_nothing() {
     world.remote.remove("k");
     let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
+}
+
+#[tokio::test]
+async fn an_expired_credential_is_not_unchanged() {
+    let mut world = World::new();
+    Tokens::install(&mut world).0.lock().lifetime = Some(seconds(20));
+    world.api.put(ES, "ns", "es", generated("Token", "t", "0s"));
+    let operator = world.start("operator", |_| {}).await;
+    let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert!(run().await.is_unchanged());
+    world.pass(seconds(30)).await;
+    operator.end().await;
+    let report = run().await;
+    assert!(!report.is_unchanged() && report.items[0].detail.contains("expired"));
 }

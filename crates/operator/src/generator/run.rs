@@ -122,13 +122,10 @@ impl Run {
         // The owner's own schedule decides, or a value could be delivered and then replaced at once.
         let is_due = |issued: &Issued| {
             let period = interval.map(|interval| schedule::period(&owner, interval, issued.at));
-            let credential = &issued.credential;
-            let expiring =
-                credential.term.and_then(|term| expiry::replacement(credential, term, Share::default()));
             period
                 .and_then(|period| issued.at.checked_add(period).ok())
                 .into_iter()
-                .chain(expiring)
+                .chain(issued.due())
                 .any(|due| due <= now)
         };
         let version = format!("{} {version}", self.owner.uid);
@@ -246,6 +243,11 @@ impl Run {
     pub(crate) fn oldest(&self) -> Option<Timestamp> {
         let issued = self.undelivered.issued.values().map(|issued| issued.at);
         issued.chain(self.kept.values().map(|(at, _)| *at)).min()
+    }
+
+    /// When the first of the new values has to be replaced because it expires.
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        self.undelivered.issued.values().filter_map(Issued::due).min()
     }
 
     /// Applies the table of this module, and returns what the next attempt needs.
@@ -489,6 +491,11 @@ impl Run {
 }
 
 impl Issued {
+    /// When it has to be replaced, if it expires and is not renewed.
+    fn due(&self) -> Option<Timestamp> {
+        expiry::replacement(&self.credential, self.credential.term?, Share::default())
+    }
+
     fn state_name(&self) -> Option<&str> {
         self.state.as_ref().filter(|_| self.recorded)?["metadata"]["name"].as_str()
     }

@@ -494,7 +494,7 @@ impl Controller {
             }
         };
         attempt.save(status).await?;
-        let wait = object.wait_after(since, interval, self.shared.clock.now());
+        let wait = attempt.journal.current.wait_after(since, interval, self.shared.clock.now());
         Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(wait) })
     }
 

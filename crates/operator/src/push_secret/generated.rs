@@ -38,6 +38,9 @@ pub(super) struct Origin {
     /// Whether the spec that made the value would never have replaced it by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     once: bool,
+    /// When the value has to be replaced because it expires, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) due: Option<i64>,
 }
 
 /// A rotation would replace the value at this address.
@@ -106,6 +109,7 @@ impl Origin {
             settings: digest(settings(object)),
             run: String::new(),
             once: generates_once(spec),
+            due: None,
         }
     }
 

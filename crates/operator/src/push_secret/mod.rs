@@ -250,10 +250,16 @@ impl PushSecret {
         (!interval.is_zero()).then_some(wait)
     }
 
-    /// The time from `now` until the periodic push that follows the one at `last`.
+    /// The time from `now` until the periodic push that follows the one at `last`. A credential that expires
+    /// brings it forward.
     fn wait_after(&self, last: Timestamp, interval: Duration, now: Timestamp) -> Duration {
         let elapsed = now.duration_since(last).try_into().unwrap_or_default();
-        crate::schedule::period(&self.meta.key(), interval, last).saturating_sub(elapsed)
+        let period = crate::schedule::period(&self.meta.key(), interval, last).saturating_sub(elapsed);
+        let current = self.ledger.records().filter(|record| !record.stale);
+        let due = current.filter_map(|record| Timestamp::from_second(record.origin.as_ref()?.due?).ok());
+        // A value that the last push left although it was due must not cause one push after another.
+        let first = due.filter(|due| last < *due).min().filter(|_| !self.writes_once());
+        first.map_or(period, |due| period.min(crate::expiry::span(now, due)))
     }
 }
 

@@ -421,6 +421,8 @@ impl<'a> Attempt<'a> {
         // A replacement writes all values in each attempt, while the retry of a first push only completes them.
         let run = if rules.leaves_values() { self.run_id() } else { self.attempt_id() };
         (record.origin, record.input) = (self.origin(run), Some(input.clone()));
+        let due = self.run.due().map(Timestamp::as_second);
+        record.origin.iter_mut().for_each(|origin| origin.due = due);
         let tokens = self.survey.versions.get(&source.name).map(|read| read.tokens.clone());
         record.tokens.clone_from(&tokens);
         self.admit(&record)?;
@@ -504,7 +506,8 @@ impl<'a> Attempt<'a> {
             Step::Skip(standing) => {
                 // Otherwise Replace skips only a value that is equal.
                 self.skipped |= rules.leaves_values();
-                let record = Record { standing, origin: unchanged, ..record };
+                let mut record = Record { standing, origin: unchanged, ..record };
+                record.origin.iter_mut().for_each(|origin| origin.due = due.filter(|_| is_equal));
                 if is_watched
                     || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
                 {

@@ -157,3 +157,26 @@ async fn a_forbidden_list_of_generator_states_is_not_an_empty_one() {
     pushing.expect_message("p", "could not update its generator states");
     assert_eq!((pushing.standings("p").as_str(), live(&tokens)), ("t:created u:created", vec![1]));
 }
+
+#[tokio::test]
+async fn a_credential_is_pushed_again_before_it_expires() {
+    for (field, value, expected) in [
+        ("refreshInterval", "1h", ["main/t=1", "main/t=2", "main/t=3"]),
+        ("refreshInterval", "0s", ["main/t=1"; 3]),
+        ("updatePolicy", "IfNotExists", ["main/t=1"; 3]),
+    ] {
+        let (pushing, tokens, object) = setting();
+        tokens.0.lock().lifetime = Some(seconds(100));
+        let (_, operator) = pushing.start().await;
+        pushing.apply("p", with(object, field, json!(value))).await;
+        let after = async |time| {
+            pushing.world.pass(seconds(time)).await;
+            pushing.backends.shown()
+        };
+        let (early, due) = (after(66).await, after(2).await);
+        operator.abort();
+        pushing.start().await;
+        assert_eq!([early, due, after(67).await], expected, "{value}");
+        assert_eq!(format!("main/t={}", tokens.0.lock().issued), expected[2], "{value}");
+    }
+}

@@ -36,16 +36,19 @@ impl Location {
 
     /// Whether deleting this certainly removes all of `other`. An overlap is only a possibility.
     pub(super) fn encloses(&self, other: &Self) -> bool {
-        let mut whole = other.clone();
+        self == other || *self == other.whole()
+    }
+
+    /// The address of the remote secret that this is, or is a property of.
+    pub(super) fn whole(&self) -> Self {
+        let mut whole = self.clone();
         whole.address.part.clear();
-        self == other || *self == whole
+        whole
     }
 
     /// Whether both may be in one remote secret, and so share its earlier versions.
     pub(super) fn shares_history(&self, other: &Self) -> bool {
-        let mut whole = other.clone();
-        whole.address.part.clear();
-        self.overlaps(&whole)
+        self.overlaps(&other.whole())
     }
 
     /// Whether the two would overlap if their backends were two names of one server.

@@ -1,5 +1,6 @@
 //! PushSecret: writes the values of a Secret or a generator to stores.
 
+mod batch;
 mod blanks;
 mod circle;
 mod cleanup;

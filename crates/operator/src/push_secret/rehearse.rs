@@ -10,6 +10,7 @@ use coffer_resolver::stores::Store;
 use coffer_runtime::informer::Informer;
 use tokio_util::sync::CancellationToken;
 
+use super::batch::Incomplete;
 use super::entries::Write;
 use super::generated::Outlook;
 use super::ledger::{Key, Record};
@@ -120,8 +121,25 @@ impl Rehearsal<'_> {
             for source in &sources {
                 match (self.survey.open(&id).await, self.survey.writes(store, source).await) {
                     (Ok(remote), Ok(writes)) => {
+                        let mut incomplete = Incomplete::default();
+                        for write in writes.iter().filter(|it| !generated && it.check_key().is_err()) {
+                            if let Ok(at) = remote.locate(&write.entry).await {
+                                incomplete.add(&source.name, &at);
+                            }
+                        }
                         for write in &writes {
-                            let valid = if generated { Ok(()) } else { write.check_key() };
+                            let mut valid = if generated { Ok(()) } else { write.check_key() };
+                            if !incomplete.is_empty()
+                                && remote
+                                    .locate(&write.entry)
+                                    .await
+                                    .is_ok_and(|at| incomplete.withholds(&source.name, &at))
+                            {
+                                valid =
+                                    valid
+                                        .and(Err("the source lacks another property of this remote secret"
+                                            .to_owned()));
+                            }
                             self.write(&remote, (source, write), rules, valid).await;
                         }
                     }

@@ -18,6 +18,7 @@ use super::guards;
 use super::ledger::{Location, Record};
 use super::ownership::Proof;
 use super::seed::Seed;
+use super::sync::Item;
 use crate::object::Meta;
 use crate::view::View;
 
@@ -127,6 +128,20 @@ impl Remote {
         let (secret, to) = (write.secret(source), destination(&write.entry));
         let receipt = self.count(self.writer.deliver(&push(&secret, &to)).await)?;
         Ok(self.qualify(receipt.address))
+    }
+
+    /// Whether [`Self::deliver_all`] can take several writes.
+    pub(super) fn joins_properties(&self) -> bool {
+        self.writer.joins_properties()
+    }
+
+    /// Writes properties of one remote secret at once.
+    pub(super) async fn deliver_all(&self, items: &[&Item<'_>]) -> Result<(), RemoteError> {
+        self.check()?;
+        let parts: Vec<_> =
+            items.iter().map(|it| (it.write.secret(it.source), destination(&it.write.entry))).collect();
+        let pushes: Vec<Push<'_>> = parts.iter().map(|(secret, to)| push(secret, to)).collect();
+        Ok(self.count(self.writer.push_properties(&pushes).await)?)
     }
 
     /// Whether the store returns its values, so that a foreign one has to be taken for a different one.

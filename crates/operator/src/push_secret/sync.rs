@@ -13,6 +13,7 @@ use coffer_types::time::Timestamp;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
+use super::batch::{Incomplete, batches};
 use super::cleanup::{Cleared, LEFT, deletion_failed};
 use super::controller::Controller;
 use super::copies::Tokens;
@@ -82,6 +83,16 @@ pub(super) struct Item<'s> {
     pub(super) source: &'s SourceSecret,
     pub(super) write: Write<'s>,
     pub(super) location: Location,
+}
+
+/// A write that has passed all checks.
+struct Due<'i> {
+    item: &'i Item<'i>,
+    /// Present if the value is absent. It has to be in the status before the write.
+    intent: Option<Record>,
+    receipt: Record,
+    /// Whether the receipt needs the store's version after the write.
+    needs_version: bool,
 }
 
 impl Item<'_> {
@@ -380,15 +391,16 @@ impl<'a> Attempt<'a> {
     }
 
     async fn push_to(&mut self, remote: &Remote, items: &[Item<'_>], rules: Rules, errors: &mut Vec<String>) {
-        let (mut absent, mut intents) = (Vec::new(), Vec::new());
-        for item in items {
-            match self.settle(remote, item, rules, false).await {
-                Ok(None) => {}
-                Ok(Some(intent)) => {
-                    absent.push(item);
-                    intents.push(intent);
-                }
-                Err(error) => errors.push(error),
+        let (mut absent, mut intents, incomplete) = (Vec::new(), Vec::new(), Incomplete::among(items));
+        for batch in batches(items, remote.joins_properties()) {
+            let _guard = self.controller.locks.acquire(remote.lock_name(&batch[0].location)).await;
+            let mut due = self.settle_all(remote, &batch, rules, errors).await;
+            due.retain(|Due { item, .. }| !incomplete.withholds(&item.source.name, &item.location));
+            if due.iter().any(|due| due.intent.is_some()) {
+                absent.push(due.iter().map(|due| due.item).collect::<Vec<_>>());
+                intents.extend(due.into_iter().filter_map(|due| due.intent));
+            } else {
+                self.deliver(remote, due, errors).await;
             }
         }
         if absent.is_empty() {
@@ -401,20 +413,38 @@ impl<'a> Attempt<'a> {
             errors.push(format!("could not record the entries before writing them: {error}"));
             return;
         }
-        for item in absent {
+        for batch in absent {
+            let _guard = self.controller.locks.acquire(remote.lock_name(&batch[0].location)).await;
             // It is inspected again, because something may have appeared since.
-            errors.extend(self.settle(remote, item, rules, true).await.err());
+            let due = self.settle_all(remote, &batch, rules, errors).await;
+            self.deliver(remote, due, errors).await;
         }
     }
 
-    /// Writes or skips one entry. Returns an intent instead if that must be `announced` in the status first.
-    async fn settle(
+    async fn settle_all<'i>(
         &mut self,
         remote: &Remote,
-        item: &Item<'_>,
+        batch: &[&'i Item<'i>],
         rules: Rules,
-        announced: bool,
-    ) -> Result<Option<Record>, String> {
+        errors: &mut Vec<String>,
+    ) -> Vec<Due<'i>> {
+        let mut all = Vec::new();
+        for item in batch {
+            match self.settle(remote, item, rules).await {
+                Ok(due) => all.extend(due),
+                Err(error) => errors.push(error),
+            }
+        }
+        all
+    }
+
+    /// Skips one entry, or returns its write. The caller holds the lock of the remote secret until that is done.
+    async fn settle<'i>(
+        &mut self,
+        remote: &Remote,
+        item: &'i Item<'i>,
+        rules: Rules,
+    ) -> Result<Option<Due<'i>>, String> {
         let Item { source, write, location } = item;
         let mut record = Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Intended);
         let input = self.survey.input(source);
@@ -427,7 +457,6 @@ impl<'a> Attempt<'a> {
         record.tokens.clone_from(&tokens);
         self.admit(&record)?;
         write.check_key()?;
-        let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
         let (claim, mut inspected) = ((location, known.as_ref(), rules), None);
@@ -519,34 +548,52 @@ impl<'a> Attempt<'a> {
             Step::Create => {
                 (record.replica, record.version) = (remote.is_named_as(&write.entry, source), unread.clone());
                 record.tokens.clone_from(&tokens);
-                if !announced {
-                    return Ok(Some(record));
-                }
-                self.survey.ledger.put(record.clone());
                 Standing::Created
             }
             Step::Write(standing) => standing,
         };
-        self.warn(conflict::contested(&controller.cache, object, location, &write.entry));
-        self.wrote = true;
-        let delivered = remote.deliver(source, write).await;
-        // An intent that outlived its write would claim whatever someone else creates there later.
-        if delivered.is_err()
-            && step == Step::Create
-            && remote.inspect(source, write).await == Ok(Found::Absent)
-        {
-            self.survey.ledger.remove(&record);
-        }
+        let intent = (step == Step::Create).then(|| record.clone());
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
-        let location = Some(delivered.map_err(|error| remote.write_failed(write, &error))?);
-        // Without an identity, the receipt would cover any later secret of this name.
-        let identity = remote.identity(&write.entry).await.unwrap_or_else(|_| record.identity.clone());
-        let receipt = Record { location, standing, input: Some(input), version, identity, tokens, ..record };
-        self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
-        self.wanted.insert(receipt.key());
-        self.survey.ledger.put(receipt);
-        Ok(None)
+        let needs_version = is_watched || version.is_some();
+        let receipt = Record { standing, input: Some(input), version, tokens, ..record };
+        Ok(Some(Due { item, intent, receipt, needs_version }))
+    }
+
+    /// Writes `all` in one request, and records the result.
+    async fn deliver(&mut self, remote: &Remote, all: Vec<Due<'_>>, errors: &mut Vec<String>) {
+        let (cache, object) = (&self.controller.cache, self.survey.object);
+        for Due { item, intent, .. } in &all {
+            intent.iter().for_each(|intent| self.survey.ledger.put(intent.clone()));
+            self.warn(conflict::contested(cache, object, &item.location, &item.write.entry));
+            self.wrote = true;
+        }
+        let items: Vec<&Item<'_>> = all.iter().map(|due| due.item).collect();
+        let delivered = match items[..] {
+            [] => return,
+            [only] => remote.deliver(only.source, &only.write).await.map(Some),
+            _ => remote.deliver_all(&items).await.map(|()| None),
+        };
+        for Due { item: Item { source, write, .. }, intent, mut receipt, needs_version } in all {
+            match &delivered {
+                Ok(location) => receipt.location = location.clone().or(receipt.location),
+                Err(error) => {
+                    // An intent that outlived its write would claim whatever someone else creates there later.
+                    if let Some(intent) = intent
+                        && remote.inspect(source, write).await == Ok(Found::Absent)
+                    {
+                        self.survey.ledger.remove(&intent);
+                    }
+                    errors.push(remote.write_failed(write, error));
+                    continue;
+                }
+            }
+            // Without an identity, the receipt would cover any later secret of this name.
+            receipt.identity = remote.identity(&write.entry).await.unwrap_or(receipt.identity);
+            self.seeded.extend(needs_version.then(|| receipt.clone()));
+            self.wanted.insert(receipt.key());
+            self.survey.ledger.put(receipt);
+        }
     }
 
     fn origin(&self, run: String) -> Option<Origin> {

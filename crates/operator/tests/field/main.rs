@@ -36,6 +36,7 @@ mod push_moves;
 mod push_orphaning;
 mod push_ownership;
 mod push_plan;
+mod push_properties;
 mod push_recovery;
 mod push_seeds;
 mod push_sources;

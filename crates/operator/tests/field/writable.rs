@@ -75,6 +75,7 @@ impl Backends {
     /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
+    /// - `joins`: whether it writes several properties at once.
     /// - `identities`: whether it tells a secret from an earlier one of that name.
     /// - `keys`: "never" if it stores no keys, "separately" if a document does not show them, and "denied" or
     ///   "invalid" if reading them fails.
@@ -339,6 +340,18 @@ impl SecretWriter for Writer {
             object.marked = self.spec["marker"] == true;
         };
         self.call(Verb::Write, &push.destination(), write).await
+    }
+
+    fn joins_properties(&self) -> bool {
+        self.spec["joins"] == true
+    }
+
+    async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<(), ProviderError> {
+        let write = |object: &mut Object| {
+            object.fields.extend(pushes.iter().flat_map(|push| fields(push).unwrap()));
+            object.marked = self.spec["marker"] == true;
+        };
+        self.call(Verb::Write, &pushes[0].destination(), write).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {

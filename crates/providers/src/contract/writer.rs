@@ -86,6 +86,19 @@ pub trait SecretWriter: Send + Sync {
         Ok(Receipt::new(address, destination))
     }
 
+    /// Whether [`Self::push_properties`] is one write, so that no reader sees only some of the properties.
+    fn joins_properties(&self) -> bool {
+        false
+    }
+
+    /// Pushes several properties of one remote secret. Their addresses must differ only in the part.
+    async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<()> {
+        for push in pushes {
+            self.push(push).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes what `receipt` records, as [`Self::delete_at`] does. Fails if its entry now resolves
     /// to another address. A writer whose deletion destroys versions overrides it to honor [`Receipt::moved`].
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {

@@ -259,6 +259,11 @@ async fn a_property_keeps_the_type_of_an_existing_secret(remote: &Remote, client
     assert!(error.to_string().contains("Required value"), "a new Secret has the source's type: {error}");
     entry.writer.push(&entry.push(&opaque)).await.unwrap();
     assert_eq!(remote.get("new-bundle")["type"], "Opaque");
+
+    // The API server accepts this type only with both keys, so they arrive in one request.
+    let pair = ["tls.crt", "tls.key"].map(|property| Entry::new(clients, "new-pair", property));
+    pair[0].writer.push_properties(&pair.each_ref().map(|it| it.push(&tls))).await.unwrap();
+    assert_eq!(remote.get("new-pair")["type"], "kubernetes.io/tls");
 }
 
 async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {

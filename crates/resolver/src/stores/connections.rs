@@ -476,6 +476,14 @@ impl SecretWriter for InvalidatingWriter {
         self.write(self.writer.push(push)).await
     }
 
+    fn joins_properties(&self) -> bool {
+        self.writer.joins_properties()
+    }
+
+    async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<(), ProviderError> {
+        self.write(self.writer.push_properties(pushes)).await
+    }
+
     async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
         self.write(self.writer.delete(remote)).await
     }

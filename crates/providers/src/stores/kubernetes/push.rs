@@ -57,15 +57,26 @@ impl SecretWriter for Client {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
+        self.push_properties(std::slice::from_ref(push)).await
+    }
+
+    fn joins_properties(&self) -> bool {
+        true
+    }
+
+    async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<()> {
+        let Some(push) = pushes.first() else { return Ok(()) };
         if push.remote.property.is_empty() && !push.secret_key.is_empty() {
             return Err(config(
                 "requires property in RemoteRef to push secret value if secret key is defined",
             ));
         }
-        let (options, namespace) = &self.resolve(&push.destination())?;
+        let (_, namespace) = &self.resolve(&push.destination())?;
         let current = self.get(namespace, &push.remote.key).await?;
-        let secret =
-            updated(current.clone().unwrap_or_else(|| Secret::named(&push.remote.key)), push, options)?;
+        let mut secret = current.clone().unwrap_or_else(|| Secret::named(&push.remote.key));
+        for push in pushes {
+            secret = updated(secret, push, &self.resolve(&push.destination())?.0)?;
+        }
         match current {
             Some(current) if current == secret => Ok(()),
             Some(current) if current.data != secret.data && current.is_owned_by_external_secret() => {

@@ -82,7 +82,12 @@ impl Client {
 
     /// Fails if someone else deleted the newest version, and a new one with only `property` would hide keys
     /// of the newest that can be read.
-    pub(super) async fn check_restart(&self, key: &str, current: &Current, property: &str) -> Result<()> {
+    pub(super) async fn check_restart(
+        &self,
+        key: &str,
+        current: &Current,
+        properties: &[&str],
+    ) -> Result<()> {
         let is_deleted = current.fields.is_none() && current.version > 0;
         let deleted_by_push =
             current.metadata[METADATA][DELETED].as_str().and_then(|text| text.parse::<u64>().ok());
@@ -91,7 +96,7 @@ impl Client {
         }
         for version in undestroyed_versions(current)?.into_iter().rev().take(MAX_VERSIONS) {
             let Some(fields) = self.fields_at(key, version).await? else { continue };
-            if fields.keys().all(|name| name == property) {
+            if fields.keys().all(|name| properties.contains(&name.as_str())) {
                 return Ok(());
             }
             return Err(config(format!(

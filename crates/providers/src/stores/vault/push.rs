@@ -57,19 +57,32 @@ impl SecretWriter for Client {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (PushRef { key, property }, value) = (push.remote, push.text()?);
+        self.push_properties(std::slice::from_ref(push)).await
+    }
+
+    fn joins_properties(&self) -> bool {
+        true
+    }
+
+    async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<()> {
+        let Some(PushRef { key, property }) = pushes.first().map(|push| push.remote) else { return Ok(()) };
+        let values = pushes.iter().map(Push::text).collect::<Result<Vec<_>>>()?;
+        let properties: Vec<&str> = pushes.iter().map(|push| push.remote.property.as_str()).collect();
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
         self.check_engine(key, &current)?;
         if current.is_foreign() {
             return Err(cloud::not_managed("secret not managed by external-secrets", key));
         }
-        let fields = updated(current.fields.as_ref(), property, value.expose())?;
+        let mut fields = updated(current.fields.as_ref(), property, values[0].expose())?;
+        for (property, value) in properties.iter().zip(&values).skip(1) {
+            fields = updated(Some(&fields), property, value.expose())?;
+        }
         if current.fields.as_ref() == Some(&fields) {
             return Ok(());
         }
         if self.mount.versioned && !property.is_empty() {
-            self.check_restart(key, &current, property).await?;
+            self.check_restart(key, &current, &properties).await?;
         }
         // The marker comes first: data without it could never be updated again.
         if self.mount.versioned && current.metadata[METADATA][MARKER] != OWNER {

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use self::Step::{Delete, Person, PersonDeletes, PersonDestroys, Property, Whole};
 use super::Server;
-use crate::world::{Entry, World, push, push_ref};
+use crate::world::{Entry, World, push, push_ref, source};
 
 /// One change of a secret. Each letter is a key.
 #[derive(Debug, Clone, Copy)]
@@ -133,4 +133,22 @@ async fn a_push_with_version_two_to_a_mount_without_versions_fails() {
         assert!(error.contains("set version: v1") && error.contains("unversioned/data/k"), "{error}");
     }
     assert!(Entry::new(&clients, "k", "a").inspect(b"1").await.is_err());
+}
+
+#[tokio::test]
+async fn properties_that_are_pushed_together_make_one_version() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("together", 2);
+    let clients = world.open("vault", &server.spec(&world, "together", 2)).await.unwrap();
+    let entries = ["a", "b"].map(|property| Entry::new(&clients, "app", property));
+    assert!(entries[0].writer.joins_properties());
+    for version in [1, 2] {
+        let secret = source(version.to_string().as_bytes());
+        entries[0].writer.push_properties(&entries.each_ref().map(|it| it.push(&secret))).await.unwrap();
+        let stored = server.get("together/data/app");
+        assert_eq!(
+            (&stored["data"], &stored["metadata"]["version"]),
+            (&data("ab", version), &json!(version))
+        );
+    }
 }

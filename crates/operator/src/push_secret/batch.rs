@@ -1,0 +1,54 @@
+//! Keeps the properties of one remote secret together, such as a certificate and its key. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ledger::Location;
+use super::sync::Item;
+
+/// `items` by the request that writes them, if the store `joins` properties. Beside an entry for the whole secret,
+/// the order of the writes matters, so each stays alone.
+pub(super) fn batches<'i, 's>(items: &'i [Item<'s>], joins: bool) -> Vec<Vec<&'i Item<'s>>> {
+    let whole: BTreeSet<&Location> =
+        items.iter().map(|item| &item.location).filter(|at| at.address.part.is_empty()).collect();
+    let (mut batches, mut positions) = (Vec::<Vec<_>>::new(), BTreeMap::new());
+    for item in items {
+        let (secret, next) = (item.location.whole(), batches.len());
+        let position =
+            if joins && !whole.contains(&secret) { *positions.entry(secret).or_insert(next) } else { next };
+        match batches.get_mut(position) {
+            Some(batch) => batch.push(item),
+            None => batches.push(vec![item]),
+        }
+    }
+    batches
+}
+
+/// The remote secrets for which a source lacks a property, with the name of that source.
+#[derive(Default)]
+pub(super) struct Incomplete(BTreeSet<(String, Location)>);
+
+impl Incomplete {
+    pub(super) fn among(items: &[Item<'_>]) -> Self {
+        let mut this = Self::default();
+        for item in items.iter().filter(|item| item.write.check_key().is_err()) {
+            this.add(&item.source.name, &item.location);
+        }
+        this
+    }
+
+    /// Notes that the Secret `source` lacks the key for `at`.
+    pub(super) fn add(&mut self, source: &str, at: &Location) {
+        if !at.address.part.is_empty() {
+            self.0.insert((source.to_owned(), at.whole()));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a value from the Secret `source` must not be written to `at`.
+    pub(super) fn withholds(&self, source: &str, at: &Location) -> bool {
+        self.0.contains(&(source.to_owned(), at.whole()))
+    }
+}

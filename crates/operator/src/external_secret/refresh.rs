@@ -106,7 +106,8 @@ impl Controller {
             Ok(spec) => {
                 // In this order, a wipe that causes a refresh cannot come too late to be put back.
                 let mut decision = self.decide(object, spec, standing, now).await?;
-                if self.put_back(object, spec).boxed().await? {
+                let is_put_back = self.put_back(object, spec).boxed().await?;
+                if is_put_back {
                     decision = self.decide(object, spec, standing, now).await?;
                 }
                 let why = match decision {
@@ -115,6 +116,11 @@ impl Controller {
                         self.export_conditions(object, &object.status);
                         match standing.expires.is_some_and(|expires| expires <= now) {
                             true => self.report_expiry(object).boxed().await?,
+                            // A periodic one would report the failure of an earlier attempt until its next refresh.
+                            false if is_put_back && machine::says(&object.status, Ending::WriteFailed) => {
+                                let synced = self.status_after(object, &Ending::Synced.into());
+                                self.write_status(object, &synced).boxed().await?;
+                            }
                             false => self.correct_condition(object, spec).boxed().await?,
                         }
                         return Ok((time.map_or(Outcome::Done, Outcome::After), false));

@@ -106,11 +106,14 @@ async fn the_delete_policy_removes_remote_values_and_holds_the_store() {
 #[tokio::test]
 async fn a_deleted_source_is_cleaned_up_only_under_the_delete_policy() {
     let mut world = World::pushing("push-source").await;
-    // Each property is a version.
-    for (name, keys) in [("deleted", &["a"][..]), ("kept", &["a"]), ("versioned", &["a", "b"])] {
-        world.push(name, json!({"refreshInterval": "1s", "data": world.entries(name, keys)})).await;
+    for name in ["deleted", "kept", "versioned"] {
+        world.push(name, json!({"refreshInterval": "1s", "data": world.entries(name, &["a"])})).await;
         world.pushed(name, SYNCED).await;
     }
+    // A property that comes later is a second version.
+    let data = world.entries("versioned", &["a", "b"]);
+    world.patch(&PUSH_SECRETS, "versioned", json!({"spec": {"data": data}})).await;
+    world.pushed("versioned", SYNCED).await;
     world.patch(&PUSH_SECRETS, "kept", json!({"spec": {"deletionPolicy": "None"}})).await;
     world.field(&PUSH_SECRETS, "kept", "/metadata/finalizers", Json::Null).await;
     world.delete(&SECRETS, "source").await;

@@ -11,6 +11,7 @@ use coffer_model::secret::Secret;
 use coffer_providers::contract::{Found, RemoteRef, SourceSecret};
 use coffer_providers::strategies::compile_name;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source, Spec};
+use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -59,8 +60,10 @@ impl Writer {
         Some(Self { patterns: patterns.collect(), object, spec })
     }
 
+    /// An earlier refresh may have shared a read from before the difference.
     fn has_refreshed(&self, wait: &Wait) -> bool {
-        self.object.status.refresh_time.is_some_and(|start| wait.since < start.as_second())
+        let fresh = wait.since.saturating_add_unsigned(WINDOW.as_secs());
+        self.object.status.refresh_time.is_some_and(|start| fresh < start.as_second())
     }
 }
 

@@ -84,7 +84,13 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
     let home = scope.own.namespace.as_deref().unwrap_or_default();
     let rotation = drift.content(&(InputKind::Secret, ObjectKey::new(home, &scope.own.name)));
     let mut candidates = BTreeMap::new();
-    for (pod, usage) in drift.uses().filter(|(pod, _)| scope.has_given_value || pod.namespace == home) {
+    // A copy often has the name of its source.
+    let is_covered = |(pod, usage): &(&Pod, &Use)| {
+        scope.has_given_value
+            || pod.namespace == home
+            || scope.retired_since.is_some() && usage.is_of(InputKind::Secret, &scope.own.name)
+    };
+    for (pod, usage) in drift.uses().filter(is_covered) {
         let object = object(pod, usage);
         let is_own = object == scope.own;
         if is_own && !scope.is_delivered || !is_own && (scope.is_ignored)(&object) {

@@ -399,7 +399,7 @@ fn a_rotation_waits_for_the_pods_of_a_secret_that_a_person_has_replaced() {
     let mut cluster = Cluster { is_plain_wait: true, ..Cluster::default() };
     let owners = json!([{"apiVersion": "v1", "kind": "Owner", "name": "o", "uid": "1"}]);
     cluster.create("db", 0);
-    for name in ["edited", "owned", "far/edited"] {
+    for name in ["edited", "owned", "far/edited", "far/db"] {
         cluster.create(name, 0)["type"] = "Opaque".into();
     }
     cluster.edit("owned")["metadata"]["ownerReferences"] = owners.clone();
@@ -408,7 +408,8 @@ fn a_rotation_waits_for_the_pods_of_a_secret_that_a_person_has_replaced() {
         cluster.start(name, 100, &[("env", name)]);
     }
     cluster.start("far/edited", 100, &[("env", "edited")]);
-    ["edited", "owned", "tls", "far/edited"].iter().for_each(|name| cluster.rotate(name, 200));
+    cluster.start("far/namesake", 100, &[("env", "db")]);
+    ["edited", "owned", "tls", "far/edited", "far/db"].iter().for_each(|name| cluster.rotate(name, 200));
     let recreated = cluster.create("recreated", 200);
     (recreated["type"], recreated["metadata"]["ownerReferences"]) = ("Opaque".into(), owners);
     cluster.rotate("db", DAY);
@@ -416,5 +417,5 @@ fn a_rotation_waits_for_the_pods_of_a_secret_that_a_person_has_replaced() {
     cluster.retired_since = Some(300);
     assert_eq!(cluster.unreadable(DAY), NONE);
     cluster.retired_since = Some(0);
-    assert_eq!(cluster.unreadable(DAY), ["edited Changed", "recreated Changed"]);
+    assert_eq!(cluster.unreadable(DAY), ["namesake Changed", "edited Changed", "recreated Changed"]);
 }

@@ -70,6 +70,9 @@ pub struct Credential {
     /// The lease, if that GeneratorState was not created. It has no secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Json>,
+    /// With `lease`, the UID of the ExternalSecret that it was issued for. No other may revoke it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub owner: String,
 }
 
 /// How long a credential is valid.
@@ -119,7 +122,14 @@ impl Credentials {
 impl Credential {
     /// One without a GeneratorState.
     pub fn new(since: Timestamp, term: Option<Term>) -> Self {
-        Self { since: time::whole(since), term, fixed: false, state: String::new(), lease: None }
+        Self {
+            since: time::whole(since),
+            term,
+            fixed: false,
+            state: String::new(),
+            lease: None,
+            owner: String::new(),
+        }
     }
 }
 

@@ -345,7 +345,10 @@ impl Run {
                 let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
                 state = Some(generator_state::with_term(manifest(&lease), term));
             }
-            Some((lease, _)) => (credential.state, credential.lease) = (name(&manifest(&lease)), Some(lease)),
+            Some((lease, _)) => {
+                credential.owner.clone_from(&self.owner.uid);
+                (credential.state, credential.lease) = (name(&manifest(&lease)), Some(lease));
+            }
             None => {}
         }
         credential.fixed = has_fixed_expiry;

@@ -61,6 +61,16 @@ impl Plan {
                 object.target()
             ))
         })?;
+        // Its countdown would pass for a new value.
+        if ["ttl", "last_vault_rotation"].iter().all(|key| target.data.contains_key(*key)) {
+            return Err(Failure::problem(format!(
+                "Secret {} has a static role, whose password a refresh does not change",
+                object.target()
+            ))
+            .next(
+                "keep only username and password with a template, and rotate the role at its server first",
+            ));
+        }
         if spec.has_generators() && record.is_none() && Record::of(&target, &object.key.name).is_none() {
             let message = format!(
                 "Coffer's operator has not written Secret {}, and no other would keep its present values",
@@ -89,6 +99,13 @@ impl Plan {
                 let message = "the GeneratorState of the present credential is missing or was restored, so Coffer cannot revoke it";
                 return Err(Failure::problem(message).next(AT_THE_SOURCE));
             }
+            let is_foreign = |it: &&Generation| {
+                let named = it.credentials().unwrap_or_default();
+                it.fate != Fate::Revoked
+                    && named.states().any(|name| !it.states.iter().any(|own| own == name))
+            };
+            let generations = record.iter().flat_map(|it| it.previous()).filter(is_foreign);
+            unrevocable.extend(generations.map(|it| format!("generation {}", it.number)));
             let is_own = |it: &Object| {
                 it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == object.uid)
                     || !spec.target.creation.keeps_foreign_keys()

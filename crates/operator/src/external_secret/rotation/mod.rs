@@ -234,7 +234,7 @@ impl Case<'_> {
             for (key, credential) in record.entries.iter().filter(|(_, it)| !it.state.is_empty()) {
                 let is_known =
                     companion.record.generations.iter().any(|it| it.states.contains(&credential.state));
-                if credential.lease.is_none() || is_known || self.adopt(key, credential).await? {
+                if is_known || self.is_recorded(key, credential).await? {
                     states.push(credential.state.clone());
                 }
             }

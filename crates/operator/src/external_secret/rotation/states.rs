@@ -126,8 +126,18 @@ impl Controller {
 }
 
 impl Case<'_> {
+    /// Whether `credential` has a GeneratorState. One from a backup or a clone may not, so its absence is no revocation.
+    pub(super) async fn is_recorded(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
+        if credential.lease.is_some() && credential.owner == self.object.uid {
+            return self.adopt(key, credential).await;
+        }
+        let mut found = States::new();
+        self.controller.add_states(self.object, [credential.state.clone()].into(), &mut found).await?;
+        Ok(!found.is_empty())
+    }
+
     /// Creates the GeneratorState of a lease that was issued before the annotation. Returns whether it has one now.
-    pub(super) async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
+    async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
         let (shared, object) = (&self.controller.shared, self.object);
         let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
         let Some((_, reference)) = reference.filter(|_| self.is_traced && shared.settings.generator_state)

@@ -91,6 +91,28 @@ async fn an_early_refresh_does_not_replace_a_password_that_it_cannot_keep() {
 }
 
 #[tokio::test]
+async fn the_lease_in_a_restored_secret_is_neither_revoked_nor_reported_as_revoked() {
+    for object in [leased("24h"), rotated(leased("24h"))] {
+        let mut original = Site::running(object, LONG).await;
+        original.pass(60).await;
+        original.operator.take().unwrap().kill().await;
+        let mut secret = original.world.api.get(SECRETS, "ns", NAME).unwrap();
+        secret["metadata"] =
+            json!({"labels": secret["metadata"]["labels"], "annotations": secret["metadata"]["annotations"]});
+        let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
+        site.world.api.delete_object(ES, "ns", NAME);
+        site.world.api.put(ES, "ns", NAME, rotated(leased("24h")));
+        site.world.api.put(SECRETS, "ns", NAME, secret);
+        site.outside().leases = std::mem::take(&mut original.outside().leases);
+        site.start().await;
+        site.pass(1).await;
+        site.rotate_and_pass(100).await;
+        let first = site.record().generations.into_iter().find(|it| it.number == 1);
+        assert_eq!((site.live().contains(&1), first.map(|it| it.fate)), (true, Some(Fate::Unused)));
+    }
+}
+
+#[tokio::test]
 async fn a_halt_does_not_let_the_credential_of_the_other_workloads_end() {
     let site = Site::running(rotated(leased("24h")), (36_000, 36_000)).await;
     site.outside().workloads[0].is_broken = true;

@@ -1,26 +1,30 @@
-//! Whether the API server would admit a new pod of a workload. Both permissions that this uses are optional.
+//! Whether the API server would admit a new pod of a workload, and a node take it. The permissions for this are optional.
 
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::Controller;
+use super::controller::SKIP_POD_CHECKS;
+use super::member::Member;
 use super::stage::Hindrance;
-use crate::cluster::kinds::PODS;
+use crate::cluster::kinds::{DAEMON_SETS, NODES, PODS};
 use crate::cluster::list;
-use crate::cluster::object::{Object, filled, items, string};
+use crate::cluster::object::{Object, filled, items, members, string};
 
-pub(super) async fn check(api: &Api, controller: &Controller) -> Result<(), (Hindrance, String)> {
-    match refusal(api, controller).await {
-        Ok(None) => Ok(()),
-        Ok(Some(why)) => Err((Hindrance::Blocked, format!("a restart would leave it without pods: {why}"))),
+pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindrance, String)> {
+    let (hindrance, why) = match refusal(api, member).await {
+        Ok(None) => return Ok(()),
+        Ok(Some(why)) => (Hindrance::Blocked, format!("a restart would leave it without pods: {why}")),
         Err(error) => {
-            Err((Hindrance::Unknown, format!("cannot tell whether a new pod would be admitted: {error}")))
+            (Hindrance::Unknown, format!("cannot tell whether a new pod would be admitted: {error}"))
         }
-    }
+    };
+    Err((hindrance, format!("{why}; to skip this check, annotate it with {SKIP_POD_CHECKS}=true")))
 }
 
-async fn refusal(api: &Api, controller: &Controller) -> Result<Option<String>, ApiError> {
+async fn refusal(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {
+    let controller = member.controller;
     let (ObjectKey { namespace, name }, mut found) = (controller.key(), None);
     // Restarts may list workloads, but not get them.
     let path =
@@ -29,6 +33,13 @@ async fn refusal(api: &Api, controller: &Controller) -> Result<Option<String>, A
     let Some(pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
         return Ok(None);
     };
+    match cordon(api, member, &pod["spec"]).await {
+        Ok(Some(node)) => {
+            return Ok(Some(format!("its node {node} is cordoned, and no other node can take its pod")));
+        }
+        Err(error) if error.code != 403 => return Err(error),
+        _ => {}
+    }
     let request = http::Request::post(format!("{}?dryRun=All", PODS.path(&namespace, "", "")))
         .header("content-type", "application/json")
         .body(pod.to_string().into_bytes())
@@ -49,6 +60,39 @@ async fn refusal(api: &Api, controller: &Controller) -> Result<Option<String>, A
             }
         }
     }
+}
+
+/// The cordoned node of one of its pods, if no schedulable node matches the `nodeSelector` of `spec`.
+async fn cordon(api: &Api, member: &Member<'_>, spec: &Json) -> Result<Option<String>, ApiError> {
+    let tolerates = |it: &Json| {
+        matches!(string(&it["key"]), "" | "node.kubernetes.io/unschedulable")
+            && matches!(string(&it["effect"]), "" | "NoSchedule")
+    };
+    if member.controller.resource == DAEMON_SETS
+        || filled(&spec["nodeName"]).is_some()
+        || items(&spec["tolerations"]).iter().any(tolerates)
+    {
+        return Ok(None);
+    }
+    let path = |is_cordoned: bool| {
+        format!("{}?fieldSelector=spec.unschedulable%3D{is_cordoned}", NODES.path("", "", ""))
+    };
+    let (used, mut found) = (Vec::from_iter(member.live().map(|pod| &pod.node)), None);
+    list::each(api.client(), &path(true), &mut |node: Object| {
+        if node.spec["unschedulable"] == true && used.contains(&&node.metadata.name) {
+            found = Some(node.metadata.name);
+        }
+    })
+    .await?;
+    if found.is_some() {
+        list::each(api.client(), &path(false), &mut |node: Object| {
+            if members(&spec["nodeSelector"]).all(|(key, value)| node.metadata.labels[key] == *value) {
+                found = None;
+            }
+        })
+        .await?;
+    }
+    Ok(found)
 }
 
 /// A pod as its controller would create it.
@@ -97,12 +141,13 @@ fn answer(error: &ApiError) -> Answer {
     }
 }
 
-/// Whether the present pods exceed the quota already, so that not all of them could come back.
+/// Whether the new pod alone or the present pods exceed the quota, so that not all of them could come back.
 fn is_overdrawn(message: &str) -> bool {
-    let lists = message.split_once(", used: ").and_then(|(_, rest)| rest.split_once(", limited: "));
+    let lists = message.split_once(", requested: ").and_then(|(_, rest)| rest.split_once(", limited: "));
     let amounts = |list: &str| Vec::from_iter(list.split(',').map(|it| amount(it.split_once('=')?.1)));
-    lists.is_some_and(|(used, limits)| {
-        amounts(used).into_iter().zip(amounts(limits)).any(|(used, limit)| limit.is_some() && limit < used)
+    lists.is_some_and(|(demands, limits)| {
+        let mut pairs = demands.split(", used: ").flat_map(|it| amounts(it).into_iter().zip(amounts(limits)));
+        pairs.any(|(demand, limit)| limit.is_some() && limit < demand)
     })
 }
 
@@ -130,6 +175,7 @@ mod tests {
             (403, quota("cpu=900m,memory=1000Mi", "cpu=1,memory=1Gi"), Answer::Fits),
             (403, quota("cpu=900m,memory=2Gi", "cpu=1,memory=1500Mi"), Answer::Refused),
             (403, quota("pods=1", "pods=0"), Answer::Refused),
+            (403, quota("cpu=100m", "cpu=500m"), Answer::Refused),
             (403, "failed quota: q: must specify requests.cpu for: c".to_owned(), Answer::Refused),
             (400, "admission webhook \"w\" does not support dry run".to_owned(), Answer::NotAsked),
             (500, "failed calling webhook \"w\"".to_owned(), Answer::Unknown),

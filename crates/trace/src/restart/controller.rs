@@ -6,6 +6,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_runtime::events;
 
+use super::claims;
 use super::record::{self, Method, Record};
 use super::reloader::Policy;
 use super::schedule::Schedule;
@@ -23,6 +24,9 @@ const DEADLINE: i64 = 600;
 const EVICT_ONLY_POD: &str = "coffer.dev/evict-only-pod";
 /// Why a workload without that annotation is left alone.
 pub(super) const ONLY_POD: &str = "a restart would evict its only pod; to accept that downtime, annotate it with coffer.dev/evict-only-pod=true";
+
+/// The annotation that turns off the checks of `admission`.
+pub(super) const SKIP_POD_CHECKS: &str = "coffer.dev/skip-pod-checks";
 
 /// Why a change of the template would not replace all pods safely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +60,9 @@ pub(crate) struct Controller {
     pub(super) selector: String,
     /// Those of its template. An Argo Rollout that refers to a Deployment has no template.
     pub(super) uses: Option<Vec<Use>>,
+    /// The PersistentVolumeClaims that its template names.
+    pub(super) claims: Vec<String>,
+    pub(super) skips_pod_checks: bool,
     /// The method that its own controller offers.
     pub(super) method: Method,
     /// The time in the field that `method` sets.
@@ -125,6 +132,8 @@ impl Controller {
             method,
             restarted_at: second(restarted_at),
             obstacle: obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why)),
+            claims: claims::named(&template["spec"], &spec["volumeClaimTemplates"]),
+            skips_pod_checks: metadata.annotations[SKIP_POD_CHECKS] == "true",
             wanted,
             available,
             // A DaemonSet has one pod for each node in any case.

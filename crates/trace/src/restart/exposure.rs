@@ -3,6 +3,7 @@
 //! Until one of the pods that have it works, it counts as a restart that is under way, and it can fail as one does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::member::Member;
 use super::onset::Onsets;
@@ -35,6 +36,13 @@ pub(super) fn of<'a>(
             let reached = if is_old { change.changed + 1 } else { pod.created };
             if (is_old && onsets.was_failing(pod, change.changed, member.now))
                 || member.last_read(pod, input) < reached
+            {
+                continue;
+            }
+            // The removal of a key has no time, so a pod can be stale although it is newer than the last known change.
+            if member.outdated.contains(&(pod.name.as_str(), input.clone()))
+                && pod.health.trouble(member.now, Duration::ZERO).is_none()
+                && !member.is_mixed(input)
             {
                 continue;
             }

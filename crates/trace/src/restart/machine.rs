@@ -115,7 +115,7 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
     let mut queue = Vec::from_iter(seats.iter().enumerate());
     let is_risky = |seat: &Seat<'_>| seat.has_downtime && !seat.untried.is_empty();
     queue.sort_by_key(|(_, seat)| {
-        (!is_repair(seat), seat.wave, seat.is_troubled, is_risky(seat), seat.restarted)
+        (!is_repair(seat), seat.wave, is_risky(seat), seat.is_troubled, seat.restarted)
     });
     let mut orders = vec![Order::None; seats.len()];
     let rolling = || seats.iter().enumerate().filter(|(_, it)| matches!(it.stage, Stage::Rolling(..)));

@@ -21,7 +21,7 @@ pub(super) struct Member<'a> {
     /// The API server's time before the pods were listed.
     pub(super) now: i64,
     /// How long a pod has to be ready before it shows that its values work.
-    probation: Duration,
+    pub(super) probation: Duration,
     /// The last change of each input that it is restarted for.
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
@@ -50,6 +50,8 @@ pub(super) struct Member<'a> {
     pub(super) stale: BTreeSet<Input>,
     /// Those pods by name, without the terminating ones.
     pub(super) stale_pods: BTreeMap<&'a str, &'a Pod>,
+    /// Each of them with the inputs for which that is certain.
+    pub(super) outdated: BTreeSet<(&'a str, Input)>,
     /// A terminating pod that holds an older value.
     pub(super) leaving: Option<&'a Pod>,
     /// Describes one of the `stale_pods`.
@@ -93,6 +95,7 @@ impl<'a> Member<'a> {
             last_write: None,
             stale: BTreeSet::new(),
             stale_pods: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             leaving: None,
             reason: String::new(),
             is_early: false,
@@ -252,6 +255,7 @@ impl<'a> Member<'a> {
         }
         self.stale.insert(input.clone());
         self.stale_pods.insert(&pod.name, pod);
+        self.outdated.extend(consumer.certain.then(|| (pod.name.as_str(), input.clone())));
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod admission;
 pub mod automatic;
+mod claims;
 mod command;
 mod controller;
 mod engine;
@@ -24,6 +25,8 @@ mod requirements;
 mod schedule;
 mod stage;
 mod suspects;
+#[cfg(test)]
+mod tests;
 
 use futures::future::BoxFuture;
 use kube::{Client, Error};

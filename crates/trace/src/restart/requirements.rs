@@ -1,4 +1,4 @@
-//! The proof that new pods of a workload would be admitted, and find the Secrets, ConfigMaps and keys that they require.
+//! The proof that new pods of a workload would be admitted, and find the Secrets, ConfigMaps, keys and claims that they require.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use kube::Client;
 use super::member::Member;
 use super::record::Method;
 use super::stage::Hindrance;
-use super::{Controller, admission};
+use super::{Controller, admission, claims};
 use crate::consumers::pod::Pod;
 use crate::secret::Secret;
 use crate::{Input, UseKind, text};
@@ -72,10 +72,11 @@ pub(super) async fn check<'a>(
             return Err((Hindrance::Blocked, format!("missing {missing}: a restart would fail")));
         }
     }
-    let controller = member.controller;
+    let (controller, api) = (member.controller, Api::new(client.clone()));
+    claims::check(&api, member).await?;
     let stops_all = controller.has_downtime || (method != Method::Template && controller.wanted == 1);
-    if stops_all && member.live().next().is_some() {
-        admission::check(&Api::new(client.clone()), controller).await?;
+    if stops_all && !controller.skips_pod_checks && member.live().next().is_some() {
+        admission::check(&api, member).await?;
     }
     Ok(Startable { controller, versions, recreated })
 }

@@ -20,6 +20,8 @@ use crate::{Verdict, text};
 
 /// Seconds by which the time of a change may be ahead of the API server's.
 const MAX_SKEW: i64 = 60;
+/// The seconds of another workload's cooldown that are worth waiting for.
+const BRIEF: u64 = 300;
 
 /// What a rollout may do.
 #[derive(Debug, Clone, Copy, Default)]
@@ -77,7 +79,8 @@ pub(super) enum Hindrance {
 pub(super) enum Deferral {
     /// The change or another restart is too recent.
     Moment,
-    Cooldown,
+    /// With the seconds that are left.
+    Cooldown(u64),
     /// It would refuse the first eviction.
     Budget,
     /// Another namespace goes first.
@@ -87,9 +90,9 @@ pub(super) enum Deferral {
 }
 
 impl Deferral {
-    /// A window can be weeks away, and a budget may never allow an eviction.
+    /// A window or the end of a pause period can be weeks away, and a budget may never allow an eviction.
     pub(super) fn is_brief(self) -> bool {
-        matches!(self, Self::Moment | Self::Cooldown | Self::Copy)
+        matches!(self, Self::Moment | Self::Cooldown(..=BRIEF) | Self::Copy)
     }
 }
 
@@ -97,7 +100,7 @@ impl fmt::Display for Deferral {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Moment => formatter.write_str("it starts in a moment"),
-            Self::Cooldown => formatter.write_str("its last restart is too recent"),
+            Self::Cooldown(_) => formatter.write_str("its last restart is too recent"),
             Self::Budget => formatter.write_str("its disruption budget allows no eviction"),
             Self::Copy => formatter.write_str("another namespace is trying a copy of its change"),
             Self::Window(start) => write!(formatter, "its restart window opens at {}", text::time(*start)),
@@ -236,7 +239,7 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
         window.map(Deferral::Window),
         (member.awaits_copy.is_some() && !is_repair).then_some(Deferral::Copy),
         last.filter(|last| !is_asked && !is_broken && now.abs_diff(*last) < cooldown)
-            .map(|_| Deferral::Cooldown),
+            .map(|last| Deferral::Cooldown(cooldown - now.abs_diff(last))),
         // Times have whole seconds. A second later, a new pod is provably younger than the change.
         ((member.is_early && !(is_asked && is_repair))
             || Some(now) <= changed

@@ -84,6 +84,7 @@ subjects:
 - {apiGroups: [""], resources: [events], verbs: [create, patch]}
 - {apiGroups: [""], resources: [pods], verbs: [list{{ if .checkAdmission }}, create{{ end }}]}
 - {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
 - {apiGroups: [apps], resources: [replicasets], verbs: [list]}
 - {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, watch, patch]}
 - {apiGroups: [argoproj.io], resources: [rollouts], verbs: [list, watch, patch]}
@@ -153,6 +154,9 @@ subjects:
 {{- end }}
 {{- if or $v.restarts.enabled $v.rotations.namespaces }}
 {{ include "coffer.restartRules" $v.restarts }}
+{{- if $wide }}
+- {apiGroups: [""], resources: [nodes], verbs: [list]}
+{{- end }}
 {{- end }}
 {{- range $v.rbac.extraRules }}
 - {{ toJson . }}

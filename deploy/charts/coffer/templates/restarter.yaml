@@ -14,6 +14,7 @@
 
 {{- if $v.rbac.create -}}
 {{- $rules := include "coffer.restartRules" .Values.restarts | fromYamlArray -}}
+{{- if not $v.scopedNamespace }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "nodes") "verbs" (list "list")) }}{{ end -}}
 {{- include "coffer.role" (list $c (dict "rules" $rules "cluster" (empty $v.scopedNamespace) "namespace" $v.scopedNamespace)) -}}
 {{- if $v.scopedNamespace }}{{ include "coffer.markerRole" $c }}{{ end -}}
 {{- include "coffer.leaseRole" (list $c $lease) -}}

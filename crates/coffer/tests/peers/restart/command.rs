@@ -640,16 +640,44 @@ pub(super) fn a_key_that_has_worked_proves_no_other(ns: &Namespace<'_>) {
     assert_eq!(ns.turns(start), ["a", "d", "b", "e", "c"]);
 }
 
-pub(super) fn a_workload_whose_release_is_stuck_goes_last(ns: &Namespace<'_>) {
-    let start = deploy(ns, &["a", "b"], &json!({"spec": {"replicas": 2}}));
+/// One pod of `a` cannot pull its image.
+fn break_one_pod(ns: &Namespace<'_>) {
     let container = json!({"name": "c", "ready": false, "state": {"waiting": {"reason": "ErrImagePull"}}});
     let ready = json!({"type": "Ready", "status": "False"});
     let status = json!({"status": {"conditions": [ready], "containerStatuses": [container]}});
     let pods = ns.get("pods?labelSelector=app=a");
     ns.patch(&format!("pods/{}/status", text(&pods["items"][0]["metadata"]["name"])), &status);
+}
+
+pub(super) fn a_workload_whose_release_is_stuck_goes_last(ns: &Namespace<'_>) {
+    let start = deploy(ns, &["a", "b"], &json!({"spec": {"replicas": 2}}));
+    break_one_pod(ns);
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
     assert_eq!(ns.turns(start), ["b", "a"]);
+}
+
+pub(super) fn a_rolling_workload_in_trouble_goes_before_one_with_downtime(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({"spec": {"replicas": 2}}));
+    ns.workload("deployments/b", DB, json!({"spec": {"strategy": {"type": "Recreate"}}}));
+    let start = ns.settle();
+    break_one_pod(ns);
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    assert_eq!(ns.turns(start), ["a", "b"]);
+}
+
+pub(super) fn no_restart_completes_the_deletion_of_a_claim(ns: &Namespace<'_>) {
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    ns.add("persistentvolumeclaims/data", json!({"spec": spec}));
+    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    deploy(ns, &["a"], &json!({"spec": {"template": {"spec": {"volumes": volumes}}}}));
+    ns.delete("persistentvolumeclaims/data");
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("data is being deleted"), "{report}");
+    assert_eq!(ns.restarted(), [""; 0]);
+    assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db", 0), ["Deployment/a restarted"]);
 }
 
 pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<'_>) {

@@ -31,6 +31,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("downtime", command::a_workload_with_downtime_does_not_try_a_value_first),
     ("untried", command::a_key_that_has_worked_proves_no_other),
     ("release", command::a_workload_whose_release_is_stuck_goes_last),
+    ("troubled", command::a_rolling_workload_in_trouble_goes_before_one_with_downtime),
+    ("claim", command::no_restart_completes_the_deletion_of_a_claim),
     ("refused", command::no_pod_is_stopped_whose_successor_would_be_refused),
     ("podless", command::a_rollout_without_a_new_pod_shows_why),
     ("unsynced", command::an_external_secret_that_is_not_ready_is_no_success),

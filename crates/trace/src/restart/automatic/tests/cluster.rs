@@ -230,8 +230,8 @@ impl Cluster {
         if let ["secrets", name] = segments[..] {
             return (200, self.secret(name));
         }
-        // Without a template, there is no pod to try for admission.
-        if let ["deployments"] = segments[..] {
+        // Without a template, there is no pod to try for admission. No pod has a claim.
+        if let ["deployments" | "pods"] = segments[..] {
             return (200, json!({"metadata": {}, "items": []}));
         }
         let fault = self.fault.take();

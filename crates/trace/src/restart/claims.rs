@@ -1,0 +1,54 @@
+//! Whether the PersistentVolumeClaims of a workload would outlast its pods. The permission to read them is optional.
+
+use std::collections::BTreeSet;
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
+use serde_json::Value as Json;
+
+use super::member::Member;
+use super::stage::Hindrance;
+use crate::cluster::kinds::PODS;
+use crate::cluster::list;
+use crate::cluster::object::{Object, filled, items};
+
+const CLAIMS: Resource = Resource::namespaced("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim");
+
+/// The claims in the spec of a pod. A StatefulSet's claim `templates` replace the volumes of the same name.
+pub(super) fn named(spec: &Json, templates: &Json) -> Vec<String> {
+    let is_kept = |volume: &&Json| items(templates).iter().all(|it| it["metadata"]["name"] != volume["name"]);
+    let volumes = items(&spec["volumes"]).iter().filter(is_kept);
+    volumes.filter_map(|it| filled(&it["persistentVolumeClaim"]["claimName"])).map(str::to_owned).collect()
+}
+
+pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindrance, String)> {
+    match loss(api, member).await {
+        Ok(None) => Ok(()),
+        Ok(Some(why)) => Err((Hindrance::Blocked, why)),
+        Err(error) => Err((Hindrance::Unknown, format!("cannot check its PersistentVolumeClaims: {error}"))),
+    }
+}
+
+async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {
+    let (controller, namespace) = (member.controller, member.controller.key().namespace);
+    let mut names = BTreeSet::from_iter(controller.claims.iter().cloned());
+    let live = BTreeSet::from_iter(member.live().map(|pod| pod.name.as_str()));
+    let path = format!("{}?labelSelector={}", PODS.path(&namespace, "", ""), controller.selector);
+    list::each(api.client(), &path, &mut |pod: Object| {
+        if live.contains(pod.metadata.name.as_str()) {
+            names.extend(named(&pod.spec, &Json::Null));
+        }
+    })
+    .await?;
+    for name in names {
+        let why = match api.get::<Object>(&CLAIMS, &ObjectKey::new(&namespace, &name)).await {
+            Ok(None) => "does not exist: a restart would fail",
+            Ok(Some(claim)) if !claim.metadata.deletion_timestamp.is_null() => {
+                "is being deleted: a restart would complete that, and can destroy its data"
+            }
+            Err(error) if error.code != 403 => return Err(error),
+            _ => continue,
+        };
+        return Ok(Some(format!("its PersistentVolumeClaim {name} {why}")));
+    }
+    Ok(None)
+}

@@ -1,0 +1,146 @@
+//! The decisions about one `Recreate` Deployment with one pod.
+
+use std::convert::Infallible;
+
+use kube::client::Body;
+use serde_json::{Value, json};
+
+use super::member::Member;
+use super::onset::Onsets;
+use super::record::{KeyChange, Method};
+use super::stage::{self, Hindrance, Rules, Stage};
+use super::{Controller, RESTARTED_AT, exposure, progress, requirements};
+use crate::cluster::kinds::DEPLOYMENTS;
+use crate::consumers::pod::Pod;
+use crate::text::time;
+use crate::{Input, InputKind};
+
+const NOW: i64 = 1000;
+
+fn workload(annotations: &Value, spec: &Value) -> Value {
+    json!({"metadata": {"name": "a", "namespace": "n", "annotations": annotations},
+        "spec": {"replicas": 1, "strategy": {"type": "Recreate"},
+            "template": {"metadata": {"annotations": {RESTARTED_AT: time(NOW - 10)}}, "spec": spec}}})
+}
+
+fn pod(volumes: &Value) -> Value {
+    let container = json!({"name": "c", "readinessProbe": {}, "envFrom": [{"secretRef": {"name": "db"}}]});
+    json!({"metadata": {"name": "a-1", "namespace": "n", "creationTimestamp": time(NOW - 5)},
+        "spec": {"nodeName": "old", "volumes": volumes, "containers": [container]},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}],
+            "containerStatuses": [{"name": "c", "state": {"running": {"startedAt": time(NOW - 5)}}}]}})
+}
+
+fn parse(workload: &Value, pod: &Value) -> (Controller, Pod) {
+    let object = |it: &Value| serde_json::from_value(it.clone()).unwrap();
+    let kinds = &[InputKind::Secret];
+    (Controller::new(DEPLOYMENTS, &object(workload), kinds), Pod::new(&object(pod), kinds))
+}
+
+fn list(item: &Value) -> (u16, Value) {
+    (200, json!({"metadata": {}, "items": [item]}))
+}
+
+fn failure(code: u16) -> (u16, Value) {
+    let reason = if code == 404 { "NotFound" } else { "" };
+    (code, json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": "no"}))
+}
+
+/// The first of `answers` whose text is in the URI applies. Without one, a request succeeds.
+async fn check(
+    workload: &Value,
+    pod: &Value,
+    answers: &[(&'static str, (u16, Value))],
+) -> Option<(Hindrance, String)> {
+    let mut answers = answers.to_vec();
+    answers.extend([("/deployments?", list(workload)), ("/pods?label", list(pod)), ("", list(&json!({})))]);
+    let service = tower::service_fn(move |request: http::Request<Body>| {
+        let (_, (code, body)) = answers.iter().find(|it| request.uri().to_string().contains(it.0)).unwrap();
+        let response =
+            http::Response::builder().status(*code).body(Body::from(body.to_string().into_bytes()));
+        std::future::ready(Ok::<_, Infallible>(response.unwrap()))
+    });
+    let (controller, pod) = parse(workload, pod);
+    let mut member = Member::new(&controller, NOW);
+    member.pods.push(&pod);
+    requirements::check(&kube::Client::new(service, "n"), &member, Method::Template).await.err()
+}
+
+#[tokio::test]
+async fn a_claim_that_is_missing_or_being_deleted_blocks_a_restart() {
+    let (volumes, none) = (json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]), json!([]));
+    for (template, own) in [(&volumes, &none), (&none, &volumes)] {
+        let workload =
+            workload(&json!({"coffer.dev/skip-pod-checks": "true"}), &json!({"volumes": template}));
+        for (answer, expected) in [
+            ((200, json!({"metadata": {}})), None),
+            ((200, json!({"metadata": {"deletionTimestamp": time(0)}})), Some(Hindrance::Blocked)),
+            (failure(404), Some(Hindrance::Blocked)),
+            (failure(403), None),
+            (failure(500), Some(Hindrance::Unknown)),
+        ] {
+            let found =
+                check(&workload, &pod(own), &[("/persistentvolumeclaims/data", answer.clone())]).await;
+            assert_eq!(found.map(|it| it.0), expected, "{answer:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_annotation_that_skips_the_check() {
+    let (pod, answers) = (pod(&Value::Null), [("dryRun", failure(403))]);
+    let (_, why) = check(&workload(&json!({}), &json!({})), &pod, &answers).await.unwrap();
+    assert!(why.ends_with("coffer.dev/skip-pod-checks=true"), "{why}");
+    let skipping = workload(&json!({"coffer.dev/skip-pod-checks": "true"}), &json!({}));
+    assert_eq!(check(&skipping, &pod, &answers).await, None);
+}
+
+#[tokio::test]
+async fn a_cordoned_node_blocks_a_restart_if_no_other_can_take_the_pod() {
+    let cordoned = |name: &str| list(&json!({"metadata": {"name": name}, "spec": {"unschedulable": true}}));
+    let other = list(&json!({"metadata": {"name": "new", "labels": {"disk": "slow"}}}));
+    let fast = json!({"nodeSelector": {"disk": "fast"}});
+    for (spec, nodes, expected) in [
+        (fast.clone(), cordoned("old"), Some(Hindrance::Blocked)),
+        (fast.clone(), cordoned("unused"), None),
+        (fast, failure(403), None),
+        (json!({"nodeSelector": {"disk": "slow"}}), cordoned("old"), None),
+        (
+            json!({"nodeSelector": {"disk": "fast"}, "tolerations": [{"operator": "Exists"}]}),
+            cordoned("old"),
+            None,
+        ),
+    ] {
+        let answers = [("unschedulable%3Dtrue", nodes), ("unschedulable%3Dfalse", other.clone())];
+        let found = check(&workload(&json!({}), &spec), &pod(&Value::Null), &answers).await;
+        assert_eq!(found.map(|it| it.0), expected, "{spec}");
+    }
+}
+
+#[test]
+fn a_pause_period_is_brief_only_near_its_end() {
+    for (period, is_brief) in [("24h", false), ("311s", false), ("310s", true)] {
+        let annotations = json!({"deployment.reloader.stakater.com/pause-period": period});
+        let (controller, _) = parse(&workload(&annotations, &json!({})), &pod(&Value::Null));
+        let mut member = Member::new(&controller, NOW);
+        member.stale.insert(Input::new(InputKind::Secret, "db"));
+        let (stage, _) = stage::of(&member, None, &Rules::default());
+        assert!(
+            matches!(stage, Stage::Due { deferral: Some(it), .. } if it.is_brief() == is_brief),
+            "{period}"
+        );
+    }
+}
+
+#[test]
+fn a_pod_in_probation_that_is_certainly_stale_is_no_restart_under_way() {
+    let (controller, pod) = parse(&workload(&json!({}), &json!({})), &pod(&Value::Null));
+    let (mut member, input) = (Member::new(&controller, NOW), Input::new(InputKind::Secret, "db"));
+    member.probation = progress::PROBATION;
+    member.pods.push(&pod);
+    let change = KeyChange { changed: 0, keys: ["a".to_owned()].into(), earlier: [].into() };
+    member.changes.insert(input.clone(), change);
+    assert!(exposure::of(&member, |_| true, &mut Onsets::default()).is_some());
+    member.outdated.insert((&pod.name, input));
+    assert!(exposure::of(&member, |_| true, &mut Onsets::default()).is_none());
+}

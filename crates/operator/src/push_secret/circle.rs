@@ -1,6 +1,8 @@
 //! Keeps a push from undoing a change in the store that an ExternalSecret is about to bring to the source.
-//! Otherwise that one would read the old value back, and nothing would show the loss.
+//! Otherwise that one would read the old value back, and nothing would show the loss. It also finds the
+//! values from which an ExternalSecret could restore a missing source.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coffer_model::annotations::HASH_ANNOTATION;
@@ -8,7 +10,7 @@ use coffer_model::eso::push_secret::{Entry, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
-use coffer_providers::contract::{Found, RemoteRef, SourceSecret};
+use coffer_providers::contract::{Found, RemoteKey, RemoteRef, SourceSecret};
 use coffer_providers::strategies::compile_name;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source, Spec};
 use coffer_resolver::stores::WINDOW;
@@ -17,7 +19,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Write;
-use super::ledger::{Location, Record};
+use super::ledger::{Key, Location, Record};
 use super::ownership::{Rules, Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
@@ -33,7 +35,7 @@ pub(super) struct Wait {
     version: String,
 }
 
-/// An ExternalSecret that has written a source, and can refresh it.
+/// An ExternalSecret that has written a source, or may write one.
 pub(super) struct Writer {
     object: Arc<ExternalSecret>,
     spec: Arc<Spec>,
@@ -50,14 +52,17 @@ impl Writer {
     }
 
     fn new(object: Arc<ExternalSecret>) -> Option<Self> {
-        let spec = object.spec.clone().ok().filter(|spec| {
-            (spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange) && !spec.target.immutable
-        })?;
+        let spec = object.spec.clone().ok()?;
         let patterns = spec.data_from.iter().map(|from| match &from.source {
             Source::Find(find) => compile_name(find.name.as_ref()?).ok(),
             _ => None,
         });
         Some(Self { patterns: patterns.collect(), object, spec })
+    }
+
+    fn refreshes(&self) -> bool {
+        (self.spec.is_periodic() || self.spec.refresh == RefreshPolicy::OnChange)
+            && !self.spec.target.immutable
     }
 
     /// An earlier refresh may have shared a read from before the difference.
@@ -129,8 +134,8 @@ async fn readers(
         object.spec.as_ref().is_ok_and(|spec| spec.template.is_none())
             && source.annotations.get(HASH_ANNOTATION) == Some(&hash::data_hash(&source.data))
     };
-    for writer in survey.writers_of(&source.name) {
-        for read in reads(&writer, entry) {
+    for writer in survey.writers_of(&source.name).into_iter().filter(|writer| writer.refreshes()) {
+        for read in reads(&writer, entry, is_latest) {
             if (is_unchanged || read.is_verbatim && is_as_written())
                 && leads_to(survey, &read, entry, location).await.unwrap_or(is_unchanged)
             {
@@ -140,6 +145,59 @@ async fn readers(
         }
     }
     readers
+}
+
+/// Whether an ExternalSecret may have written `source` from `location`. The Secret can outlive that object.
+pub(super) async fn is_read_back(
+    survey: &mut Survey<'_>,
+    (source, entry): (&SourceSecret, &Entry),
+    location: &Location,
+    known: Option<&Record>,
+) -> bool {
+    let writers = survey.writers_of(&source.name);
+    known.is_some_and(|known| known.read_back) && source.annotations.contains_key(HASH_ANNOTATION)
+        || is_read(survey, &writers, entry, location).await
+}
+
+/// Those of `records` whose value an ExternalSecret of the namespace may read, or has written to their source.
+pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTreeSet<Key> {
+    let mut needed = BTreeSet::new();
+    if records.is_empty() {
+        return needed;
+    }
+    let (cache, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
+    let living = cache.select(namespace, |_, it| (!it.deleting).then(|| it.clone()));
+    let living: Vec<_> = living.into_iter().filter_map(Writer::new).map(Arc::new).collect();
+    for record in records {
+        if let Some(at) = &record.location
+            && (record.read_back || is_read(survey, &living, &record.entry, at).await)
+        {
+            needed.insert(record.key());
+        }
+    }
+    needed
+}
+
+/// Whether one of `writers` may read any version of the value at `location`.
+async fn is_read(
+    survey: &mut Survey<'_>,
+    writers: &[Arc<Writer>],
+    entry: &Entry,
+    location: &Location,
+) -> bool {
+    for writer in writers {
+        for read in reads(writer, entry, |_| true) {
+            if leads_to(survey, &read, entry, location).await.unwrap_or(true) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// Whether a read gets the value that a push replaces.
+fn is_latest(remote: &RemoteKey) -> bool {
+    !remote.metadata && remote.version.parse::<u64>().is_err()
 }
 
 async fn is_current(view: &View, source: &SourceSecret, version: &str) -> Result<bool, String> {
@@ -157,14 +215,16 @@ fn message(location: &Location, writer: &ExternalSecret) -> String {
 }
 
 /// The entries of a writer whose key and property resemble those of `entry`. Two stores may differ by a prefix.
-fn reads(Writer { object, spec, patterns }: &Writer, entry: &Entry) -> Vec<Read> {
+fn reads(
+    Writer { object, spec, patterns }: &Writer,
+    entry: &Entry,
+    counts: fn(&RemoteKey) -> bool,
+) -> Vec<Read> {
     let (secret_key, to) = (entry.route.secret_key.as_str(), &entry.route.remote_ref);
     let resembles = |RemoteRef { remote, property }: &RemoteRef| {
-        let is_pinned = remote.version.parse::<u64>().is_ok();
         (remote.key.ends_with(&to.remote_key) || to.remote_key.ends_with(&remote.key))
             && (property.is_empty() || to.property.is_empty() || *property == to.property)
-            && !remote.metadata
-            && !is_pinned
+            && counts(remote)
     };
     let is_plain =
         spec.target.template.as_ref().is_none_or(|it| it.data.is_empty() && it.template_from.is_empty());

@@ -4,6 +4,7 @@ use coffer_model::eso::push_secret::{Entry, UpdatePolicy};
 use coffer_providers::contract::Found;
 use coffer_runtime::informer::Informer;
 
+use super::generated::Origin;
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing};
 use super::review::is_rival;
@@ -26,8 +27,16 @@ pub(super) fn obstacle(
 /// Why `object` may not overwrite `location`, if another PushSecret has a receipt there.
 pub(super) fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
     let other = find(cache, object, location, |_, record| record.standing.is_receipt())?;
+    let is_once = |_: &PushSecret, record: &Record| {
+        record.standing.is_receipt() && record.origin.as_ref().is_some_and(Origin::is_once)
+    };
+    let note = if object.rotation.is_some() && find(cache, object, location, is_once).is_some() {
+        "; the value was generated once, and this PushSecret would replace it, so set refreshInterval to 0s to keep it"
+    } else {
+        ""
+    };
     Some(format!(
-        "{} holds a different value from {other}; delete that one to take over within a namespace, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"",
+        "{} holds a different value from {other}; delete that one to take over within a namespace, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"{note}",
         location.address
     ))
 }

@@ -118,6 +118,15 @@ impl Origin {
         record.origin.as_ref().is_some_and(|old| old.recipe == self.recipe)
     }
 
+    pub(super) fn is_once(&self) -> bool {
+        self.once
+    }
+
+    /// The origin of a value that another PushSecret has generated with the origin `old`.
+    pub(super) fn inheriting(self, old: &Self) -> Self {
+        Self { recipe: old.recipe.clone(), once: old.once, ..self }
+    }
+
     pub(super) fn in_run(self, run: String) -> Self {
         Self { run, ..self }
     }

@@ -80,10 +80,15 @@ impl<'a> Journal<'a> {
         let mut ledger = journal.current.ledger.clone();
         let known = ledger.get(&passed.key());
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
-        passed.replica = record.replica;
+        (passed.replica, passed.read_back) = (record.replica, record.read_back);
         passed.version = record.version.clone().filter(|_| is_exact);
         passed.identity.clone_from(&record.identity);
         let origin = known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());
+        // Unless the heir has replaced the value or may do so, its rotation has to be requested.
+        let heir = &journal.current;
+        let waits = !heir.adopts() && known.is_none_or(|known| !known.standing.is_receipt());
+        let once = record.origin.as_ref().filter(|old| waits && old.is_once());
+        let origin = heir.rotation.clone().zip(once).map(|(new, old)| new.inheriting(old)).or(origin);
         let run = record.origin.as_ref().map(|origin| origin.run.clone()).unwrap_or_default();
         passed.origin = origin.map(|origin| origin.in_run(run));
         if known.is_none_or(|known| known.standing < passed.standing) {

@@ -84,6 +84,8 @@ pub(super) struct Record {
     pub(super) stale: bool,
     /// The address has the name of the source Secret, but was absent while the source existed.
     pub(super) replica: bool,
+    /// An ExternalSecret may have written the source from this address.
+    pub(super) read_back: bool,
     /// Present if the source is a generator.
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
@@ -116,6 +118,7 @@ impl Record {
             standing,
             stale: false,
             replica: false,
+            read_back: false,
             origin: None,
             input: None,
             version: None,
@@ -175,6 +178,8 @@ struct Stored {
     stale: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replica: bool,
+    #[serde(default, rename = "readBack", skip_serializing_if = "std::ops::Not::not")]
+    read_back: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -197,6 +202,7 @@ impl Stored {
             entry: (Some(&record.entry) != holder).then(|| record.entry.clone()),
             stale: record.stale,
             replica: record.replica,
+            read_back: record.read_back,
             origin: record.origin.clone(),
             input: record.input.clone(),
             version: record.version.clone(),
@@ -213,6 +219,7 @@ impl Stored {
             entry,
             stale,
             replica,
+            read_back,
             origin,
             input,
             version,
@@ -228,6 +235,7 @@ impl Stored {
             standing,
             stale,
             replica,
+            read_back,
             origin,
             input,
             version,

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::entries::Write;
 use super::guards;
 use super::ledger::{Location, Record};
-use super::ownership::Proof;
+use super::ownership::{Proof, Step};
 use super::seed::Seed;
 use super::sync::Item;
 use crate::object::Meta;
@@ -117,6 +117,29 @@ impl Remote {
         let (secret, to) = (write.secret(source), destination(&write.entry));
         let found = until(&self.stop, self.writer.inspect(&push(&secret, &to))).await?;
         self.count(found).map_err(RemoteError::Inspect)
+    }
+
+    /// Why `step` may not count as a success, if it skips a Vault secret whose newest version is deleted. Such a secret
+    /// is foreign, although no reader gets a value.
+    pub(super) async fn deleted(
+        &self,
+        entry: &Entry,
+        at: &Location,
+        (step, found): (Step, Found),
+    ) -> Result<Option<String>, RemoteError> {
+        let is_skipped = matches!((step, found), (Step::Skip(_), Found::Foreign));
+        if !is_skipped || at.provider != "vault" || !self.has_versions() {
+            return Ok(None);
+        }
+        let whole = PushRef { key: entry.route.remote_ref.remote_key.clone(), property: String::new() };
+        let exists = self.count(until(&self.stop, self.writer.exists(&whole)).await?);
+        Ok((!exists.map_err(RemoteError::Inspect)?).then(|| {
+            format!(
+                "{} has no value, because the newest version of a secret that no PushSecret wrote is deleted or \
+                 destroyed; restore it, or delete its metadata so that it can be pushed",
+                at.address
+            )
+        }))
     }
 
     pub(super) async fn deliver(

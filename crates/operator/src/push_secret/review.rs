@@ -11,13 +11,13 @@ use coffer_template::Limit;
 use futures::FutureExt as _;
 
 use super::entries::Write;
-use super::ledger::{Location, Record};
+use super::ledger::{Key, Location, Record};
 use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
 use super::remote::{Remote, RemoteError};
 use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::survey::Survey;
-use super::{PushSecret, guards};
+use super::{PushSecret, circle, guards};
 
 pub(super) enum Verdict {
     /// The record stands for nothing, or another one has replaced it.
@@ -61,6 +61,8 @@ pub(super) struct Review<'a> {
     seeds: Seeds,
     /// The addresses whose earlier versions are still needed. Computed in advance, because deletions drop records.
     with_history: BTreeSet<Location>,
+    /// The records without a source whose value an ExternalSecret needs.
+    read: BTreeSet<Key>,
     /// Accounts for the memory of `bundles`.
     _budget: Budget,
 }
@@ -111,7 +113,9 @@ impl<'a> Review<'a> {
         let needed =
             stale.iter().filter(|record| survey.is_moved(record) || lacks_source(survey, sources, record));
         let with_history = needed.filter_map(|record| record.location.clone()).collect();
-        Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, _budget: budget })
+        let orphans: Vec<&Record> = stale.iter().filter(|record| is_source_missing(survey, record)).collect();
+        let read = Box::pin(circle::needed(survey, &orphans)).await;
+        Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, read, _budget: budget })
     }
 
     /// Whether `record` is the reason why its remote secret has to keep its earlier versions.
@@ -187,7 +191,8 @@ impl<'a> Review<'a> {
         if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
-        if let Some(reason) = reason_to_hold(survey, record) {
+        let read = self.read.contains(&record.key()).then_some(Reason::ReadBack);
+        if let Some(reason) = reason_to_hold(survey, record).or(read) {
             return Ok(hold(survey, record, reason));
         }
         let moved = if record.standing == Standing::Intended { Reason::MayNotExist } else { Reason::Moved };
@@ -307,11 +312,14 @@ async fn predict<T>(
 
 /// Whether `record` may be stale only because its source or a key of that is missing, as while it is created again.
 fn lacks_source(survey: &Survey<'_>, sources: &[SourceSecret], record: &Record) -> bool {
-    let (object, input) = (survey.object, record.input.as_ref());
-    let is_missing = !survey.is_pushing
-        || object.selects_by_label() && input.is_none_or(|it| !survey.versions.contains_key(&it.secret));
-    let is_unedited = input.is_some_and(|it| it.generation == object.meta.generation);
-    !survey.is_ending && (is_missing || is_unedited && !has_key(sources, record))
+    let is_unedited = record.input.as_ref().is_some_and(|it| it.generation == survey.object.meta.generation);
+    is_source_missing(survey, record) || !survey.is_ending && is_unedited && !has_key(sources, record)
+}
+
+/// Whether `record` may be stale only because its source Secret is missing.
+fn is_source_missing(survey: &Survey<'_>, record: &Record) -> bool {
+    let is_unread = record.input.as_ref().is_none_or(|it| !survey.versions.contains_key(&it.secret));
+    !survey.is_ending && (!survey.is_pushing || survey.object.selects_by_label() && is_unread)
 }
 
 /// Whether a source has a value for the entry of `record`.

@@ -76,7 +76,7 @@ impl<'a> Survey<'a> {
         read.is_some_and(|(then, now)| then.secret == source.name && then.version == now.resource_version)
     }
 
-    /// The ExternalSecrets that keep the source Secret `name` up to date.
+    /// The ExternalSecrets that have written the source Secret `name`.
     pub(super) fn writers_of(&mut self, name: &str) -> Vec<Arc<Writer>> {
         let key = ObjectKey::new(&self.object.meta.namespace, name);
         self.writers.entry(name.to_owned()).or_insert_with(|| Writer::all(self.view, &key)).clone()

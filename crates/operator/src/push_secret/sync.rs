@@ -421,6 +421,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// The writes of `batch`, without those of a source for which one entry has failed.
     async fn settle_all<'i>(
         &mut self,
         remote: &Remote,
@@ -428,13 +429,17 @@ impl<'a> Attempt<'a> {
         rules: Rules,
         errors: &mut Vec<String>,
     ) -> Vec<Due<'i>> {
-        let mut all = Vec::new();
+        let (mut all, mut failed) = (Vec::new(), BTreeSet::new());
         for item in batch {
             match self.settle(remote, item, rules).await {
                 Ok(due) => all.extend(due),
-                Err(error) => errors.push(error),
+                Err(error) => {
+                    failed.insert(&item.source.name);
+                    errors.push(error);
+                }
             }
         }
+        all.retain(|due| !failed.contains(&due.item.source.name));
         all
     }
 
@@ -466,10 +471,14 @@ impl<'a> Attempt<'a> {
         {
             return Err(message);
         }
+        let read_back =
+            circle::is_read_back(&mut self.survey, (source, &write.entry), location, known.as_ref());
+        record.read_back = Box::pin(read_back).await;
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
         let earlier = known.as_ref().and_then(|known| known.origin.as_ref());
+        let earlier_due = earlier.and_then(|origin| origin.due);
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = known.as_ref().map(|known| known.standing);
         let (controller, object) = (self.controller, self.survey.object);
@@ -523,6 +532,9 @@ impl<'a> Attempt<'a> {
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
+                if let Some(message) = remote.deleted(&write.entry, location, (step, found)).await? {
+                    return Err(message);
+                }
                 blanks::check(remote, write, (rules, step, found)).await.map(|()| step)?
             }
         };
@@ -536,7 +548,10 @@ impl<'a> Attempt<'a> {
                 // Otherwise Replace skips only a value that is equal.
                 self.skipped |= rules.leaves_values();
                 let mut record = Record { standing, origin: unchanged, ..record };
-                record.origin.iter_mut().for_each(|origin| origin.due = due.filter(|_| is_equal));
+                record
+                    .origin
+                    .iter_mut()
+                    .for_each(|origin| origin.due = if is_equal { due } else { earlier_due });
                 if is_watched
                     || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
                 {

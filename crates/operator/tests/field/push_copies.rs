@@ -265,3 +265,38 @@ async fn a_record_that_names_no_tokens_still_shows_another_writers_change() {
     test.world.pass(seconds(700)).await;
     assert_eq!(test.standings("p"), "t:skipped");
 }
+
+#[tokio::test]
+async fn a_missing_source_does_not_delete_the_value_that_it_was_read_from() {
+    for is_reader_deleted in [false, true] {
+        let test = circle(extract(), &["a>k#a", "a>copy"]).await;
+        if is_reader_deleted {
+            test.remove("/apis/external-secrets.io/v1/namespaces/ns/externalsecrets/es").await;
+        } else {
+            test.world.api.edit(ES, "ns", "es", |it| it["spec"]["target"]["name"] = "renamed".into());
+            test.world.settle().await;
+        }
+        if test.world.api.get(SECRETS, "ns", "es").is_some() {
+            test.world.api.delete_object(SECRETS, "ns", "es");
+        }
+        test.world.pass(seconds(HOUR)).await;
+        test.expect_message("p", "source secret deleted; some provider secrets were not deleted");
+        test.expect_event("p", "an ExternalSecret reads or has read the value");
+        assert_eq!(test.backends.shown(), "main/k#a=1");
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_an_external_secret_reads_outlasts_its_source_but_not_the_push_secret() {
+    let test = Pushing::new();
+    test.provider("readable", json!({}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k#a", "b>unread"])).await;
+    test.world.api.put(ES, "ns", "es", external_secret("s", "0s", &["a=k#a"]));
+    test.remove("/api/v1/namespaces/ns/secrets/source").await;
+    test.world.pass(seconds(3 * HOUR)).await;
+    assert_eq!(test.backends.shown(), "main/k#a=1");
+    let plan = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    assert_eq!(plan.push_secrets[0].push[0].action, Action::Leave);
+    assert_eq!(test.finalize("p").await, "");
+}

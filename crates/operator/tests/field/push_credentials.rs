@@ -180,3 +180,16 @@ async fn a_credential_is_pushed_again_before_it_expires() {
         assert_eq!(format!("main/t={}", tokens.0.lock().issued), expected[2], "{value}");
     }
 }
+
+#[tokio::test]
+async fn a_removed_entry_does_not_hide_the_expiry_in_a_store_that_cannot_compare() {
+    let (pushing, tokens, object) = setting();
+    tokens.0.lock().lifetime = Some(seconds(100));
+    pushing.store("s", json!({"blind": true}));
+    pushing.start().await;
+    pushing.apply("p", with(object, "data", entries(&["token>t", "token>u"]))).await;
+    pushing.edit("p", "data", entries(&["token>t"])).await;
+    assert_eq!(pushing.backends.shown(), "main/t=2");
+    pushing.world.pass(seconds(70)).await;
+    assert_eq!(pushing.backends.shown(), "main/t=3");
+}

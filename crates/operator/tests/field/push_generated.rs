@@ -423,3 +423,38 @@ async fn an_interrupted_replacement_is_completed_although_its_request_was_undone
         assert_eq!(test.backends.shown(), "main/t=3 second/t=3", "{interval}");
     }
 }
+
+#[tokio::test]
+async fn a_successor_rotates_a_value_that_was_generated_once_only_on_request() {
+    let test = setting();
+    let random = json!({"engineVersion": "v2", "data": {"token": "{{ randAlphaNum 16 }}"}});
+    let rotating = with(push_secret(&["token>t"]), "template", random);
+    test.start().await;
+    test.apply("old", with(rotating.clone(), "refreshInterval", json!("0s"))).await;
+    let first = test.backends.shown();
+    test.apply("p", rotating).await;
+    test.expect_message("p", "the value was generated once");
+    test.finalize("old").await;
+    test.world.pass(seconds(8000)).await;
+    test.expect_message("p", "t at main was generated once");
+    assert_eq!(test.backends.shown(), first);
+
+    annotate(&test, json!({"force-sync": "now"})).await;
+    test.expect_message("p", "synced successfully");
+    assert_ne!(test.backends.shown(), first);
+}
+
+#[tokio::test]
+async fn a_successor_with_another_generator_inherits_that_a_value_was_generated_once() {
+    let test = setting();
+    test.start().await;
+    test.apply("old", once(&["token>t"])).await;
+    let generator = json!({"generatorRef": {"kind": "Token", "name": "t", "apiVersion": "generators.external-secrets.io/v1alpha1"}});
+    test.apply("p", with(push_secret(&["token>t"]), "selector", generator)).await;
+    test.finalize("old").await;
+    test.world.pass(seconds(8000)).await;
+    test.expect_message("p", "t at main was generated once");
+    assert_eq!(test.backends.shown(), "main/t=1");
+    test.edit("p", "refreshInterval", json!("0s")).await;
+    assert_eq!(test.backends.shown(), "main/t=1");
+}

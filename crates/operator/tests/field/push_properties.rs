@@ -55,3 +55,16 @@ async fn no_property_is_written_while_the_source_lacks_another_of_that_secret() 
         assert_eq!(pushing.backends.shown(), "main/other#a=4 main/tls#a=4 main/tls#b=4");
     }
 }
+
+#[tokio::test]
+async fn no_property_is_written_while_another_of_its_request_is_blocked() {
+    let pushing = Pushing::new();
+    pushing.store("s", json!({"joins": true}));
+    pushing.backends.set("main/tls", "b", "theirs");
+    pushing.start().await;
+    pushing.apply("p", push_secret(&["a>tls#a", "b>tls#b", "a>other#a"])).await;
+    pushing.expect_message("p", "was not written by this PushSecret");
+    assert_eq!(pushing.backends.shown(), "main/other#a=1 main/tls#b=theirs");
+    pushing.adopt("p").await;
+    assert_eq!(pushing.backends.shown(), "main/other#a=1 main/tls#a=1 main/tls#b=2");
+}

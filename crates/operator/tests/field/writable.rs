@@ -80,6 +80,7 @@ impl Backends {
     /// - `keys`: "never" if it stores no keys, "separately" if a document does not show them, and "denied" or
     ///   "invalid" if reading them fails.
     /// - `history`: whether a deletion would destroy earlier versions.
+    /// - `deleted`: whether each absent value is a deleted version of another writer.
     /// - `opaque`: whether it cannot tell that a value exists.
     /// - `blind`: whether it cannot compare values, and `undecodable`: whether an inspection fails for good.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
@@ -380,6 +381,7 @@ impl SecretWriter for Writer {
             let equal = fields(push).as_ref() == Some(&stored);
             match () {
                 () if self.spec["opaque"] == true => Found::Unknown,
+                () if stored.is_empty() && self.spec["deleted"] == true => Found::Foreign,
                 () if stored.is_empty() => Found::Absent,
                 () if object.marked => Found::Marked { equal },
                 () if self.spec["blind"] == true => Found::Foreign,

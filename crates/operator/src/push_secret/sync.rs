@@ -434,7 +434,12 @@ impl<'a> Attempt<'a> {
             match self.settle(remote, item, rules).await {
                 Ok(due) => all.extend(due),
                 Err(error) => {
-                    failed.insert(&item.source.name);
+                    // A wait permits one attempt, which would be spent on a write that another wait drops.
+                    let location = Some(item.location.clone());
+                    let key = Record::new(&remote.id, &item.write.entry, location, Standing::Intended).key();
+                    if self.survey.ledger.get(&key).is_none_or(|record| record.wait.is_none()) {
+                        failed.insert(&item.source.name);
+                    }
                     errors.push(error);
                 }
             }

@@ -41,7 +41,8 @@ async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError
     .await?;
     for name in names {
         let why = match api.get::<Object>(&CLAIMS, &ObjectKey::new(&namespace, &name)).await {
-            Ok(None) => "does not exist: a restart would fail",
+            // A StatefulSet creates the claims of its templates again.
+            Ok(None) if controller.claims.contains(&name) => "does not exist: a restart would fail",
             Ok(Some(claim)) if !claim.metadata.deletion_timestamp.is_null() => {
                 "is being deleted: a restart would complete that, and can destroy its data"
             }

@@ -91,11 +91,11 @@ impl Plan {
                     .iter()
                     .any(|it| it.metadata.name.as_ref() == Some(name) && !credentials::is_copy(&it.metadata))
             };
-            if credentials
-                .entries
-                .values()
-                .any(|it| it.lease.is_none() && !it.state.is_empty() && !is_revocable(&it.state))
-            {
+            if credentials.entries.values().any(|it| {
+                (it.lease.is_none() || it.owner != object.uid)
+                    && !it.state.is_empty()
+                    && !is_revocable(&it.state)
+            }) {
                 let message = "the GeneratorState of the present credential is missing or was restored, so Coffer cannot revoke it";
                 return Err(Failure::problem(message).next(AT_THE_SOURCE));
             }

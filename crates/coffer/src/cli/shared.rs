@@ -208,7 +208,11 @@ mod tests {
             ("coffer demo --color always -v", ""),
             ("coffer --as u trace -A -l a=b --as-group g --request-timeout 5 -o wide", ""),
             ("coffer operator plan -A", ""),
-            ("coffer apiserver --request-timeout 5s", ""),
+            (
+                "coffer apiserver --request-timeout 5s --tls-cert-file f --tls-private-key-file f \
+                 --service-account-issuer u --service-account-signing-key-file f --service-account-key-file f",
+                "",
+            ),
             ("coffer up --as u", "--as <USER>"),
             ("coffer demo -o json", "--output <FORMAT>"),
             ("coffer -o json demo", "--output <FORMAT>"),

@@ -89,7 +89,9 @@ async fn the_delete_policy_removes_remote_values_and_holds_the_store() {
     assert_eq!(world.stored("app").await, json!({"b": "2"}));
 
     // A failure halfway deletes nothing, and records the part that was written.
-    world.patch(&PUSH_SECRETS, "app", json!({"spec": {"data": world.entries("next", &["a", "c"])}})).await;
+    let data =
+        [("next", "a"), ("last", "c")].map(|(remote, key)| json!(world.entries(remote, &[key]))[0].take());
+    world.patch(&PUSH_SECRETS, "app", json!({"spec": {"data": data}})).await;
     world.pushed("app", "False Errored set secret failed: secret key c does not exist").await;
     assert_eq!(world.stored_keys().await, json!(["app", "foreign", "next"]));
 

@@ -710,7 +710,7 @@ pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<
 
 pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
     ns.input("secrets/db");
-    ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 20}}));
+    ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 90}}));
     ns.settle();
     let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
     ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);

@@ -187,10 +187,14 @@ fn verdict(
         .filter_map(|copies| copies.old_revisions)
         .sum();
     if history > 0 {
+        let finding = match history {
+            1 => "1 old revision of a Secret is plaintext; it stays".to_owned(),
+            _ => format!("{history} old revisions of Secrets are plaintext; they stay"),
+        };
         let _ = writeln!(
             out,
-            "{history} old revisions of Secrets are plaintext; they stay in the store until it is \
-             compacted and defragmented (coffer defrag, or etcdctl), and in every copy of its file."
+            "{finding} in the store until that is compacted and defragmented (coffer defrag, or etcdctl), \
+             and in every copy of its file."
         );
     }
     out

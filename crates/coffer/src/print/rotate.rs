@@ -88,7 +88,7 @@ fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
         Stage::Delivering => {
             ("delivered", format!("Secret/{} has generation {}", rotation.target, current.number))
         }
-        Stage::Rolling => ("rolled", "no workload needs a restart".to_owned()),
+        Stage::Rolling => ("rolled", "no restart is left to do".to_owned()),
         Stage::Verifying => ("verified", "two searches have found no holder of an earlier value".to_owned()),
         Stage::Retiring => ("retired", format!("revoked {}", revoked(rotation)?)),
         _ => return None,

@@ -19,6 +19,21 @@ fn readme_block(language: &str) -> &'static str {
     rest.split_once("```").expect("its end").0
 }
 
+/// The output that the README's first screen shows for `command`.
+pub(crate) fn shown_for(command: &str) -> &'static str {
+    let (_, rest) = README.split_once(&format!("```shell-session\n$ {command}\n")).expect("the command");
+    rest.split_once("```").expect("its end").0
+}
+
+/// A conformance task runs the tutorial.
+#[test]
+fn the_readme_shortens_the_tutorials_rotation() {
+    let mut tutorial = include_str!("../../../../docs/tutorial.md").lines();
+    for line in shown_for("coffer rotate es/db --wait").lines() {
+        assert!(tutorial.any(|it| it == line), "{line}");
+    }
+}
+
 #[test]
 fn the_readme_example_syncs_a_secret_on_kube_apiserver() {
     let etcd = Etcd::start();
@@ -54,6 +69,9 @@ fn the_readme_example_syncs_a_secret_on_kube_apiserver() {
         }
     }
     assert!(compared > 0, "the example shows no output");
+    let get = "kubectl get externalsecret app";
+    let without_age = |table: &str| table.trim().rsplit_once(' ').expect("columns").0.to_owned();
+    assert_eq!(without_age(&run(&mut shell(get)).stdout), without_age(shown_for(get)));
 
     let section = README.split_once("## Check a rotation").expect("the section").1;
     let commands = section.split("```").nth(1).expect("a code block").lines().skip(1).collect::<Vec<_>>();

@@ -68,6 +68,33 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
 }
 
 #[test]
+fn the_readme_and_the_guide_show_a_real_report() {
+    let (etcd, keys) = (Etcd::start(), [("key2", 2), ("key1", 1)]);
+    let at = etcd.directory();
+    for (name, keys) in ["a", "b", "c", "d", "e"].map(|name| (name, &keys[..1])).into_iter().chain([
+        ("f", &keys[1..]),
+        ("g", &keys[1..]),
+        ("legacy", &[]),
+    ]) {
+        etcd.put(&format!("/registry/secrets/default/{name}"), &stored(keys, &object("Secret", name)));
+    }
+    for name in ["a", "b", "c", "d"] {
+        etcd.put(&format!("/registry/configmaps/default/{name}"), &stored(&[], &object("ConfigMap", name)));
+    }
+    write(at, "encryption.yaml", config("secrets", &keys));
+    etcd.ctl(&["snapshot", "save", at.join("snapshot.db").to_str().expect("text")]);
+    let command = "coffer audit --snapshot snapshot.db --config encryption.yaml";
+    let printed = sh(at, command).stdout;
+    let guide = include_str!("../../../../../docs/audit.md");
+    assert!(guide.contains(&format!("$ {command}\n{printed}```")), "{printed}");
+    let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+    let mut lines = printed.lines().map(words);
+    for line in crate::manual::shown_for(command).lines() {
+        assert!(lines.any(|it| it == words(line)), "{line}");
+    }
+}
+
+#[test]
 fn inspect_decodes_what_etcdctl_prints() {
     let etcd = k3s();
     let at = etcd.directory();
@@ -135,6 +162,12 @@ fn kines_database_is_read_with_its_write_ahead_log() {
                 "coffer audit --snapshot checkpointed.db --config new.json",
                 0,
                 "2 old revisions of Secrets are plaintext",
+            ),
+            (
+                "cp checkpointed.db one.db; sqlite3 one.db 'DELETE FROM kine WHERE id > 4'; \
+                 coffer audit --snapshot one.db --config new.json",
+                0,
+                "1 old revision of a Secret is plaintext; it stays",
             ),
             ("coffer audit --snapshot db/state.db", 1, "plaintext secrets late/a"),
             ("tar cz db | coffer audit --snapshot -", 1, "plaintext secrets late/a"),

@@ -60,7 +60,7 @@ pub(crate) enum Blocked {
     LacksEntries(Vec<String>),
     /// These keys would lose their values, although the entries that the store lacks may be mistyped.
     NeverFound(Vec<String>),
-    /// These keys may have had values from this `dataFrom` entry, whose search has no matches now.
+    /// These keys may have had values from this `dataFrom` entry, which gives none now.
     Unmatched { index: usize, keys: Vec<String> },
     /// The ExternalSecret reads the Secret itself, so nothing else has the values of these keys.
     OwnSource(Vec<String>),
@@ -240,7 +240,7 @@ impl<'a> Write<'a> {
         if is_new && !is_adopted(self.owner) { Err(Blocked::Immutable) } else { Ok(()) }
     }
 
-    /// The index of a `find` entry without matches that may have had some at the last write.
+    /// The index of a `dataFrom` entry without values that may have had some at the last write.
     pub(crate) fn newly_unmatched(&self) -> Option<usize> {
         self.unmatched.first_new(self.owner, self.existing).filter(|_| !self.is_takeover())
     }
@@ -450,7 +450,7 @@ pub(crate) fn has_untried_edit(owner: &ExternalSecret, stores: &ReadStores, reco
 }
 
 /// Fails if a write drops or empties a key that one of the `absent` entries may have filled before an untried edit.
-/// After that of a store, a search without matches counts as absent.
+/// A first sync is as untried, and an entry without values counts as absent.
 pub(super) fn check_absent<'a>(
     owner: &ExternalSecret,
     spec: &Spec,
@@ -458,11 +458,11 @@ pub(super) fn check_absent<'a>(
     (stores, recorded): (&ReadStores, Option<&str>),
     lost: impl Iterator<Item = &'a String>,
 ) -> Result<(), Blocked> {
-    if !has_untried_edit(owner, stores, recorded) {
+    if has_synced(owner) && !has_untried_edit(owner, stores, recorded) {
         return Ok(());
     }
-    let searches = if stores.are_untried(owner, recorded) { stores.empty_searches() } else { &[] };
-    let may_be_missed = |key: &&String| absent.iter().chain(searches).any(|it| it.may_fill(spec, key));
+    let entries = absent.iter().chain(stores.empty_entries());
+    let may_be_missed = |key: &&String| entries.clone().any(|it| it.may_fill(spec, key));
     let keys: Vec<String> = lost.filter(may_be_missed).cloned().collect();
     if keys.is_empty() { Ok(()) } else { Err(Blocked::NeverFound(keys)) }
 }
@@ -664,14 +664,14 @@ impl fmt::Display for Blocked {
             ),
             Self::NeverFound(keys) => write!(
                 formatter,
-                "{} would be dropped or emptied, and the store lacks entries after an edit of the ExternalSecret or \
-                 of that store. Check the remote keys and the store, or remove those keys by hand",
+                "{} would be dropped or emptied, and the store lacks entries that have not synced since the \
+                 ExternalSecret or that store was created or edited. Check the remote keys and the store, or remove those keys by hand",
                 named(keys)
             ),
             Self::Unmatched { index, keys } => write!(
                 formatter,
-                "spec.dataFrom[{index}].find matches nothing, and {} would be dropped or shortened. Correct or \
-                 remove that entry, or accept the loss with deletionPolicy Merge",
+                "spec.dataFrom[{index}] gives no value, and {} would be dropped or shortened. Correct or \
+                 remove that entry, or remove those keys by hand",
                 named(keys)
             ),
             Self::OwnSource(keys) => write!(

@@ -342,7 +342,7 @@ impl Case<'_> {
         }
         if let Some(index) = self.write().and_then(|write| write.newly_unmatched()) {
             return Err(unknown(format!(
-                "spec.dataFrom[{index}].find matches nothing, so the refresh fails if it would drop or shorten a value"
+                "spec.dataFrom[{index}] gives no value, so the refresh fails if it would drop or shorten a value"
             )));
         }
         if let Some(Err(blocked)) = self.write().map(|write| write.check_lasting()) {

@@ -106,8 +106,7 @@ async fn a_find_that_stops_matching_takes_nothing_out_of_a_retained_secret() {
         world.api.put(ES, "ns", "es", finding("d", &target));
         world.start("operator", |_| {}).await.end().await;
         world.api.edit(ES, "ns", "es", |es| es["spec"]["dataFrom"][0]["find"]["path"] = "typo".into());
-        let cause =
-            format!("spec.dataFrom[0].find matches nothing, and {lost} would be dropped or shortened");
+        let cause = format!("spec.dataFrom[0] gives no value, and {lost} would be dropped or shortened");
         let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
         assert_eq!(report.items[0].verdict.to_string(), "unknown");
         assert!(report.items[0].detail.contains(&cause), "{}", report.items[0].detail);
@@ -119,9 +118,27 @@ async fn a_find_that_stops_matching_takes_nothing_out_of_a_retained_secret() {
         assert!(object["status"]["conditions"][0]["message"].as_str().unwrap().contains(&cause), "{object}");
         world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["deletionPolicy"] = "Merge".into());
         world.pass(seconds(5)).await;
+        assert_eq!(shown(world.secret("es")), before);
+        world.api.edit(SECRETS, "ns", "es", |it| drop(it["data"].as_object_mut().unwrap().remove(lost)));
+        world.pass(seconds(600)).await;
         assert_eq!(shown(world.secret("es")), after);
         operator.end().await;
     }
+}
+
+#[tokio::test]
+async fn an_emptied_extract_takes_nothing_out_of_a_retained_secret() {
+    let world = tracked_world();
+    world.remote.set("db", r#"{"p": "x"}"#);
+    let mut object = finding("d", &json!({}));
+    object["spec"]["dataFrom"] = json!([{"extract": {"key": "db"}}]);
+    world.api.put(ES, "ns", "es", object);
+    let operator = world.start("operator", |_| {}).await;
+    world.remote.set("db", "{}");
+    world.pass(seconds(3700)).await;
+    assert_eq!(shown(world.secret("es")), "k=v p=x");
+    assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
+    operator.end().await;
 }
 
 #[tokio::test]

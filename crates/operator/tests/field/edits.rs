@@ -344,3 +344,23 @@ async fn a_random_value_outlasts_an_edit_that_makes_it_periodic_or_removes_it() 
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_first_sync_drops_no_key_of_an_entry_that_the_store_lacks() {
+    for creation in ["Orphan", "CreateOrMerge"] {
+        for name in ["es", "renamed"] {
+            let world = setting();
+            let target = json!({"name": "es", "creationPolicy": creation, "deletionPolicy": "Merge"});
+            let object = |entry| with(external_secret("s", "1h", &["k=k", entry]), "target", target.clone());
+            world.api.put(ES, "ns", "es", object("o=k"));
+            let operator = world.start("operator", |_| {}).await;
+            world.api.delete_object(ES, "ns", "es");
+            world.pass(seconds(60)).await;
+            world.api.put(ES, "ns", name, object("o=typo"));
+            world.pass(seconds(8000)).await;
+            assert_eq!(shown(world.secret("es")), "k=v o=v", "{creation} {name}");
+            assert!(state(&world, name).starts_with("False"), "{creation} {name}");
+            operator.end().await;
+        }
+    }
+}

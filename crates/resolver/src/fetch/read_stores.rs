@@ -23,7 +23,7 @@ pub struct ReadStores {
     digests: BTreeSet<String>,
     has_edited: bool,
     last_created: Option<Timestamp>,
-    pub(super) empty_searches: Vec<EntryPath>,
+    pub(super) empty_entries: Vec<EntryPath>,
 }
 
 impl ReadStores {
@@ -53,9 +53,9 @@ impl ReadStores {
         }
     }
 
-    /// The `find` entries without matches.
-    pub fn empty_searches(&self) -> &[EntryPath] {
-        &self.empty_searches
+    /// The `dataFrom` entries that gave no value.
+    pub fn empty_entries(&self) -> &[EntryPath] {
+        &self.empty_entries
     }
 
     fn digest(&self) -> String {

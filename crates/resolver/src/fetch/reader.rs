@@ -117,14 +117,14 @@ impl<'a> Reader<'a> {
                 let ReadResult::Map(map) = result else {
                     return Err(Error::new(ErrorKind::Read, "the search returned a single value"));
                 };
-                if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
-                    self.unmatched.lock().insert(index, find, entry.store.as_ref());
-                } else if map.is_empty() {
-                    self.stores.lock().empty_searches.push(EntryPath::DataFrom(index));
-                }
                 map
             }
         };
+        if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
+            self.unmatched.lock().insert(index, entry);
+        } else if map.is_empty() {
+            self.stores.lock().empty_entries.push(EntryPath::DataFrom(index));
+        }
         self.refine(entry, map).await
     }
 

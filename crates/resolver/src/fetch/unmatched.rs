@@ -1,17 +1,15 @@
-//! The `find` entries without matches. Pure.
+//! The `find` entries without matches, and the `extract` entries of empty secrets. Pure.
 //!
 //! One that has never matched is harmless, but one that stops matching takes its values out of the Secret. The
 //! Secret lists those that had no matches when it was written, so the difference is known after a restart.
 
 use std::collections::BTreeMap;
 
-use coffer_model::eso::external_secret::StoreRef;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
-use coffer_providers::contract::Find;
 use serde_json::json;
 
-use crate::spec::ExternalSecret;
+use crate::spec::{ExternalSecret, FromEntry, Source};
 
 /// The start of the name of each annotation that lists searches without matches.
 pub const PREFIX: &str = "coffer.dev/unmatched-";
@@ -21,10 +19,14 @@ pub const PREFIX: &str = "coffer.dev/unmatched-";
 pub struct Unmatched(BTreeMap<usize, String>);
 
 impl Unmatched {
-    /// `store` is that of the entry, because several entries may send one search to different stores.
-    pub(super) fn insert(&mut self, index: usize, find: &Find, store: Option<&StoreRef>) {
-        let store = store.map(|store| [&store.kind, &store.name]);
-        let search = json!([find.path, find.name, find.tags, store]).to_string();
+    pub(super) fn insert(&mut self, index: usize, entry: &FromEntry) {
+        // Several entries may send one search to different stores.
+        let store = entry.store.as_ref().map(|store| [&store.kind, &store.name]);
+        let search = match &entry.source {
+            Source::Find(find) => json!([find.path, find.name, find.tags, store]).to_string(),
+            Source::Extract(remote) => json!([remote.remote.key, remote.property, store]).to_string(),
+            Source::Nothing | Source::Generator(_) => return,
+        };
         self.0.insert(index, hash::text_hash(&search)[..12].to_owned());
     }
 

@@ -3,7 +3,7 @@
 Run by `cargo xtask bench trace`. Each pod runs one container that has a variable and a volume from its own
 Secret. Every tenth container started before its Secret was written. Each namespace has a Role that names a
 Secret, and `operators.py` adds custom resources. Figures are the medians of three runs. `monitor.py` then
-measures `coffer monitor` once.
+measures `coffer monitor` once, on the clusters of all sizes together.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import subprocess
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -33,6 +34,14 @@ FIRST, NAMESPACE, TRACED = range(2), "team-0", "app-1"
 TEAMS: dict[int, str] = {}
 # The factor by which the cost per object may grow from the smallest size to the largest.
 LINEAR = 1.25
+
+
+@dataclass
+class Cluster:
+    size: int
+    port: int
+    pki: str
+    kubeconfig: str
 
 
 def password(name: str) -> str:
@@ -74,7 +83,7 @@ def fill(pki: str, port: int, numbers: range) -> None:
         send(f"namespaces/{team}/pods/{name}/status", created, "PUT")
 
 
-def prepare(flags: argparse.Namespace) -> list[str]:
+def prepare(flags: argparse.Namespace, cluster: Cluster) -> list[str]:
     """Creates what all sizes share, and checks that trace finds it. Returns the kinds that `trace -A` lists."""
 
     def output(*command: str) -> str:
@@ -84,8 +93,8 @@ def prepare(flags: argparse.Namespace) -> list[str]:
         command = [flags.coffer, "trace", *arguments, "-o", "json"]
         return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
 
-    fill(flags.pki, flags.port, FIRST)
-    send = connect(flags.pki, flags.port)
+    fill(cluster.pki, cluster.port, FIRST)
+    send = connect(cluster.pki, cluster.port)
     url = f"postgres://app:{password(TRACED)}@db.example/app"
     send(f"namespaces/{NAMESPACE}/configmaps", {"metadata": {"name": "copy"}, "data": {"url": url}})
     established = partial(output, flags.kubectl, "wait", "--for=condition=Established", "--timeout=5m", "crd", "--all")
@@ -126,13 +135,14 @@ def search_by_value(coffer: str) -> dict[str, float]:
         }
 
 
-def relabel(pki: str, port: int, size: int) -> int:
-    """Changes some Secrets and their pods, but no verdict. Returns the number of those Secrets."""
-    send, numbers = connect(pki, port), range(min(size, RELABELLED))
+def relabel(clusters: list[Cluster]) -> int:
+    """Changes some Secrets and their pods in each cluster in turn, but no verdict. Returns the Secrets' number."""
+    senders, numbers = [connect(it.pki, it.port) for it in clusters], range(min(clusters[0].size, RELABELLED))
     for kind in ["secrets", "pods"]:
         for number in numbers:
             path = f"namespaces/{TEAMS[number]}/{kind}/app-{number}?fieldManager=labels"
-            send(path, {"metadata": {"labels": {"size": str(size)}}}, "PATCH")
+            for send in senders:
+                send(path, {"metadata": {"labels": {"changed": "true"}}}, "PATCH")
     return len(numbers)
 
 
@@ -146,23 +156,24 @@ def growth(ratio: float) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ["coffer", "kubectl", "pki"]:
+    for name in ["coffer", "kubectl"]:
         parser.add_argument(name)
-    parser.add_argument("port", type=int)
-    parser.add_argument("sizes", type=int, nargs="*", default=[1000, 10000])
+    parser.add_argument("--cluster", nargs=4, action="append", metavar=("SIZE", "PORT", "PKI", "KUBECONFIG"))
     flags = parser.parse_args()
-    sizes = sorted(set(flags.sizes))
+    clusters = [Cluster(int(size), int(port), pki, kubeconfig) for size, port, pki, kubeconfig in flags.cluster]
+    sizes = [it.size for it in clusters]
     if sizes[0] < 2:
         parser.error("a size must be at least 2")
     print(f"{os.cpu_count()} CPUs, load average {os.getloadavg()[0]:.2f}")
-    kinds = prepare(flags)
-    built_in = [it for it in kinds if "." not in it]
-    print(f"kubectl gets {len(kinds) - len(built_in)} custom kinds and", ", ".join(built_in))
-    costs, changes = [], []
-    for filled, size in zip([len(FIRST), *sizes], sizes):
-        chunks = [range(first, min(size, first + PER_NAMESPACE)) for first in range(filled, size, PER_NAMESPACE)]
+    costs = []
+    for size, cluster in zip(sizes, clusters):
+        os.environ["KUBECONFIG"] = cluster.kubeconfig
+        kinds = prepare(flags, cluster)
+        built_in = [it for it in kinds if "." not in it]
+        print(f"kubectl gets {len(kinds) - len(built_in)} custom kinds and", ", ".join(built_in))
+        chunks = [range(first, min(size, first + PER_NAMESPACE)) for first in range(len(FIRST), size, PER_NAMESPACE)]
         with ThreadPoolExecutor(12) as pool:
-            list(pool.map(partial(fill, flags.pki, flags.port), chunks))
+            list(pool.map(partial(fill, cluster.pki, cluster.port), chunks))
         expected = f"{size} Secrets: {len(range(0, size, 10))} stale or broken, 0 unknown"
         ours = measure([flags.coffer, "trace", "-A"], 1, expected)
         theirs = measure([flags.kubectl, "get", ",".join(kinds), "-A", "-o", "json"], 0, '"kind": "List"')
@@ -176,12 +187,14 @@ def main() -> None:
         figures = {"time of trace -A": ours[0], "memory of trace -A": ours[1]}
         figures |= {f"time of {what}": seconds for what, seconds in searches.items()}
         costs.append({what: figure / size for what, figure in figures.items()})
-        watched = monitor.measure(flags.coffer, len(range(0, size, 10)), partial(relabel, flags.pki, flags.port, size))
-        changes.append(watched.change_microseconds)
-        print(f"  monitor: ready after {watched.ready_seconds:.1f} s, {changes[-1]:.0f} us of CPU per change,", end=" ")
+    stale = {it.kubeconfig: len(range(0, it.size, 10)) for it in clusters}
+    monitors = monitor.measure(flags.coffer, stale, partial(relabel, clusters))
+    for size, watched in zip(sizes, monitors):
+        print(f"The monitor of {size}: ready after {watched.ready_seconds:.1f} s,", end=" ")
+        print(f"{watched.change_microseconds:.0f} us of CPU per change,", end=" ")
         print(f"peak {watched.peak_mib:.0f} MiB  < {MONITOR_MIB} {verdict(watched.peak_mib < MONITOR_MIB)}", flush=True)
     if len(sizes) > 1:
-        ratio = changes[-1] / changes[0]
+        ratio = monitors[-1].change_microseconds / monitors[0].change_microseconds
         print(f"The monitor's CPU per change, largest size to smallest: {growth(ratio)}")
         for what, first in costs[0].items():
             ratio = costs[-1][what] / first

@@ -1,5 +1,6 @@
 //! `cargo xtask conformance trace` and `cargo xtask bench trace`. The scripts are in `peers/trace`.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::process::Command;
 
@@ -22,11 +23,23 @@ pub(crate) fn bench(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl"])?;
     let coffer = crate::bench::binary()?;
     let directory = tempfile::tempdir()?;
-    let plane = ControlPlane::start(directory.path(), &Options { upstream: true, ..Options::default() })?;
-    run(Command::new("python3")
-        .args([root().join("peers/trace/bench.py"), coffer, program("kubectl")?, plane.pki.path("")])
-        .arg(plane.port.to_string())
-        .args(sizes.iter().map(ToString::to_string))
-        .env("KUBECONFIG", &plane.kubeconfig)
-        .env("KUBECACHEDIR", directory.path().join("cache")))
+    let mut command = Command::new("python3");
+    command.args([root().join("peers/trace/bench.py"), coffer, program("kubectl")?]);
+    let sizes = match sizes {
+        [] => BTreeSet::from([1000, 10_000]),
+        _ => sizes.iter().map(|size| size.get()).collect(),
+    };
+    // One API server for each size, so that the monitors can be measured at the same time.
+    let mut planes = Vec::new();
+    for size in sizes.iter().map(ToString::to_string) {
+        let home = directory.path().join(&size);
+        std::fs::create_dir(&home)?;
+        let plane = ControlPlane::start(&home, &Options { upstream: true, ..Options::default() })?;
+        command
+            .args(["--cluster", &size, &plane.port.to_string()])
+            .arg(plane.pki.path(""))
+            .arg(&plane.kubeconfig);
+        planes.push(plane);
+    }
+    run(command.env("KUBECACHEDIR", directory.path().join("cache")))
 }

@@ -14,7 +14,6 @@ use crate::consumers::starts::{self, PodStart};
 use crate::copies::OtherCopy;
 use crate::csi::Mount;
 use crate::gather::Subject;
-use crate::health::Vacancy;
 use crate::holders::Match;
 use crate::holders::unchecked::{Acknowledged, UncheckedHolder};
 use crate::judge::Conclusion;
@@ -22,6 +21,7 @@ use crate::owner::{OwnerCondition, OwnerStatus};
 use crate::restart::Decision;
 use crate::secret::Owner;
 use crate::source::External;
+use crate::vacancy::Vacancy;
 use crate::{
     AtRest, Consumer, Input, InputKind, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict,
     Workload,

@@ -31,8 +31,8 @@ use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{HistoryEnd, Secret, Timeline, is_unreadable};
 use crate::{
-    AtRest, Evidence, Input, InputKind, Life, Options, RecentReads, Search, Trace, Traces, Verdict, health,
-    judge, source, text,
+    AtRest, Evidence, Input, InputKind, Life, Options, RecentReads, Search, Trace, Traces, Verdict, judge,
+    source, text, vacancy,
 };
 
 /// The Secrets that are followed towards the source of a copy.
@@ -461,7 +461,7 @@ impl Tracer<'_> {
             facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
         facts.holders = facts.holders.into_iter().map(|it| it.with_health(local, self.options)).collect();
-        facts.vacancies = health::vacancies(subject.kind, local, &facts.referrers, &evaluator.uses);
+        facts.vacancies = vacancy::find(subject.kind, &key.name, local, &facts.referrers);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
         facts

@@ -3,21 +3,15 @@
 //! Health lowers the verdicts of a trace. It causes no restart, but decides whether one has succeeded. Status
 //! messages are not read, because they can quote a program's output.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use coffer_model::ObjectRef;
 use serde_json::Value as Json;
 
+use crate::cluster::Inventory;
 use crate::cluster::object::{Object, filled, items, second, string};
-use crate::cluster::references::{Referrer, Usage};
-use crate::cluster::{Inventory, kinds};
 use crate::consumers::Holder;
-use crate::consumers::pod::Pod;
-use crate::consumers::uses::Use;
-use crate::text::count;
-use crate::{Consumer, Evidence, InputKind, Options, State, UseKind, Verdict};
+use crate::{Consumer, Evidence, Options, State, UseKind, Verdict};
 
 /// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
 const LONG_RUN: i64 = 600;
@@ -258,25 +252,6 @@ impl Consumer {
     }
 }
 
-/// A workload that should have pods with the Secret, and has none.
-pub(crate) struct Vacancy<'a> {
-    pub(crate) workload: &'a ObjectRef,
-    wanted: usize,
-    kind: InputKind,
-}
-
-impl fmt::Display for Vacancy<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            formatter,
-            "{} wants {}, but none runs with the {}",
-            self.workload,
-            count(self.wanted, "pod"),
-            self.kind
-        )
-    }
-}
-
 /// The number of pods that the controller of a workload tries to run.
 pub(crate) fn wanted_pods(kind: &str, workload: &Object) -> usize {
     let (spec, status) = (&workload.spec, &workload.status);
@@ -288,24 +263,6 @@ pub(crate) fn wanted_pods(kind: &str, workload: &Object) -> usize {
         _ => spec["replicas"].as_u64(),
     };
     number.and_then(|number| number.try_into().ok()).unwrap_or_default()
-}
-
-/// The workloads among `referrers` that have no live pod among `uses`.
-pub(crate) fn vacancies<'a>(
-    kind: InputKind,
-    inventory: &'a Inventory,
-    referrers: &[Referrer<'a>],
-    uses: &[(&Pod, &Use)],
-) -> Vec<Vacancy<'a>> {
-    if inventory.failure(&kinds::PODS).is_some() {
-        return Vec::new();
-    }
-    let templates = referrers.iter().filter(|it| matches!(it.usage, Usage::PodTemplate(..)) && 0 < it.wanted);
-    let mut vacant: BTreeMap<_, _> = templates.map(|it| (inventory.workload(it.object), it.wanted)).collect();
-    for (pod, _) in uses.iter().filter(|(pod, _)| !pod.finished && !pod.terminating) {
-        vacant.remove(&pod.workload);
-    }
-    vacant.into_iter().map(|(workload, wanted)| Vacancy { workload, wanted, kind }).collect()
 }
 
 #[cfg(test)]

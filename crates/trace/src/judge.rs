@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::COMPANION_TYPE;
 
 use crate::Severity::{Problem, Undetermined, Warning};
@@ -87,6 +88,7 @@ impl Judge<'_> {
         let mut found = Findings::default();
         for (external, source) in &facts.sources {
             self.source(external, source, found.of(Part::Sync));
+            self.pins(&external.object, source, facts, &mut found);
         }
         self.owner_conditions(facts, found.of(Part::Sync));
         if facts.sources.is_empty() {
@@ -178,6 +180,12 @@ impl Judge<'_> {
         if source.verdict == Verdict::Unknown {
             found.skipped(SOURCE_VALUE);
         }
+        if source.entries.iter().any(|entry| entry.generated) {
+            found.skipped("generated values");
+        }
+    }
+
+    fn pins(&self, external: &ObjectRef, source: &Source, facts: &Facts<'_>, found: &mut Findings) {
         for Entry { remote, version, .. } in source.entries.iter().filter(|entry| entry.pinned) {
             found.add(
                 Warning,
@@ -185,8 +193,12 @@ impl Judge<'_> {
             );
             found.skipped("newer versions of pinned values");
         }
-        if source.entries.iter().any(|entry| entry.generated) {
-            found.skipped("generated values");
+        if source.entries.iter().any(|entry| entry.superseded) && !facts.acknowledged.covers(external) {
+            let namespace = &self.subject.key.namespace;
+            found.gap(Gap {
+                message: format!("the store has newer values than the versions that {external} pins"),
+                flag: format!("--acknowledge {}", text::quote(&format!("{namespace}:{external}"))),
+            });
         }
     }
 

@@ -48,6 +48,7 @@ mod secret;
 mod source;
 pub mod target;
 pub mod text;
+mod vacancy;
 pub mod wait;
 
 use std::collections::BTreeMap;

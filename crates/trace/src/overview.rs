@@ -8,6 +8,7 @@ use kube::{Client, Error};
 use serde::de::IgnoredAny;
 
 use crate::cluster::{Inventory, kinds, list};
+use crate::copies::lag::{Mirroring, Mirrors};
 use crate::holders::unchecked::{self, Acknowledged, Gap};
 use crate::holders::{self, Matches};
 use crate::row::row;
@@ -38,10 +39,13 @@ pub fn listing<'a>(
     Box::pin(async move {
         let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
         let (mut rows, mut absent, mut own) = (Vec::new(), inventory.expected(), BTreeMap::new());
+        let mut mirrors = Mirrors::default();
         let mut visit = |secret: Secret| {
-            let key = secret.key();
+            let (key, outline) = (secret.key(), secret.outline());
+            let part = Mirroring::of(&secret, &options.reference_table);
+            mirrors.replace(&key, part.as_deref(), outline.timeline.last_change());
             absent.remove(&key);
-            rows.push(row(&inventory, options, &key, Some(&secret.outline())));
+            rows.push(row(&inventory, options, &key, Some(&outline)));
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
             own.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
         };
@@ -72,6 +76,7 @@ pub fn listing<'a>(
         for listed in &mut rows {
             let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
             let Some((implied, acknowledged)) = own.remove(&key) else { continue };
+            mirrors.newer_source(&key).iter().for_each(|source| listed.row.note_lag(source));
             let found = matches.of(&key, implied);
             listed.row.references += found.len();
             listed.unchecked_holders =

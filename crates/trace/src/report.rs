@@ -224,6 +224,9 @@ pub struct Entry {
     /// Whether the ExternalSecret names a version.
     #[serde(skip)]
     pub(crate) pinned: bool,
+    /// Whether it is pinned, and the Secret would be different without the pins.
+    #[serde(skip)]
+    pub(crate) superseded: bool,
     /// Its position in the ExternalSecret.
     #[serde(skip)]
     pub(crate) position: Option<EntryPath>,

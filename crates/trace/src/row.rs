@@ -12,7 +12,7 @@ use crate::consumers::Evaluator;
 use crate::holders::unchecked::{self, UncheckedHolder};
 use crate::secret::{self, Outline};
 use crate::text::{self, count};
-use crate::{InputKind, Options, Overview, Row, Search, State, Verdict, health, judge, lifetimes};
+use crate::{InputKind, Options, Overview, Row, Search, State, Verdict, judge, lifetimes, vacancy};
 
 /// The types of Secrets that are used without being named by an object.
 const SELF_CONTAINED: [&str; 4] = [
@@ -106,7 +106,7 @@ pub(crate) fn row(
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
     let evaluator = Evaluator::new(inventory, options, key, timeline);
-    let vacancies = health::vacancies(InputKind::Secret, inventory, &references, &evaluator.uses);
+    let vacancies = vacancy::find(InputKind::Secret, &key.name, inventory, &references);
     let mut missing: BTreeSet<_> =
         references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
     missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
@@ -119,7 +119,8 @@ pub(crate) fn row(
     } else if secret.is_none() {
         row.note(if sync.is_none() { Verdict::Current } else { Verdict::Stale }, "does not exist");
     }
-    let (failing_pods, unready_pods) = row.check_pods(&evaluator, inventory, options);
+    let behind = BTreeSet::from_iter(vacancies.iter().flat_map(|it| &it.behind).map(|pod| pod.name.as_str()));
+    let (failing_pods, unready_pods) = row.check_pods(&evaluator, behind, inventory, options);
     vacancies.iter().for_each(|vacancy| row.note(Verdict::Unknown, vacancy.to_string()));
     if let Some(expiry) = secret.and_then(|secret| secret.certificate_expiry) {
         row.certificate_expires = text::time(expiry);
@@ -242,10 +243,20 @@ impl Row {
         sync
     }
 
-    /// Returns the numbers of pods that fail and that are not ready.
+    /// Says that the Secret is a mirror whose `source` has changed since.
+    pub(crate) fn note_lag(&mut self, source: &ObjectKey) {
+        if ["", SyncState::Synced.name()].contains(&self.sync) {
+            self.sync = SyncState::Outdated.name();
+        }
+        self.note_as(Verdict::Stale, false, format!("it mirrors {source}, which may have changed since"));
+    }
+
+    /// Returns the numbers of pods that fail and that are not ready. Those that are `behind` their template count as
+    /// unknown, unless they have a verdict of their own.
     fn check_pods(
         &mut self,
         evaluator: &Evaluator<'_, '_>,
+        mut behind: BTreeSet<&str>,
         inventory: &Inventory,
         options: &Options,
     ) -> (usize, usize) {
@@ -257,6 +268,10 @@ impl Row {
             failing += usize::from(holders.iter().any(|it| it.is_failing(inventory, options)));
             let consumers = holders.into_iter().map(|it| it.with_health(inventory, options).consumer);
             let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
+            if worst.verdict == Verdict::Current && behind.contains(worst.pod.as_str()) {
+                continue;
+            }
+            behind.remove(worst.pod.as_str());
             self.pods += 1;
             self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
             self.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
@@ -268,6 +283,8 @@ impl Row {
                 *group = (group.0 + 1, group.1 && worst.certain);
             }
         }
+        self.pods += behind.len();
+        self.unknown_pods += behind.len();
         for ((Reverse(verdict), health), (number, certain)) in groups {
             let certain = certain && verdict == Verdict::Stale;
             let label = health.unwrap_or(verdict.label(certain));

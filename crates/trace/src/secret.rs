@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::cluster::list;
 use crate::cluster::object::members;
+use crate::copies::lag::Mirroring;
 use crate::lifetimes::{self, Lifetimes};
 use crate::{Evidence, InputKind, RecentReads, SecretFacts, text};
 
@@ -85,6 +86,8 @@ pub(crate) struct Outline {
     pub(crate) credential_expiry: Option<i64>,
     /// `KIND/NAME`, or "".
     pub(crate) owner: String,
+    /// Only the monitor keeps it here.
+    pub(crate) mirroring: Option<Box<Mirroring>>,
 }
 
 impl Outline {
@@ -310,6 +313,7 @@ impl Secret {
             certificate_expiry: self.certificate_expiry(),
             credential_expiry: lifetimes::stated_expiry(&self.metadata),
             owner: self.owner().map(|owner| owner.object.to_string()).unwrap_or_default(),
+            mirroring: None,
         }
     }
 

@@ -39,6 +39,8 @@ pub(crate) struct External {
     merges: bool,
     /// Without its labels and annotations, which no comparison needs.
     checked: ExternalSecret,
+    /// The same with the newest versions, if it pins one.
+    unpinned: Option<Box<ExternalSecret>>,
 }
 
 /// A SecretStore or ClusterSecretStore.
@@ -127,6 +129,8 @@ impl External {
         let entries = entries(&metadata.namespace, spec, &versions, store.as_ref());
         let refresh_interval = spec.refresh_interval.clone().unwrap_or_default();
         let target = ObjectKey::new(&metadata.namespace, target_of(object, spec));
+        let unpinned = entries.iter().any(|it| it.pinned).then(|| checked(object, Ok(without_pins(spec))));
+        let unpinned = unpinned.flatten().map(Box::new);
         let checked = checked(object, decoded)?;
         let status = &checked.status;
         let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
@@ -145,7 +149,7 @@ impl External {
             ..Source::default()
         };
         let merges = policy.is_some_and(CreationPolicy::keeps_foreign_keys);
-        Some((target, Self { object: reference, store, source, merges, checked }))
+        Some((target, Self { object: reference, store, source, merges, checked, unpinned }))
     }
 
     pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
@@ -189,6 +193,13 @@ impl External {
             !spec.target.immutable && (spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange)
         })
     }
+}
+
+fn without_pins(spec: &Spec) -> Spec {
+    let mut spec = spec.clone();
+    let extracted = spec.data_from.iter_mut().filter_map(|it| it.extract.as_mut());
+    spec.data.iter_mut().map(|it| &mut it.remote_ref).chain(extracted).for_each(|it| it.version.clear());
+    spec
 }
 
 fn checked(object: &Object, decoded: Result<Spec, DecodeError>) -> Option<ExternalSecret> {
@@ -237,6 +248,14 @@ pub(crate) async fn check<'a>(
                 source.evidence = format!("the store was not read: {}", source.not_asked);
             }
         }
+        if let Some((unpinned, secret)) = external.unpinned.as_deref().zip(secret)
+            && options.follow_copies
+            && source.verdict == Verdict::Current
+        {
+            let newest = query(client, options, unpinned, secret).await;
+            let differs = newest.is_ok_and(|it| !it.differing.is_empty() || 0 < it.added);
+            source.entries.iter_mut().for_each(|entry| entry.superseded = entry.pinned && differs);
+        }
         sources.push((external, source));
     }
     let owner = secret.and_then(Secret::owner).map(|owner| owner.object);
@@ -245,7 +264,8 @@ pub(crate) async fn check<'a>(
 }
 
 async fn recent(client: &Client, options: &Options, external: &External, secret: &Secret) -> Outcome {
-    let read = async { Arc::new((options.clock.now(), query(client, options, external, secret).await)) };
+    let read =
+        async { Arc::new((options.clock.now(), query(client, options, &external.checked, secret).await)) };
     let Some(recent) = &options.recent_reads else { return read.await };
     let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
     let ExternalSecret { uid, generation, .. } = &external.checked;
@@ -255,18 +275,18 @@ async fn recent(client: &Client, options: &Options, external: &External, secret:
 async fn query(
     client: &Client,
     options: &Options,
-    external: &External,
+    external: &ExternalSecret,
     secret: &Secret,
 ) -> Result<Comparison, String> {
     let ambient = options.source.clone().ok_or("not requested")?;
-    let record = Credentials::of(&secret.metadata, &external.object.name);
+    let record = Credentials::of(&secret.metadata, &external.key.name);
     if record.is_some_and(|it| it.entries.contains_key(STORES)) {
         return Err("each read issues a new credential; use --skip-source".to_owned());
     }
     let mut config =
         Config::new(Api::new(client.clone()), options.clock.clone(), Arc::new(SystemRandom::new()));
     config.ambient = ambient;
-    Ok(compare::run(config, &external.checked, (&secret.metadata, &secret.data)).await?)
+    Ok(compare::run(config, external, (&secret.metadata, &secret.data)).await?)
 }
 
 fn apply(source: &mut Source, comparison: &Comparison) {

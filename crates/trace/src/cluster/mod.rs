@@ -39,6 +39,8 @@ pub(crate) struct Inventory {
     inputs: &'static [InputKind],
     /// Indexes into `pods`.
     users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
+    /// The same by workload. The pods of a Job are also under its CronJob.
+    members: HashMap<ObjectRef, Vec<usize>>,
     mentions: HashMap<ObjectKey, Vec<Mention>>,
     /// By target Secret.
     pub(crate) externals: BTreeMap<ObjectKey, Vec<External>>,
@@ -190,10 +192,14 @@ impl Inventory {
 
     /// Completes each pod with its ReplicaSet's owner and its node's state.
     fn link_pods(&mut self, has_nodes: bool) {
-        for pod in &mut self.pods {
+        for (index, pod) in self.pods.iter_mut().enumerate() {
             let listed = self.replica_set_owners.get(&pod.workload);
             if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
                 pod.workload = owner;
+            }
+            let controller = (pod.workload.kind != kinds::PODS.kind).then(|| pod.workload.clone());
+            for workload in controller.into_iter().chain(pod.cron_job()) {
+                self.members.entry(workload).or_default().push(index);
             }
             if has_nodes && !pod.node.is_empty() {
                 let absent = || Some(format!("node {} does not exist", pod.node));
@@ -205,6 +211,11 @@ impl Inventory {
     /// The workload under which the pods of `controller` are listed.
     pub(crate) fn workload<'a>(&'a self, controller: &'a ObjectRef) -> &'a ObjectRef {
         self.replica_set_owners.get(controller).and_then(Option::as_ref).unwrap_or(controller)
+    }
+
+    /// The pods of a workload.
+    pub(crate) fn members(&self, workload: &ObjectRef) -> impl Iterator<Item = &Pod> {
+        self.members.get(workload).into_iter().flatten().map(|index| &self.pods[*index])
     }
 
     /// The pods that use a Secret.

@@ -4,6 +4,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::time::Timestamp;
 
+use super::kinds;
 use super::object::{Object, filled, second, string};
 use super::references::{self, Mention};
 use crate::InputKind;
@@ -37,13 +38,24 @@ pub(super) enum Role {
     None,
 }
 
-/// Something that affects the verdicts on a pod, and that other objects describe.
+/// Something that affects the verdicts on a pod or a workload, and that other objects describe.
 #[derive(Hash)]
 pub(crate) enum Context<'a> {
     Node(&'a str),
     /// By the pod's UID.
     Mounts(&'a str),
     Controller(&'a ObjectRef),
+    /// The pods of a workload, by its namespace and name.
+    Family(Option<&'a str>, &'a str),
+}
+
+impl<'a> Context<'a> {
+    /// A ReplicaSet or a Job has the name of its owner and a suffix.
+    fn family(ObjectRef { kind, namespace, name, .. }: &'a ObjectRef) -> Self {
+        let is_derived = [kinds::REPLICA_SETS.kind, kinds::JOBS.kind].contains(&kind.as_str());
+        let owner = name.rsplit_once('-').filter(|_| is_derived);
+        Self::Family(namespace.as_deref(), owner.map_or(name, |(owner, _)| owner))
+    }
 }
 
 impl Reduced {
@@ -98,7 +110,11 @@ impl Reduced {
             Role::Pod(pod) if !pod.uses.is_empty() => {
                 vec![Context::Node(&pod.node), Context::Mounts(&pod.uid), Context::Controller(&pod.workload)]
             }
-            _ => Vec::new(),
+            // The template of a Job cannot change.
+            _ => {
+                let workload = self.mentions.iter().find_map(Mention::workload);
+                Vec::from_iter(workload.filter(|it| it.kind != kinds::JOBS.kind).map(Context::family))
+            }
         }
     }
 
@@ -107,6 +123,7 @@ impl Reduced {
             Role::Node { name, .. } => Some(Context::Node(name)),
             Role::FailedMount { pod_uid, .. } => Some(Context::Mounts(pod_uid)),
             Role::ReplicaSet(set) => Some(Context::Controller(&set.0)),
+            Role::Pod(pod) if pod.workload.kind != kinds::PODS.kind => Some(Context::family(&pod.workload)),
             Role::Pod(_) | Role::External(..) | Role::None => None,
         }
     }

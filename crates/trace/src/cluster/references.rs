@@ -38,8 +38,8 @@ impl From<&Referrer<'_>> for Reference {
 /// What an object uses a Secret for.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// With the container or volume, which a pull credential lacks.
-    PodTemplate(UseKind, String),
+    /// With the container or volume, which a pull credential lacks, and the keys that it names.
+    PodTemplate(UseKind, String, Box<[String]>),
     /// A ServiceAccount's `imagePullSecrets`.
     PullCredential,
     /// A ServiceAccount's `secrets`.
@@ -104,7 +104,7 @@ impl Push {
 impl fmt::Display for Usage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PodTemplate(kind, place) => write!(formatter, "pod template: {}", kind.at(place)),
+            Self::PodTemplate(kind, place, _) => write!(formatter, "pod template: {}", kind.at(place)),
             Self::PullCredential => formatter.write_str(UseKind::PullCredential.name()),
             Self::Mountable => formatter.write_str("mountable Secret"),
             Self::Certificate => formatter.write_str("TLS certificate"),
@@ -137,6 +137,11 @@ impl Mention {
     pub(super) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
         let missing = self.required.as_ref().and_then(|keys| secret::missing(self.kind, secret, keys));
         Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted }
+    }
+
+    /// The workload whose template it is in.
+    pub(super) fn workload(&self) -> Option<&ObjectRef> {
+        matches!(self.usage, Usage::PodTemplate(..)).then_some(&self.object)
     }
 
     pub(super) fn selects(&self, labels: &std::collections::BTreeMap<String, String>) -> bool {
@@ -235,7 +240,9 @@ impl Finder<'_> {
         }
         let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
-            let mention = self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place()));
+            let keys = usage.named_keys().collect();
+            let mention =
+                self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place(), keys));
             self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });
         }
     }

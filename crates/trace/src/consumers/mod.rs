@@ -34,7 +34,7 @@ pub(crate) struct Holder<'a> {
     pub(crate) kind: UseKind,
     pub(crate) input: Input,
     pub(crate) consumer: Consumer,
-    /// Whether the container was found to differ in the way that a cached immutable predecessor causes.
+    /// Whether a cached immutable predecessor may be the cause, if the use is stale.
     pub(crate) may_be_cached: bool,
 }
 
@@ -111,6 +111,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let pods = inventory.users_of(kind, key);
         let predates =
             |pod: &Pod| secret.is_some_and(|secret| secret.immutable && pod.created < secret.created);
+        let remembered = options.copies.ledger.lock().frozen_nodes(&(kind, key.clone()));
         Self {
             inventory,
             options,
@@ -123,7 +124,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             frozen: pods
                 .iter()
                 .copied()
-                .filter(|pod| !pod.finished && predates(pod))
+                .filter(|pod| !pod.finished && (predates(pod) || remembered.contains(&pod.node)))
                 .map(|pod| pod.node.as_str())
                 .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
                 .collect(),
@@ -190,9 +191,9 @@ impl<'a, 's> Evaluator<'a, 's> {
         };
         let is_overdue = inferred.state == State::Current
             && self.secret.is_some_and(|it| it.last_change() == Some(it.created));
-        let may_be_cached = matches!(&read, Some(Ok(it)) if it.state == State::Stale)
-            && pod.reported(usage).is_none()
-            && (is_overdue || self.secret.is_some() && self.frozen.contains(pod.node.as_str()));
+        let differs = matches!(&read, Some(Ok(it)) if it.state == State::Stale);
+        let may_be_cached = pod.reported(usage).is_none()
+            && (differs && is_overdue || self.secret.is_some() && self.frozen.contains(pod.node.as_str()));
         let finding = match read {
             // It may as well be a default from the image or a ConfigMap, which no restart removes.
             Some(Ok(finding)) if self.secret.is_none() && finding.verdict() == Verdict::Stale => {

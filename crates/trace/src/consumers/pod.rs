@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::uses::{self, Use, UseKind};
 use crate::InputKind;
-use crate::cluster::kinds::{DEPLOYMENTS, PODS, REPLICA_SETS};
+use crate::cluster::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS};
 use crate::cluster::object::{Object, filled, items, members, second, string};
 use crate::health::Health;
 use crate::restart::RESTARTED_AT;
@@ -107,6 +107,14 @@ impl Pod {
             uses,
             report: report.and_then(|text| serde_json::from_str(text).ok()),
         }
+    }
+
+    /// The CronJob that the name of its Job implies. That name ends in the scheduled time, in minutes since 1970.
+    pub(crate) fn cron_job(&self) -> Option<ObjectRef> {
+        let (name, minute) =
+            self.workload.name.rsplit_once('-').filter(|_| self.workload.kind == JOBS.kind)?;
+        let is_scheduled = minute.parse().is_ok_and(|minute: i64| 10_000_000 < minute);
+        is_scheduled.then(|| ObjectRef::new(CRON_JOBS.kind, &self.namespace, name))
     }
 
     /// The state of a container, if the node has reported it.

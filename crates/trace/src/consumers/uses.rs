@@ -149,6 +149,12 @@ impl Use {
         Some(keys.collect::<BTreeSet<_>>().into_iter().collect())
     }
 
+    /// The keys that the pod spec names, with repetitions.
+    pub(crate) fn named_keys(&self) -> impl Iterator<Item = String> {
+        let parts = self.parts.iter().filter(|part| self.owns(part));
+        parts.filter_map(|part| part.key.clone().or_else(|| self.mounted_key()))
+    }
+
     /// The key that a subPath selects from a volume with only this Secret. Without the key, the kubelet mounts
     /// an empty directory.
     fn mounted_key(&self) -> Option<String> {

@@ -8,6 +8,7 @@ use kube::Client;
 use super::OtherCopy;
 use super::candidates::{self, Candidate, Check, Scope};
 use super::drift::{Doubt, Drift};
+use super::ledger::Cache;
 use super::values::Needles;
 use crate::consumers::pod::Pod;
 use crate::consumers::verify::{Container, Sighting};
@@ -48,8 +49,18 @@ pub(crate) async fn search(
         let open = results.filter(|(it, result)| it.tolerated < *result).rev();
         match open.max_by_key(|(it, result)| (*result == Sighting::Found, it.tolerated == Sighting::Absent)) {
             Some((check, Sighting::Found)) => {
-                let message =
-                    format!("pod {} has an old value: {}{}", pod.name, cause(pod, check), remedy(check));
+                // The object itself may still have the value.
+                let condition = match check.doubt {
+                    Some(Doubt::Cached(Cache::Possible)) => {
+                        format!(
+                            "it runs with {} {}; if that lacks the value, ",
+                            check.usage.from, check.usage.secret
+                        )
+                    }
+                    _ => String::new(),
+                };
+                let (cause, remedy) = (cause(pod, check), remedy(check));
+                let message = format!("pod {} has an old value: {condition}{cause}{remedy}", pod.name);
                 stale
                     .entry(&pod.workload)
                     .or_insert_with(|| OtherCopy::in_container(pod.workload.clone(), message));

@@ -133,6 +133,14 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
+    /// The nodes that have served a predecessor, and used the object ever since, if either was immutable.
+    pub(crate) fn frozen_nodes(&self, name: &Name) -> BTreeSet<String> {
+        let is_frozen =
+            |it: &&Entry| !it.former_keys.is_empty() || it.content.as_ref().is_some_and(|it| it.is_immutable);
+        let caches = self.entries.get(name).filter(is_frozen).into_iter().flat_map(|it| &it.caches);
+        caches.filter(|(_, cache)| **cache == Cache::Likely).map(|(node, _)| node.clone()).collect()
+    }
+
     /// Adds an attempt that has ended by `end`.
     pub(super) fn update(
         &mut self,

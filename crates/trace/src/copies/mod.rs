@@ -4,13 +4,14 @@
 //! that stores connect with this one, and `follow` joins both into one list. `manifests` reads the records of kubectl and Helm.
 //! `memory` carries the copies from one attempt of a wait to the next. A container can have a value that no object has
 //! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
-//! `candidates` decides what counts, and `containers` reads them.
+//! `candidates` decides what counts, and `containers` reads them. Where no values are compared, `lag` dates the mirrors.
 
 pub(crate) mod candidates;
 pub(crate) mod containers;
 mod credentials;
 pub(crate) mod drift;
 pub(crate) mod follow;
+pub(crate) mod lag;
 mod ledger;
 pub(crate) mod locate;
 pub(crate) mod manifests;

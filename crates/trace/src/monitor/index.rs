@@ -12,9 +12,9 @@ use crate::cluster::reduced::Reduced;
 pub(super) struct Index {
     /// By the Secrets that they use, write or name.
     by_secret: Shelf,
-    /// Nodes, events and ReplicaSets, by the context that they describe.
+    /// Nodes, events, ReplicaSets and pods, by the context that they describe.
     describing: Shelf,
-    /// Pods, by the contexts that they depend on.
+    /// Pods and workloads, by the contexts that they depend on.
     depending: Shelf,
 }
 
@@ -44,11 +44,11 @@ impl Index {
 
     /// Each object that the verdict on `secret` depends on.
     pub(super) fn concerning(&self, secret: &ObjectKey) -> Vec<&Reduced> {
-        let mut found = BTreeMap::new();
-        for object in self.by_secret.get(secret) {
-            let contexts = object.depends_on();
-            let related = contexts.iter().flat_map(|context| self.describing.get(context));
-            found.extend(related.chain([object]).map(|it| (address(it), &**it)));
+        let (mut found, mut pending) = (BTreeMap::new(), Vec::from_iter(self.by_secret.get(secret)));
+        while let Some(object) = pending.pop() {
+            if found.insert(address(object), &**object).is_none() {
+                pending.extend(object.depends_on().iter().flat_map(|context| self.describing.get(context)));
+            }
         }
         found.into_values().collect()
     }

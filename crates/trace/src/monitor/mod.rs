@@ -21,18 +21,19 @@ use coffer_runtime::informer::{Change, Kept};
 use coffer_runtime::metrics::Registry;
 use coffer_types::time::Timestamp;
 use futures::future::{BoxFuture, join_all};
-use kube::api::{DynamicObject, PartialObjectMeta};
+use kube::api::{DynamicObject, ObjectMeta, PartialObjectMeta};
 use kube::{Client, Error};
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
 use self::state::State;
-use crate::Options;
 use crate::cluster::reduced::Reduced;
 use crate::cluster::watch::{self, Phase, Watch, kept};
 use crate::cluster::{kinds, list};
+use crate::copies::lag::Mirroring;
 use crate::secret::{Outline, Secret};
+use crate::{Options, ReferenceTable};
 
 /// Changes are collected for this time.
 const TICK: Duration = Duration::from_secs(1);
@@ -127,9 +128,10 @@ impl Monitor {
     fn watch_secrets(&self) -> BoxFuture<'_, ()> {
         let changed = |change: Change<'_, Outline>| self.state.lock().replace_secret(change.key, change.new);
         let report = |phase, error: &str| self.report(SECRETS.plural, phase, error);
+        let (table, watch) = (&*self.options.reference_table, self.watch(SECRETS));
         match self.settings.metadata_only {
-            true => Box::pin(self.watch(SECRETS).run(outline_metadata, changed, report)),
-            false => Box::pin(self.watch(SECRETS).run(outline, changed, report)),
+            true => Box::pin(watch.run(|it| outline_metadata(it, table), changed, report)),
+            false => Box::pin(watch.run(|it| outline(it, table), changed, report)),
         }
     }
 
@@ -183,23 +185,27 @@ fn reduce(resource: &Resource, object: DynamicObject, now: Timestamp) -> Option<
     kept(object, |object| Reduced::new(resource, &object.into(), now))
 }
 
-fn outline(object: DynamicObject) -> Option<Kept<Outline>> {
+fn outline(object: DynamicObject, table: &ReferenceTable) -> Option<Kept<Outline>> {
     kept(object, |DynamicObject { metadata, mut data, .. }| {
         data["metadata"] = json!({});
-        let Ok(mut secret) = serde_json::from_value::<Secret>(data) else {
-            return Outline::from_metadata(metadata);
-        };
-        secret.metadata = metadata;
-        without_labels(secret.outline())
+        outline_with(metadata, serde_json::from_value(data).ok(), table)
     })
 }
 
-fn outline_metadata(secret: PartialObjectMeta<DynamicObject>) -> Option<Kept<Outline>> {
-    kept(secret, |secret| without_labels(Outline::from_metadata(secret.metadata)))
+fn outline_metadata(
+    secret: PartialObjectMeta<DynamicObject>,
+    table: &ReferenceTable,
+) -> Option<Kept<Outline>> {
+    kept(secret, |secret| outline_with(secret.metadata, None, table))
 }
 
-/// Labels take memory and change no verdict.
-fn without_labels(mut outline: Outline) -> Outline {
+/// `content` has no metadata.
+fn outline_with(metadata: ObjectMeta, content: Option<Secret>, table: &ReferenceTable) -> Outline {
+    let has_content = content.is_some();
+    let secret = Secret { metadata, ..content.unwrap_or_default() };
+    let mirroring = Mirroring::of(&secret, table);
+    let mut outline = if has_content { secret.outline() } else { Outline::from_metadata(secret.metadata) };
+    // Labels take memory and change no verdict.
     outline.timeline.labels.clear();
-    outline
+    Outline { mirroring, ..outline }
 }

@@ -12,6 +12,7 @@ use crate::cluster::watch::Phase;
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::pod::Pod;
 use crate::consumers::timing::START_MARGIN;
+use crate::copies::lag::Mirrors;
 use crate::secret::Outline;
 use crate::{InputKind, Options};
 
@@ -30,6 +31,7 @@ pub(super) struct State {
     /// Whether the evaluations have caught up since a watch last changed its phase.
     caught_up: bool,
     pub(super) index: Index,
+    mirrors: Mirrors,
     /// The Secrets that exist or are expected, and those that wait for their first evaluation.
     entries: BTreeMap<Arc<ObjectKey>, Entry>,
     /// Each entry, by its `due`.
@@ -110,6 +112,9 @@ impl State {
 
     pub(super) fn replace_secret(&mut self, key: &ObjectKey, secret: Option<Arc<Outline>>) {
         self.touch(key);
+        let part = secret.as_ref().and_then(|it| it.mirroring.as_deref());
+        let changed = secret.as_ref().and_then(|it| it.timeline.last_change());
+        self.mirrors.replace(key, part, changed).iter().for_each(|mirror| self.touch(mirror));
         if let Some(entry) = self.entries.get_mut(key) {
             let immutable = |it: &Option<Arc<Outline>>| {
                 it.as_ref().filter(|it| it.timeline.immutable).map(|it| it.timeline.created)
@@ -191,7 +196,9 @@ impl State {
         inventory.frozen_nodes.extend((!nodes.is_empty()).then(|| (ObjectKey::clone(&key), nodes)));
         self.evaluations += 1;
         if secret.is_some() || inventory.expected().contains(&*key) {
-            let (status, due) = Status::forecast(inventory, options, &key, outline.as_deref(), now);
+            let source = self.mirrors.newer_source(&key);
+            let (status, due) =
+                Status::forecast(inventory, options, &key, outline.as_deref(), source.as_ref(), now);
             self.schedule.insert((due, key.clone()));
             self.entries.insert(
                 key,

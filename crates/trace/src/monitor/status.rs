@@ -34,11 +34,14 @@ impl Status {
         options: &Options,
         key: &ObjectKey,
         secret: Option<&Outline>,
+        newer_source: Option<&ObjectKey>,
         now: i64,
     ) -> (Self, i64) {
         let mut at = |second| {
             inventory.now = Timestamp::from_second(second).unwrap_or(Timestamp::MAX);
-            Self::new(&inventory, options, key, secret)
+            let mut listed = row::row(&inventory, options, key, secret);
+            newer_source.iter().for_each(|source| listed.row.note_lag(source));
+            Self::new(listed, &inventory, options, secret)
         };
         let (status, mut holds, mut due) = (at(now), now, now + HORIZON);
         if at(due) != status {
@@ -50,9 +53,8 @@ impl Status {
         (status, due)
     }
 
-    fn new(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option<&Outline>) -> Self {
-        let ListedSecret { row, missing, failing_pods: failing, unready_pods: unready, .. } =
-            row::row(inventory, options, key, secret);
+    fn new(listed: ListedSecret, inventory: &Inventory, options: &Options, secret: Option<&Outline>) -> Self {
+        let ListedSecret { row, missing, failing_pods: failing, unready_pods: unready, .. } = listed;
         let expiry = secret.and_then(|secret| secret.certificate_expiry);
         Self {
             verdict: row.verdict,

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use super::state::OBJECTS_PER_SECOND;
 use super::status::HORIZON;
 use super::*;
-use crate::cluster::kinds::{DEPLOYMENTS, EXTERNAL_SECRETS, NODES, PODS, REPLICA_SETS};
+use crate::cluster::kinds::{CRON_JOBS, DEPLOYMENTS, EXTERNAL_SECRETS, NODES, PODS, REPLICA_SETS};
 use crate::text::time;
 
 const NOW: i64 = 10_000;
@@ -46,8 +46,8 @@ impl Cluster {
     fn put_secret(&mut self, namespace: &str, name: &str, secret: Json) {
         let secret = named(namespace, name, secret);
         let kept = match self.settings.metadata_only {
-            true => outline_metadata(serde_json::from_value(secret).unwrap()),
-            false => outline(serde_json::from_value(secret).unwrap()),
+            true => outline_metadata(serde_json::from_value(secret).unwrap(), &ReferenceTable::built_in()),
+            false => outline(serde_json::from_value(secret).unwrap(), &ReferenceTable::built_in()),
         };
         let Kept { key, object, .. } = kept.unwrap();
         self.state.replace_secret(&key, Some(Arc::new(object)));
@@ -367,4 +367,64 @@ fn a_secret_outside_the_watched_namespace_is_not_missing() {
     let ingress = json!({"metadata": {"annotations": annotations}, "spec": {"tls": [{"secretName": "tls"}]}});
     cluster.put(&ingresses, "web", ingress);
     assert_eq!(cluster.series(NOW, "secret_missing"), ["ns tls=1"]);
+}
+
+#[test]
+fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked() {
+    let owned_by = |api: &str, kind: &str, name: &str| json!([{"kind": kind, "name": name, "controller": true, "apiVersion": api}]);
+    for (workload, controller) in [
+        (DEPLOYMENTS, owned_by("apps/v1", "ReplicaSet", "web-h")),
+        (CRON_JOBS, owned_by("batch/v1", "Job", "web-29970000")),
+        (REPLICA_SETS, owned_by("apps/v1", "ReplicaSet", "web-h")),
+    ] {
+        for (name, key) in [("db2", "a"), ("db", "b")] {
+            let (mut cluster, mut values) = (Cluster::new(Settings::default()), secret(0));
+            values["data"]["b"] = "bmV3".into();
+            values["metadata"]["managedFields"][0]["fieldsV1"]["f:data"]["f:b"] = json!({});
+            ["db", "db2"].iter().for_each(|name| cluster.put_secret("ns", name, values.clone()));
+            for (pod, mut object) in [("old", with_variable("db", "a")), ("new", with_variable(name, key))] {
+                object["metadata"]["ownerReferences"] = controller.clone();
+                object["metadata"]["labels"] = json!({"pod-template-hash": "h"});
+                cluster.put(&PODS, pod, object);
+            }
+            assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"]);
+            let spec = json!({"replicas": 2, "template": with_variable(name, key)});
+            if workload == REPLICA_SETS {
+                let metadata = json!({"ownerReferences": owned_by("argoproj.io/v1alpha1", "Rollout", "web")});
+                cluster.put(&workload, "web-h", json!({"metadata": metadata, "spec": {"replicas": 0}}));
+                cluster.put(&workload, "web-i", json!({"metadata": metadata, "spec": spec}));
+            } else {
+                let spec = if workload == CRON_JOBS { json!({"jobTemplate": {"spec": spec}}) } else { spec };
+                cluster.put(&workload, "web", json!({"spec": spec}));
+            }
+            let kind = workload.kind;
+            assert_eq!(cluster.series(NOW, "secret_consumers"), [format!("ns {name} unknown=1")], "{kind}");
+            cluster.delete(&PODS, "old");
+            assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"], "{kind}");
+        }
+    }
+}
+
+#[test]
+fn a_mirror_is_outdated_from_a_change_of_its_source_to_its_next_write() {
+    let (reflector, replicator) = ("reflector.v1.k8s.emberstack.com", "replicator.v1.mittwald.de");
+    for (controller, on_source, on_copy, value) in [
+        (reflector, "reflection-allowed", "reflects", "hub/db"),
+        (replicator, "replicate-to", "replicated-from-version", "1"),
+    ] {
+        for metadata_only in [false, true] {
+            let mut cluster = Cluster::new(Settings { metadata_only, ..Settings::default() });
+            let mut write = |namespace: &str, time: i64, annotation: &str| {
+                let mut object = secret(time);
+                object["metadata"]["annotations"] = json!({format!("{controller}/{annotation}"): value});
+                cluster.put_secret(namespace, "db", object);
+                cluster.series(NOW, "secret_sync_problem")
+            };
+            assert_eq!(write("hub", 10, on_source), [""; 0]);
+            assert_eq!(write("ns", 10, on_copy), [""; 0]);
+            assert_eq!(write("hub", 20, on_source), ["ns db outdated=1"]);
+            assert_eq!(write("ns", 20, on_copy), [""; 0]);
+            assert_eq!(write("other", 30, on_source), [""; 0]);
+        }
+    }
 }

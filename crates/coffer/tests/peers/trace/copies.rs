@@ -66,6 +66,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
         while_a_secret_is_rotated_by_renaming,
         with_an_old_value_and_no_secret,
         under_nested_encodings,
+        in_the_cache_of_a_node,
+        in_a_mirror_that_only_a_listing_dates,
         in_a_deleted_config_map_that_is_written,
         in_an_ephemeral_container,
     ];
@@ -372,7 +374,8 @@ fn inside_the_pods_of_a_workload(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
 
 fn behind_a_pinned_version(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let version = |it: &str| json!({"key": "pinned", "version": it, "value": json!({"a": it}).to_string()});
-    store(hub, "versions", json!({"fake": {"data": [version("1"), version("2")]}}));
+    let newest = json!({"key": "pinned", "value": version("2")["value"]});
+    store(hub, "versions", json!({"fake": {"data": [version("1"), version("2"), newest]}}));
     synced(hub, "pinned", "versions", "pinned", "1");
     let patch = json!([{"op": "add", "path": "/spec/data/0/remoteRef/version", "value": "1"}]);
     hub.kubectl(&format!("patch externalsecret pinned --type=json -p {patch}"));
@@ -380,6 +383,46 @@ fn behind_a_pinned_version(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let warning = "warning ExternalSecret/pinned pins version 1 of pinned#a, so a newer one does not arrive";
     assert_eq!(rows(&report["findings"], &["severity", "message"]), [warning]);
     assert!(report["summary"].to_string().contains("newer versions of pinned values"), "{report}");
+    drop(hub.wait("pinned", "the store has newer values than the versions that ExternalSecret/pinned pins"));
+    hub.expect(
+        "trace pinned --wait --acknowledge hub:ExternalSecret/pinned --acknowledge hub:Secret/pinned",
+        0,
+        &[],
+    );
+}
+
+fn in_the_cache_of_a_node(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let create = |value: &str| {
+        hub.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "frozen"},
+            "immutable": true, "stringData": {"a": value}}))
+    };
+    create("frozen-value-001");
+    hub.pod(json!({"name": "frozen-old"}), &variable(&["frozen"], "a"));
+    next_second();
+    hub.kubectl("delete secret frozen");
+    create("frozen-value-002");
+    let waiting = hub.wait("frozen", "stop all pods there");
+    next_second();
+    hub.pod(json!({"name": "frozen-new"}), &variable(&["frozen"], "a"));
+    hub.kubectl("delete pod frozen-old --force");
+    waiting.shows("pod frozen-new (environment c): its node may cache an immutable predecessor");
+    hub.kubectl("delete pod frozen-new --force");
+    waiting.passes();
+}
+
+fn in_a_mirror_that_only_a_listing_dates(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    let reflector =
+        |name: &str, value: &str| json!({format!("reflector.v1.k8s.emberstack.com/{name}"): value});
+    let source = |value: &str| write(hub, "dated", value, reflector("reflection-allowed", "true"));
+    let copy = |value: &str| write(hub, "dated-copy", value, reflector("reflects", "hub/dated"));
+    source("dated-value-001");
+    copy("dated-value-001");
+    hub.kubectl("label secret dated dated-copy set=dated");
+    next_second();
+    source("dated-value-002");
+    hub.expect("trace -A -l set=dated", 1, &["it mirrors hub/dated, which may have changed since"]);
+    copy("dated-value-002");
+    hub.expect("trace -A -l set=dated", 0, &[]);
 }
 
 fn behind_a_template(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

@@ -48,6 +48,28 @@ pub(super) fn crashing_pods_are_not_current_and_are_not_restarted(ns: &Namespace
     ns.expect("trace db", 4, &["container c was restarted recently, after exit code 3"]);
 }
 
+pub(super) fn a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone(ns: &Namespace<'_>) {
+    ["db", "db2"].iter().for_each(|name| ns.secret(name));
+    next_second();
+    ns.deployment("web", json!({}), &variable(&["db"], "a"));
+    let reference = "/spec/template/spec/containers/0/env/0/valueFrom/secretKeyRef";
+    let behind = "Deployment/web has 1 pod of another template";
+    for (name, key) in [("db", "b"), ("db2", "a")] {
+        let patch = json!([{"op": "replace", "path": reference, "value": {"name": name, "key": key}}]);
+        ns.kubectl(&format!("patch deployment web --type=json -p {patch}"));
+        for target in [name, "deployment/web", "--all"] {
+            ns.expect(&format!("trace {target}"), 4, &[behind]);
+        }
+    }
+    let owners = owned_by("apps/v1", "ReplicaSet", "web-i");
+    let metadata = json!({"name": "new", "labels": {"pod-template-hash": "i"}, "ownerReferences": owners});
+    ns.pod(metadata, &variable(&["db2"], "a"));
+    ns.kubectl("delete pod web --wait=false --grace-period=600");
+    ns.expect("trace deployment/web", 4, &[behind]);
+    ns.kubectl("delete pod web --force");
+    ns.expect("trace deployment/web", 0, &[]);
+}
+
 pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     ns.secret("db");
     next_second();

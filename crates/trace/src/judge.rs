@@ -193,10 +193,15 @@ impl Judge<'_> {
             );
             found.skipped("newer versions of pinned values");
         }
-        if source.entries.iter().any(|entry| entry.superseded) && !facts.acknowledged.covers(external) {
+        let has = match source.entries.iter().find_map(|entry| entry.newest) {
+            Some(Verdict::Stale) => "has",
+            Some(Verdict::Unknown) => "could not be read for",
+            Some(Verdict::Current) | None => return,
+        };
+        if !facts.acknowledged.covers(external) {
             let namespace = &self.subject.key.namespace;
             found.gap(Gap {
-                message: format!("the store has newer values than the versions that {external} pins"),
+                message: format!("the store {has} newer values than the versions that {external} pins"),
                 flag: format!("--acknowledge {}", text::quote(&format!("{namespace}:{external}"))),
             });
         }

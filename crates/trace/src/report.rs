@@ -224,9 +224,9 @@ pub struct Entry {
     /// Whether the ExternalSecret names a version.
     #[serde(skip)]
     pub(crate) pinned: bool,
-    /// Whether it is pinned, and the Secret would be different without the pins.
+    /// For a pinned one in a wait, whether the Secret would be the same without the pins.
     #[serde(skip)]
-    pub(crate) superseded: bool,
+    pub(crate) newest: Option<Verdict>,
     /// Its position in the ExternalSecret.
     #[serde(skip)]
     pub(crate) position: Option<EntryPath>,

@@ -236,7 +236,9 @@ pub(crate) async fn check<'a>(
         };
         let outcome = match subject.unreadable {
             true => Arc::new((options.clock.now(), Err("the Secret is unreadable".to_owned()))),
-            false => recent(client, options, external, secret.unwrap_or(&Secret::default())).await,
+            false => {
+                recent(client, options, &external.checked, "", secret.unwrap_or(&Secret::default())).await
+            }
         };
         match &*outcome {
             (time, Ok(comparison)) => {
@@ -252,9 +254,12 @@ pub(crate) async fn check<'a>(
             && options.follow_copies
             && source.verdict == Verdict::Current
         {
-            let newest = query(client, options, unpinned, secret).await;
-            let differs = newest.is_ok_and(|it| !it.differing.is_empty() || 0 < it.added);
-            source.entries.iter_mut().for_each(|entry| entry.superseded = entry.pinned && differs);
+            let verdict = match &recent(client, options, unpinned, "unpinned", secret).await.1 {
+                Ok(it) if it.differing.is_empty() && it.added == 0 => Verdict::Current,
+                Ok(_) => Verdict::Stale,
+                Err(_) => Verdict::Unknown,
+            };
+            source.entries.iter_mut().filter(|it| it.pinned).for_each(|it| it.newest = Some(verdict));
         }
         sources.push((external, source));
     }
@@ -263,13 +268,19 @@ pub(crate) async fn check<'a>(
     sources
 }
 
-async fn recent(client: &Client, options: &Options, external: &External, secret: &Secret) -> Outcome {
-    let read =
-        async { Arc::new((options.clock.now(), query(client, options, &external.checked, secret).await)) };
+/// `variant` distinguishes the specs that are derived from one generation.
+async fn recent(
+    client: &Client,
+    options: &Options,
+    external: &ExternalSecret,
+    variant: &str,
+    secret: &Secret,
+) -> Outcome {
+    let read = async { Arc::new((options.clock.now(), query(client, options, external, secret).await)) };
     let Some(recent) = &options.recent_reads else { return read.await };
     let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
-    let ExternalSecret { uid, generation, .. } = &external.checked;
-    recent.get(&*options.clock, format!("{uid}/{generation}/{version}"), read).await
+    let ExternalSecret { uid, generation, .. } = external;
+    recent.get(&*options.clock, format!("{uid}/{generation}/{version}/{variant}"), read).await
 }
 
 async fn query(

@@ -16,7 +16,8 @@ use super::triggers::Link;
 use super::{origin, takeover, target};
 
 /// Why a store without values deletes no target after [`takeover::has_untried_edit`].
-pub(crate) const UNTRIED: &str = "it has not synced since the ExternalSecret or its store was edited";
+pub(crate) const UNTRIED: &str =
+    "it has not synced since the ExternalSecret or its store was created or edited";
 
 /// One version of a Secret that an ExternalSecret wrote and controls.
 struct Controlled {

@@ -442,15 +442,16 @@ pub(super) fn is_repair(owner: &ExternalSecret, spec: &Spec) -> bool {
     spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current()
 }
 
-/// Whether the spec or one of `stores` was edited after the last sync. What a store lacks may then be mistyped instead
+/// Whether it has never synced, or the spec or one of `stores` was edited since. What a store lacks may then be mistyped instead
 /// of deleted. `recorded` is the target's [`ReadStores::annotation`].
 pub(crate) fn has_untried_edit(owner: &ExternalSecret, stores: &ReadStores, recorded: Option<&str>) -> bool {
-    owner.status.synced_generation().is_some_and(|synced| synced != owner.generation)
+    !has_synced(owner)
+        || owner.status.synced_generation().is_some_and(|synced| synced != owner.generation)
         || stores.are_untried(owner, recorded)
 }
 
 /// Fails if a write drops or empties a key that one of the `absent` entries may have filled before an untried edit.
-/// A first sync is as untried, and an entry without values counts as absent.
+/// An entry without values counts as absent.
 pub(super) fn check_absent<'a>(
     owner: &ExternalSecret,
     spec: &Spec,
@@ -458,7 +459,7 @@ pub(super) fn check_absent<'a>(
     (stores, recorded): (&ReadStores, Option<&str>),
     lost: impl Iterator<Item = &'a String>,
 ) -> Result<(), Blocked> {
-    if has_synced(owner) && !has_untried_edit(owner, stores, recorded) {
+    if !has_untried_edit(owner, stores, recorded) {
         return Ok(());
     }
     let entries = absent.iter().chain(stores.empty_entries());

@@ -110,6 +110,8 @@ impl Reduced {
             Role::Pod(pod) if !pod.uses.is_empty() => {
                 vec![Context::Node(&pod.node), Context::Mounts(&pod.uid), Context::Controller(&pod.workload)]
             }
+            // It can still be behind its workload's template.
+            Role::Pod(pod) => vec![Context::Controller(&pod.workload)],
             // The template of a Job cannot change.
             _ => {
                 let workload = self.mentions.iter().find_map(Mention::workload);

@@ -1,6 +1,6 @@
 //! The mirrors that are older than their source, judged from metadata alone. Pure. Times are Unix seconds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use coffer_runtime::api::ObjectKey;
 
@@ -24,53 +24,60 @@ impl Mirroring {
     }
 }
 
-/// Both indexes are by the name of a source.
 #[derive(Default)]
 pub(crate) struct Mirrors {
-    /// With the namespace, and the last change of a key.
-    sources: BTreeMap<(String, String), i64>,
-    followers: BTreeSet<(String, ObjectKey)>,
-    copies: BTreeMap<ObjectKey, (ObjectKey, i64)>,
+    /// The last change of a key of each Secret.
+    changed: HashMap<ObjectKey, i64>,
+    /// The names and namespaces of the Secrets that allow copies.
+    sources: BTreeSet<(String, String)>,
+    /// Each source as its copies state it, with one of them.
+    followers: BTreeSet<(ObjectKey, ObjectKey)>,
+    copies: HashMap<ObjectKey, (ObjectKey, i64)>,
 }
 
 impl Mirrors {
-    /// Replaces what is known about a Secret whose keys last `changed` then. Returns the mirrors that this concerns.
-    pub(crate) fn replace(
-        &mut self,
-        key: &ObjectKey,
-        part: Option<&Mirroring>,
-        changed: Option<i64>,
-    ) -> Vec<ObjectKey> {
+    /// Replaces what is known about a Secret whose keys last `changed` then.
+    pub(crate) fn replace(&mut self, key: &ObjectKey, part: Option<&Mirroring>, changed: Option<i64>) {
         if let Some((source, _)) = self.copies.remove(key) {
-            self.followers.remove(&(source.name, key.clone()));
+            self.followers.remove(&(source, key.clone()));
         }
         if let Some((source, written)) = part.and_then(|it| it.follows.clone()) {
-            self.followers.insert((source.name.clone(), key.clone()));
+            self.followers.insert((source.clone(), key.clone()));
             self.copies.insert(key.clone(), (source, written));
         }
-        let position = (key.name.clone(), key.namespace.clone());
-        let changed = changed.filter(|_| part.is_some_and(|it| it.is_source));
-        let before = match changed {
-            Some(changed) => self.sources.insert(position, changed),
-            None => self.sources.remove(&position),
+        match changed {
+            Some(changed) => self.changed.insert(key.clone(), changed),
+            None => self.changed.remove(key),
         };
-        if before == changed {
-            return Vec::new();
-        }
-        let following = self.followers.range((key.name.clone(), ObjectKey::new("", ""))..);
-        following.take_while(|(name, _)| *name == key.name).map(|(_, copy)| copy.clone()).collect()
+        let position = (key.name.clone(), key.namespace.clone());
+        match part.is_some_and(|it| it.is_source) {
+            true => self.sources.insert(position),
+            false => self.sources.remove(&position),
+        };
+    }
+
+    /// The mirrors whose source is or may be `key`.
+    pub(crate) fn followers(&self, key: &ObjectKey) -> Vec<ObjectKey> {
+        let allows = self.sources.contains(&(key.name.clone(), key.namespace.clone()));
+        let following = |source: ObjectKey| {
+            let later = self.followers.range((source.clone(), ObjectKey::new("", ""))..);
+            later.take_while(move |(stated, _)| *stated == source).map(|(_, copy)| copy.clone())
+        };
+        let unstated = allows.then(|| ObjectKey::new("", &key.name));
+        unstated.into_iter().chain([key.clone()]).flat_map(following).collect()
     }
 
     /// The source of `copy`, if that has changed since the copy was written. Where the copy states no namespace,
-    /// this must hold for every source of that name.
+    /// this must hold for every Secret of that name that allows copies.
     pub(crate) fn newer_source(&self, copy: &ObjectKey) -> Option<ObjectKey> {
-        let (source, written) = self.copies.get(copy)?;
-        let named = self.sources.range((source.name.clone(), source.namespace.clone())..).take_while(
-            |((name, namespace), _)| {
-                *name == source.name && ["", namespace].contains(&source.namespace.as_str())
-            },
-        );
-        let ((name, namespace), changed) = named.min_by_key(|(_, changed)| **changed)?;
-        (written < changed).then(|| ObjectKey::new(namespace, name))
+        let (stated, written) = self.copies.get(copy)?;
+        let mut source = stated.clone();
+        if stated.namespace.is_empty() {
+            let later = self.sources.range((stated.name.clone(), String::new())..);
+            let named = later.take_while(|(name, _)| *name == stated.name);
+            let keys = named.map(|(name, namespace)| ObjectKey::new(namespace, name));
+            source = keys.min_by_key(|key| self.changed.get(key))?;
+        }
+        (written < self.changed.get(&source)?).then_some(source)
     }
 }

@@ -114,7 +114,10 @@ impl State {
         self.touch(key);
         let part = secret.as_ref().and_then(|it| it.mirroring.as_deref());
         let changed = secret.as_ref().and_then(|it| it.timeline.last_change());
-        self.mirrors.replace(key, part, changed).iter().for_each(|mirror| self.touch(mirror));
+        let mut mirrors = self.mirrors.followers(key);
+        self.mirrors.replace(key, part, changed);
+        mirrors.extend(self.mirrors.followers(key));
+        mirrors.iter().for_each(|mirror| self.touch(mirror));
         if let Some(entry) = self.entries.get_mut(key) {
             let immutable = |it: &Option<Arc<Outline>>| {
                 it.as_ref().filter(|it| it.timeline.immutable).map(|it| it.timeline.created)

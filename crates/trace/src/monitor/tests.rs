@@ -425,6 +425,8 @@ fn a_mirror_is_outdated_from_a_change_of_its_source_to_its_next_write() {
             assert_eq!(write("hub", 20, on_source), ["ns db outdated=1"]);
             assert_eq!(write("ns", 20, on_copy), [""; 0]);
             assert_eq!(write("other", 30, on_source), [""; 0]);
+            // Nothing will ever bring it up to date.
+            assert_eq!(write("hub", 40, "allows-nothing"), ["ns db outdated=1"]);
         }
     }
 }

@@ -35,6 +35,15 @@ pub(super) struct Wait {
     version: String,
 }
 
+/// Whether an ExternalSecret reads an address, or has written the source from it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadBack {
+    No,
+    /// Its store could not be looked up. That postpones a deletion until a later lookup succeeds.
+    Unknown,
+    Yes,
+}
+
 /// An ExternalSecret that has written a source, or may write one.
 pub(super) struct Writer {
     object: Arc<ExternalSecret>,
@@ -147,19 +156,23 @@ async fn readers(
     readers
 }
 
-/// Whether an ExternalSecret may have written `source` from `location`. The Secret can outlive that object.
-pub(super) async fn is_read_back(
+/// Whether an ExternalSecret has written `source` from `location`. The Secret can outlive that object.
+pub(super) async fn read_back(
     survey: &mut Survey<'_>,
     (source, entry): (&SourceSecret, &Entry),
     location: &Location,
     known: Option<&Record>,
-) -> bool {
+) -> ReadBack {
+    let earlier = known.filter(|_| source.annotations.contains_key(HASH_ANNOTATION));
+    let earlier = earlier.map_or(ReadBack::No, |known| known.read_back);
     let writers = survey.writers_of(&source.name);
-    known.is_some_and(|known| known.read_back) && source.annotations.contains_key(HASH_ANNOTATION)
-        || is_read(survey, &writers, entry, location).await
+    if earlier == ReadBack::Yes || writers.is_empty() {
+        return earlier;
+    }
+    is_read(survey, &writers, entry, location).await
 }
 
-/// Those of `records` whose value an ExternalSecret of the namespace may read, or has written to their source.
+/// Those of `records` whose value an ExternalSecret of the namespace may read, or may have written to their source.
 pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTreeSet<Key> {
     let mut needed = BTreeSet::new();
     if records.is_empty() {
@@ -169,8 +182,16 @@ pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTre
     let living = cache.select(namespace, |_, it| (!it.deleting).then(|| it.clone()));
     let living: Vec<_> = living.into_iter().filter_map(Writer::new).map(Arc::new).collect();
     for record in records {
+        let was_read = match record.read_back {
+            ReadBack::No => false,
+            // The lookup can be repeated only while the writer exists.
+            ReadBack::Unknown => {
+                record.input.as_ref().is_none_or(|it| survey.writers_of(&it.secret).is_empty())
+            }
+            ReadBack::Yes => true,
+        };
         if let Some(at) = &record.location
-            && (record.read_back || is_read(survey, &living, &record.entry, at).await)
+            && (was_read || is_read(survey, &living, &record.entry, at).await != ReadBack::No)
         {
             needed.insert(record.key());
         }
@@ -178,21 +199,24 @@ pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTre
     needed
 }
 
-/// Whether one of `writers` may read any version of the value at `location`.
+/// Whether one of `writers` reads any version of the value at `location`.
 async fn is_read(
     survey: &mut Survey<'_>,
     writers: &[Arc<Writer>],
     entry: &Entry,
     location: &Location,
-) -> bool {
+) -> ReadBack {
+    let mut result = ReadBack::No;
     for writer in writers {
         for read in reads(writer, entry, |_| true) {
-            if leads_to(survey, &read, entry, location).await.unwrap_or(true) {
-                return true;
+            match leads_to(survey, &read, entry, location).await {
+                Some(true) => return ReadBack::Yes,
+                Some(false) => {}
+                None => result = ReadBack::Unknown,
             }
         }
     }
-    false
+    result
 }
 
 /// Whether a read gets the value that a push replaces.

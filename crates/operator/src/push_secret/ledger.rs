@@ -8,7 +8,7 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::circle::Wait;
+use super::circle::{ReadBack, Wait};
 use super::copies::Tokens;
 use super::generated::Origin;
 use super::ownership::{Standing, differs};
@@ -84,8 +84,8 @@ pub(super) struct Record {
     pub(super) stale: bool,
     /// The address has the name of the source Secret, but was absent while the source existed.
     pub(super) replica: bool,
-    /// An ExternalSecret may have written the source from this address.
-    pub(super) read_back: bool,
+    /// Whether an ExternalSecret has written the source from this address.
+    pub(super) read_back: ReadBack,
     /// Present if the source is a generator.
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
@@ -118,7 +118,7 @@ impl Record {
             standing,
             stale: false,
             replica: false,
-            read_back: false,
+            read_back: ReadBack::No,
             origin: None,
             input: None,
             version: None,
@@ -180,6 +180,8 @@ struct Stored {
     replica: bool,
     #[serde(default, rename = "readBack", skip_serializing_if = "std::ops::Not::not")]
     read_back: bool,
+    #[serde(default, rename = "readBackUnknown", skip_serializing_if = "std::ops::Not::not")]
+    read_back_unknown: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -202,7 +204,8 @@ impl Stored {
             entry: (Some(&record.entry) != holder).then(|| record.entry.clone()),
             stale: record.stale,
             replica: record.replica,
-            read_back: record.read_back,
+            read_back: record.read_back == ReadBack::Yes,
+            read_back_unknown: record.read_back == ReadBack::Unknown,
             origin: record.origin.clone(),
             input: record.input.clone(),
             version: record.version.clone(),
@@ -220,6 +223,7 @@ impl Stored {
             stale,
             replica,
             read_back,
+            read_back_unknown,
             origin,
             input,
             version,
@@ -228,6 +232,11 @@ impl Stored {
             wait,
         } = self;
         let (store, entry) = (store.to_owned(), entry.unwrap_or_else(|| holder.clone()));
+        let read_back = match (read_back, read_back_unknown) {
+            (true, _) => ReadBack::Yes,
+            (false, true) => ReadBack::Unknown,
+            (false, false) => ReadBack::No,
+        };
         Record {
             store,
             entry,

@@ -36,7 +36,7 @@
 //! | It may be the source Secret | leave |
 //! | It existed before the first write, and the adopt annotation is not set | leave |
 //! | Its source Secret is no longer selected, but is not known to be deleted | hold |
-//! | Its source Secret is missing, and an ExternalSecret reads it or had written that Secret from it | hold |
+//! | Its source Secret or key is missing, and an ExternalSecret reads it or had written that Secret from it | hold |
 //! | The provider requires its marker, and that is gone | leave |
 //! | Its remote secret was created again | leave |
 //! | It has a version or was written once, and neither the store's versions nor its source show it unchanged | leave |
@@ -221,7 +221,8 @@ pub(super) enum Reason {
     )]
     SourceMayReturn,
     #[error(
-        "its source is missing, and an ExternalSecret reads or has read the value; to remove it, delete this PushSecret"
+        "its source or source key is missing, and an ExternalSecret reads or has read the value, or its store cannot \
+         tell; to remove it, delete this PushSecret"
     )]
     ReadBack,
     #[error("its marker was removed")]

@@ -61,7 +61,7 @@ pub(super) struct Review<'a> {
     seeds: Seeds,
     /// The addresses whose earlier versions are still needed. Computed in advance, because deletions drop records.
     with_history: BTreeSet<Location>,
-    /// The records without a source whose value an ExternalSecret needs.
+    /// The records without a source or source key whose value an ExternalSecret needs.
     read: BTreeSet<Key>,
     /// Accounts for the memory of `bundles`.
     _budget: Budget,
@@ -113,7 +113,11 @@ impl<'a> Review<'a> {
         let needed =
             stale.iter().filter(|record| survey.is_moved(record) || lacks_source(survey, sources, record));
         let with_history = needed.filter_map(|record| record.location.clone()).collect();
-        let orphans: Vec<&Record> = stale.iter().filter(|record| is_source_missing(survey, record)).collect();
+        // Unlike `lacks_source`, this outlasts an edit, which may have nothing to do with the key.
+        let is_orphan = |record: &&Record| {
+            is_source_missing(survey, record) || !survey.is_ending && !has_key(sources, record)
+        };
+        let orphans: Vec<&Record> = stale.iter().filter(is_orphan).collect();
         let read = Box::pin(circle::needed(survey, &orphans)).await;
         Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, read, _budget: budget })
     }

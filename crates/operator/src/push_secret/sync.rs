@@ -476,8 +476,7 @@ impl<'a> Attempt<'a> {
         {
             return Err(message);
         }
-        let read_back =
-            circle::is_read_back(&mut self.survey, (source, &write.entry), location, known.as_ref());
+        let read_back = circle::read_back(&mut self.survey, (source, &write.entry), location, known.as_ref());
         record.read_back = Box::pin(read_back).await;
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);

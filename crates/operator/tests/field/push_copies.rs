@@ -300,3 +300,52 @@ async fn a_value_that_an_external_secret_reads_outlasts_its_source_but_not_the_p
     assert_eq!(plan.push_secrets[0].push[0].action, Action::Leave);
     assert_eq!(test.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn a_failed_lookup_of_a_store_only_postpones_a_deletion() {
+    for (is_pushed_again, is_reader_deleted, stays) in
+        [(true, true, false), (false, false, false), (false, true, true)]
+    {
+        let test = Pushing::new();
+        let other = json!({"spec": {"provider": {"readable": {"backend": "other"}}}});
+        test.provider("readable", json!({}));
+        test.world.api.put("secretstores", "ns", "other", other.clone());
+        test.backends.set("other/k", "a", "1");
+        let reader =
+            with(external_secret("other", "0s", &["a=k#a"]), "target", json!({"creationPolicy": "Merge"}));
+        test.world.api.put(SECRETS, "ns", "es", json!({}));
+        test.world.api.put(ES, "ns", "es", reader);
+        test.start().await;
+        test.remove("/apis/external-secrets.io/v1/namespaces/ns/secretstores/other").await;
+        test.apply("p", copy(&["a>k#a"])).await;
+        assert_eq!(test.backends.shown(), "main/k#a=1 other/k#a=1");
+        test.world.api.put("secretstores", "ns", "other", other);
+        test.world.pass(seconds(if is_pushed_again { HOUR } else { 1 })).await;
+        if is_reader_deleted {
+            test.remove("/apis/external-secrets.io/v1/namespaces/ns/externalsecrets/es").await;
+        }
+        test.world.api.delete_object(SECRETS, "ns", "es");
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!(test.backends.shown().contains("main/k"), stays, "{is_pushed_again} {is_reader_deleted}");
+    }
+}
+
+#[tokio::test]
+async fn a_missing_key_does_not_delete_a_value_that_an_external_secret_reads() {
+    let test = Pushing::new();
+    test.provider("readable", json!({}));
+    let source = |keys: &[&str]| {
+        let data: Json = keys.iter().map(|key| (*key, encode("1"))).collect();
+        test.world.api.put(SECRETS, "ns", "source", json!({"data": data}));
+    };
+    source(&["kept", "read", "unread-key"]);
+    test.start().await;
+    test.apply("p", with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]))).await;
+    test.world.api.put(ES, "ns", "es", external_secret("s", "0s", &["a=read"]));
+    source(&["kept"]);
+    test.world.pass(seconds(HOUR)).await;
+    assert_eq!(test.backends.shown(), "main/kept=1 main/read=1");
+    test.edit("p", "refreshInterval", json!("2h")).await;
+    assert_eq!(test.backends.shown(), "main/kept=1 main/read=1");
+    assert_eq!(test.finalize("p").await, "");
+}

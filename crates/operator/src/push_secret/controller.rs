@@ -1,6 +1,6 @@
 //! Schedules pushes, and maintains the status and the finalizers of PushSecrets and their stores.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ use tokio_util::sync::CancellationToken;
 use super::cleanup::Cleared;
 use super::draws::Draws;
 use super::follow::Followed;
-use super::ledger::Location;
+use super::journal::Journal;
+use super::ledger::{Ledger, Location};
 use super::locks::{Claims, Locks};
 use super::orphaning::{Cascade, Deletions};
 use super::ownership::Standing;
@@ -39,12 +40,13 @@ use crate::metrics::KindMetrics;
 use crate::object::{Meta, finalizer_patch, kept, retry};
 use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
-use crate::{cluster, shutdown};
+use crate::{cluster, expiry, shutdown};
 
 pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 pub(super) const ERRORED: &str = "Errored";
+const EXPIRED: &str = "CredentialExpired";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
 /// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
@@ -280,10 +282,43 @@ impl Controller {
         let result = if object.meta.is_deleting() {
             self.finalize(attempt).await
         } else {
-            self.push(attempt, cancelled).await
+            match self.push(attempt, cancelled).await {
+                Ok(outcome) => self.watch_expiry(key, outcome).await,
+                failed => failed,
+            }
         };
         self.metrics.took(&key.name, &key.namespace, self.shared.clock.monotonic().saturating_sub(started));
         result
+    }
+
+    /// Reports a pushed credential that has expired, or brings the next reconcile forward to its expiry. An earlier
+    /// failure may say more, so it stays.
+    async fn watch_expiry(&self, key: &ObjectKey, outcome: Outcome) -> Result<Outcome, ApiError> {
+        let Some(object) = self.cache.get(key).filter(|it| !it.has_failed()) else { return Ok(outcome) };
+        let wait = object.ledger.expiry().map(|(_, time)| expiry::span(self.shared.clock.now(), time));
+        if let Some(message) = self.expired(&object.ledger) {
+            if object.status.conditions.iter().all(|condition| condition.reason != EXPIRED) {
+                let status = self.report(&object, (false, EXPIRED, &message));
+                Journal::new(self, object.clone()).save(&object.ledger, &BTreeSet::new(), status).await?;
+            }
+            return Ok(outcome);
+        }
+        Ok(match (outcome, wait) {
+            (Outcome::Done, Some(wait)) => Outcome::After(wait),
+            (Outcome::After(next), Some(wait)) => Outcome::After(next.min(wait)),
+            _ => outcome,
+        })
+    }
+
+    /// The message for a credential of `ledger` that has expired.
+    fn expired(&self, ledger: &Ledger) -> Option<String> {
+        let (record, time) = ledger.expiry().filter(|(_, time)| *time <= self.shared.clock.now())?;
+        Some(format!(
+            "the credential that was pushed to {} expired at {}; replace it with updatePolicy Replace and a new \
+             force-sync annotation",
+            record.describe(),
+            rfc3339(time)
+        ))
     }
 
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
@@ -485,7 +520,10 @@ impl Controller {
                 } else {
                     message.to_owned()
                 };
-                let mut status = self.report(object, (true, "Synced", &message));
+                let mut status = match self.expired(&attempt.survey.ledger) {
+                    Some(message) => self.report(object, (false, EXPIRED, &message)),
+                    None => self.report(object, (true, "Synced", &message)),
+                };
                 // An earlier time would look like that of a backup.
                 status["refreshTime"] =
                     rfc3339(object.created.map_or(since, |created| since.max(created))).into();
@@ -533,7 +571,7 @@ impl Controller {
     /// Records the event and metric of a Ready condition, and returns its status patch.
     fn report(&self, object: &PushSecret, ready: (bool, &str, &str)) -> Json {
         let (meta, (_, reason, message)) = (&object.meta, ready);
-        let severity = if reason == ERRORED { Severity::Warning } else { Severity::Normal };
+        let severity = if matches!(reason, ERRORED | EXPIRED) { Severity::Warning } else { Severity::Normal };
         self.event(meta, severity, reason, message);
         let conditions = set_condition(&object.status.conditions, "Ready", ready, self.shared.clock.now());
         for condition in &conditions {

@@ -41,6 +41,9 @@ pub(super) struct Origin {
     /// When the value has to be replaced because it expires, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) due: Option<i64>,
+    /// When the value expires, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) expires: Option<i64>,
 }
 
 /// A rotation would replace the value at this address.
@@ -110,6 +113,7 @@ impl Origin {
             run: String::new(),
             once: generates_once(spec),
             due: None,
+            expires: None,
         }
     }
 
@@ -139,9 +143,9 @@ impl Origin {
     /// The origin of a value that stays. It remembers the last force-sync, so that its return is no new request.
     /// A pause of its rotation does not turn it into a value that was generated once.
     pub(super) fn continuing(self, earlier: Option<&Self>) -> Self {
-        let Some(Self { forced, run, once, .. }) = earlier.cloned() else { return self };
+        let Some(Self { forced, run, once, expires, .. }) = earlier.cloned() else { return self };
         let forced = if self.forced.is_empty() { forced } else { self.forced };
-        Self { forced, run, once: once && self.once, ..self }
+        Self { forced, run, once: once && self.once, expires, ..self }
     }
 
     /// Whether `record` is the receipt of a push with these settings.

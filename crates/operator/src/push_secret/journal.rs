@@ -91,6 +91,8 @@ impl<'a> Journal<'a> {
         let origin = heir.rotation.clone().zip(once).map(|(new, old)| new.inheriting(old)).or(origin);
         let run = record.origin.as_ref().map(|origin| origin.run.clone()).unwrap_or_default();
         passed.origin = origin.map(|origin| origin.in_run(run));
+        let writer = known.filter(|known| known.standing.is_receipt()).unwrap_or(record);
+        passed.origin.iter_mut().for_each(|it| it.expires = writer.origin.as_ref().and_then(|it| it.expires));
         if known.is_none_or(|known| known.standing < passed.standing) {
             ledger.put(passed);
         }

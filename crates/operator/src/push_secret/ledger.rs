@@ -369,6 +369,14 @@ impl Ledger {
         self.records.get(key)
     }
 
+    /// The written value that expires first, and when.
+    pub(super) fn expiry(&self) -> Option<(&Record, Timestamp)> {
+        let written = self.records().filter(|record| !record.stale && Standing::Intended <= record.standing);
+        let expiring =
+            written.filter_map(|it| Some((it, Timestamp::from_second(it.origin.as_ref()?.expires?).ok()?)));
+        expiring.min_by_key(|(_, time)| *time)
+    }
+
     /// The records whose remote object has the name of that at `location`, in any backend.
     pub(super) fn near(&self, location: &Location) -> impl Iterator<Item = &Record> + use<'_> {
         let object = location.address.object.clone();

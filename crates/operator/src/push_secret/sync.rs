@@ -462,7 +462,9 @@ impl<'a> Attempt<'a> {
         let run = if rules.leaves_values() { self.run_id() } else { self.attempt_id() };
         (record.origin, record.input) = (self.origin(run), Some(input.clone()));
         let due = self.run.due().map(Timestamp::as_second);
-        record.origin.iter_mut().for_each(|origin| origin.due = due);
+        let terms = self.run.credentials().unwrap_or_default().into_values().filter_map(|it| it.term);
+        let expires = terms.map(|term| term.expires.as_second()).min();
+        record.origin.iter_mut().for_each(|origin| (origin.due, origin.expires) = (due, expires));
         let tokens = self.survey.versions.get(&source.name).map(|read| read.tokens.clone());
         record.tokens.clone_from(&tokens);
         self.admit(&record)?;
@@ -552,10 +554,10 @@ impl<'a> Attempt<'a> {
                 // Otherwise Replace skips only a value that is equal.
                 self.skipped |= rules.leaves_values();
                 let mut record = Record { standing, origin: unchanged, ..record };
-                record
-                    .origin
-                    .iter_mut()
-                    .for_each(|origin| origin.due = if is_equal { due } else { earlier_due });
+                if let Some(origin) = &mut record.origin {
+                    (origin.due, origin.expires) =
+                        if is_equal { (due, expires) } else { (earlier_due, origin.expires) };
+                }
                 if is_watched
                     || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
                 {

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use crate::api::{self, Interceptor};
 use crate::generators::{STATES, Tokens};
 use crate::push_world::{PUSHES, Pushing, entries, push_secret};
-use crate::world::{SECRETS, encode, seconds, with};
+use crate::world::{SECRETS, encode, ready, seconds, with};
 use crate::writable::{Fault, Verb};
 
 fn setting() -> (Pushing, Arc<Tokens>, Json) {
@@ -192,4 +192,33 @@ async fn a_removed_entry_does_not_hide_the_expiry_in_a_store_that_cannot_compare
     assert_eq!(pushing.backends.shown(), "main/t=2");
     pushing.world.pass(seconds(70)).await;
     assert_eq!(pushing.backends.shown(), "main/t=3");
+}
+
+#[tokio::test]
+async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
+    for (policy, interval) in [("Replace", "0s"), ("IfNotExists", "0s"), ("IfNotExists", "30s")] {
+        let (pushing, tokens, object) = setting();
+        tokens.0.lock().lifetime = Some(seconds(100));
+        let (_, operator) = pushing.start().await;
+        let object = with(object, "updatePolicy", json!(policy));
+        pushing.apply("p", with(object, "refreshInterval", json!(interval))).await;
+        let after = async |time| {
+            pushing.world.pass(seconds(time)).await;
+            format!("{} {}", ready(&pushing.get("p")), pushing.backends.shown())
+        };
+        assert_eq!(after(98).await, "True Synced main/t=1", "{policy} {interval}");
+        operator.abort();
+        pushing.start().await;
+        for time in [3, 100] {
+            assert_eq!(after(time).await, "False CredentialExpired main/t=1", "{policy} {interval}");
+        }
+        pushing.world.api.edit(PUSHES, "ns", "p", |it| {
+            it["metadata"]["annotations"]["force-sync"] = "1".into();
+            it["spec"]["updatePolicy"] = "Replace".into();
+            it["spec"]["refreshInterval"] = "0s".into();
+        });
+        pushing.world.settle().await;
+        assert!(after(98).await.starts_with("True Synced"), "{policy} {interval}");
+        assert!(after(3).await.starts_with("False CredentialExpired"), "{policy} {interval}");
+    }
 }

@@ -427,8 +427,11 @@ impl Run {
         let keys = caches.generator_states.select(namespace, |key, state| {
             let is_inherited =
                 self.replaces_all && state.deleting && state.holder.as_ref() == Some(&self.holder);
-            ((state.owner_key == owner_key || is_inherited) && Some(key.name.as_str()) != own)
-                .then(|| key.clone())
+            // An earlier PushSecret of this name may have left its credential at any address.
+            let is_own = state.owner_key == owner_key
+                && (self.holder != Holder::Stores
+                    || state.owner.as_ref().is_some_and(|(_, uid)| *uid == self.owner.uid));
+            ((is_own || is_inherited) && Some(key.name.as_str()) != own).then(|| key.clone())
         });
         let earlier =
             keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));

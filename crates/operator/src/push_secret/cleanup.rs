@@ -190,7 +190,7 @@ impl Attempt<'_> {
                 return Ok(Some((LEFT, reason.to_string())));
             }
             Verdict::Shared(want) => {
-                self.leave(std::slice::from_ref(record)).await?;
+                self.leave_generated(std::slice::from_ref(record)).await?;
                 let passed = self.journal.hand_over(record, &want).await;
                 passed
                     .map_err(|error| format!("could not pass its receipt to another PushSecret: {error}"))?;

@@ -31,7 +31,7 @@ use super::remote::RemoteError;
 use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
-use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
+use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, copies, interval};
 use crate::caches::SecretMeta;
 use crate::external_secret::status::set_condition;
 use crate::generator::{Delivery, Run, Undelivered};
@@ -345,6 +345,8 @@ impl Controller {
                 return Ok(Outcome::Retry);
             }
             attempt.run.release(GENERATOR_STATE_KEY).await?;
+        } else {
+            copies::leave(&self.shared, object, &Vec::from_iter(object.ledger.records())).await?;
         }
         attempt.journal.current.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
         Ok(Outcome::Done)

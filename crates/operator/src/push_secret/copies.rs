@@ -4,15 +4,18 @@ use std::collections::BTreeSet;
 
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::secret::Secret;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::time::Timestamp;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::ledger::Record;
 use super::ownership::Standing;
 use super::{PUSH_SECRETS, PushSecret};
-use crate::generator_state::State;
+use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State};
 use crate::object::kept;
+use crate::shared::FIELD_MANAGER;
 use crate::view::View;
 
 /// The seconds that a push may take from its recorded start until it has read its source.
@@ -73,6 +76,37 @@ impl Copies {
         let holds = |it: &&PushSecret| records(it, secret).any(|record| may_have(it, record, name, state));
         self.0.iter().find(holds).map(|object| object.meta.name.as_str())
     }
+}
+
+/// Whether `record` names a credential of its source Secret.
+pub(super) fn is_copy(record: &Record) -> bool {
+    record.tokens.as_ref().is_some_and(Tokens::has_names)
+}
+
+/// Makes the stores the holder of the credentials that they may have at `records`, which `object` is about to drop.
+/// Nothing else would show those copies afterwards. A rotation has its own search for copies.
+pub(super) async fn leave(view: &View, object: &PushSecret, records: &[&Record]) -> Result<(), ApiError> {
+    if !view.settings.generator_state || !records.iter().any(|record| is_copy(record)) {
+        return Ok(());
+    }
+    let namespace = &object.meta.namespace;
+    for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
+        let (state, name) = (State::of(&found), found.metadata.name.as_deref().unwrap_or_default());
+        let (Some(Holder::Secret(secret)), Some(note)) = (&state.holder, Note::of(&found)) else { continue };
+        let holds = |record: &&Record| {
+            record.input.as_ref().is_some_and(|it| it.secret == *secret)
+                && may_have(object, record, name, &state)
+        };
+        if !state.is_traced && records.iter().any(holds) {
+            let note = json!(Note { holder: Holder::Stores, ..note }).to_string();
+            let version = &found.metadata.resource_version;
+            let patch =
+                json!({"metadata": {"resourceVersion": version, "annotations": {NOTE: note, LEFT: "true"}}});
+            let key = ObjectKey::new(namespace, name);
+            view.api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The records whose values may come from `secret`. One from upstream does not name its source.

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::controller::{Controller, FINALIZER};
 use super::ledger::{Key, Ledger, Record};
 use super::review::Want;
-use super::{PUSH_SECRETS, PushSecret};
+use super::{PUSH_SECRETS, PushSecret, copies};
 use crate::object::merge_diff;
 use crate::shared::FIELD_MANAGER;
 
@@ -59,8 +59,13 @@ impl<'a> Journal<'a> {
         Ok(())
     }
 
+    /// The finalizer is needed to delete values, or to keep copied credentials valid.
     pub(super) async fn keep_finalizer(&mut self) -> Result<(), ApiError> {
-        let (api, wanted) = (&self.controller.shared.api, self.current.deletes());
+        self.set_finalizer(self.current.deletes() || self.current.ledger.records().any(copies::is_copy)).await
+    }
+
+    pub(super) async fn set_finalizer(&mut self, wanted: bool) -> Result<(), ApiError> {
+        let api = &self.controller.shared.api;
         if let Some(written) = self.current.meta.set_finalizer(api, &PUSH_SECRETS, FINALIZER, wanted).await? {
             self.accept(&written);
         }

@@ -26,8 +26,8 @@ use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, RemoteError};
 use super::survey::Survey;
 use super::{
-    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, draws, guards, interval, seed, source, undo,
-    unverifiable,
+    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, copies, draws, guards, interval, seed,
+    source, undo, unverifiable,
 };
 use crate::generator::Run;
 use crate::generator_state::Holder;
@@ -138,8 +138,25 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Keeps the earlier generated credentials valid if one of `records` is dropped while its value stays.
+    /// Keeps the credentials valid that may be in the values of `records`, which are dropped while the values stay.
     pub(super) async fn leave(&self, records: &[Record]) -> Result<(), String> {
+        let is_replaced = |record: &Record| {
+            let written = |at: &Location| {
+                let mut wanted = self.survey.ledger.near(at).filter(|it| self.wanted.contains(&it.key()));
+                wanted.any(|it| {
+                    it.standing.is_receipt() && it.location.as_ref().is_some_and(|it| it.encloses(at))
+                })
+            };
+            record.location.as_ref().is_some_and(written)
+        };
+        let staying: Vec<&Record> = records.iter().filter(|record| !is_replaced(record)).collect();
+        let left = copies::leave(self.survey.view, self.survey.object, &staying).await;
+        left.map_err(|error| format!("could not update the generator states of its source: {error}"))?;
+        self.leave_generated(records).await
+    }
+
+    /// [`Self::leave`] for the credentials that this PushSecret has generated.
+    pub(super) async fn leave_generated(&self, records: &[Record]) -> Result<(), String> {
         if !records.iter().any(|record| Standing::Equal < record.standing) {
             return Ok(());
         }
@@ -179,6 +196,8 @@ impl<'a> Attempt<'a> {
         if self.survey.versions.values().any(|read| read.tokens.has_names()) {
             // Otherwise each push would extend the time of a record whose value it keeps.
             self.survey.ledger.assume(&Tokens::unknown(object, self.started));
+            let added = self.journal.set_finalizer(true).await;
+            added.map_err(|error| format!("could not add the finalizer: {error}"))?;
         }
         self.survey.ledger.shelf.expire(self.started);
         self.room = self.survey.ledger.room();

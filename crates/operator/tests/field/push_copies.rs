@@ -6,7 +6,7 @@ use coffer_operator::plan::{self, Action};
 use serde_json::{Value as Json, json};
 
 use crate::generators::{STATES, Tokens};
-use crate::push_world::{PUSHES, Pushing, legacy, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
 use crate::world::{ES, SECRETS, encode, external_secret, generated, ready, seconds, shown, with};
 use crate::writable::{Fault, Verb};
 
@@ -58,7 +58,9 @@ async fn only_the_token_that_was_pushed_once_outlasts_its_successors() {
         assert_eq!((test.backends.shown().as_str(), live(&tokens)), ("main/t=1", vec![1, 5, 6]), "{field}");
         test.delete("p").await;
         test.world.pass(seconds(HOUR)).await;
-        assert_eq!(live(&tokens), [6, 7]);
+        // A store that cannot compare may take the value for another writer's, and keep it.
+        let expected = if test.backends.shown() == "main/t=1" { vec![1, 6, 7] } else { vec![6, 7] };
+        assert_eq!(live(&tokens), expected, "{field}");
     }
 }
 
@@ -92,7 +94,35 @@ async fn the_copy_of_a_deleted_secret_keeps_its_token() {
     assert!(condition.contains("PushSecret p"), "{condition}");
     test.delete("p").await;
     test.world.pass(seconds(61)).await;
-    assert_eq!(live(&tokens), [0; 0]);
+    assert_eq!((test.backends.shown().as_str(), live(&tokens)), ("main/t=1", vec![1]));
+    test.world.api.put("namespaces", "", "ns", json!({"metadata": {"finalizers": ["kubernetes"]}}));
+    test.world.api.delete_object("namespaces", "", "ns");
+    test.world.pass(seconds(61)).await;
+    assert_eq!((live(&tokens), test.world.api.all(STATES)), (vec![1], vec![]));
+}
+
+#[tokio::test]
+async fn a_copied_token_that_is_left_in_a_store_stays_valid() {
+    for case in ["deleted", "deleted while no operator runs", "moved"] {
+        let mut test = Pushing::new();
+        let tokens = Tokens::install(&mut test.world);
+        test.world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+        let (_, operator) = test.start().await;
+        test.apply("p", with(copy(&["token>t"]), "deletionPolicy", json!("None"))).await;
+        test.world.pass(seconds(HOUR + 600)).await;
+        match case {
+            "moved" => test.edit("p", "data", entries(&["token>u"])).await,
+            "deleted" => test.delete("p").await,
+            _ => {
+                operator.abort();
+                test.delete("p").await;
+                test.start().await;
+            }
+        }
+        test.world.pass(seconds(5 * HOUR)).await;
+        assert!(test.backends.shown().starts_with("main/t=2"), "{case}");
+        assert_eq!((live(&tokens), test.get("p").is_null()), (vec![2, 6, 7], case != "moved"), "{case}");
+    }
 }
 
 /// `reader` writes the Secret `es` from `main/k`, and `p` pushes `entries` of that every ten minutes. `p` has a receipt.

@@ -222,3 +222,16 @@ async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
         assert!(after(3).await.starts_with("False CredentialExpired"), "{policy} {interval}");
     }
 }
+
+#[tokio::test]
+async fn a_new_push_secret_does_not_revoke_the_token_that_its_namesake_left() {
+    let (pushing, tokens, object) = setting();
+    let object = with(object, "deletionPolicy", json!("None"));
+    pushing.start().await;
+    pushing.apply("p", object.clone()).await;
+    pushing.delete("p").await;
+    pushing.world.pass_collecting(seconds(5)).await;
+    pushing.apply("p", with(object, "data", entries(&["token>u"]))).await;
+    pushing.world.pass_collecting(seconds(3 * 3600 + 600)).await;
+    assert_eq!((pushing.backends.shown().as_str(), live(&tokens)), ("main/t=1 main/u=5", vec![1, 4, 5]));
+}

@@ -92,6 +92,8 @@ pub(super) struct Record {
     pub(super) input: Option<Input>,
     /// The store's version when the value was written once or found equal, or "" if it is unknown.
     pub(super) version: Option<String>,
+    /// A store that may not recognize its values has returned this one after the write.
+    pub(super) recognized: bool,
     /// The identity of the remote secret at the last write, if the store has one.
     pub(super) identity: Option<String>,
     /// Those of the source Secret when the value was last written or found equal. `None` if they are unknown.
@@ -122,6 +124,7 @@ impl Record {
             origin: None,
             input: None,
             version: None,
+            recognized: false,
             identity: None,
             tokens: None,
             wait: None,
@@ -188,6 +191,8 @@ struct Stored {
     input: Option<Input>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    recognized: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -209,6 +214,7 @@ impl Stored {
             origin: record.origin.clone(),
             input: record.input.clone(),
             version: record.version.clone(),
+            recognized: record.recognized,
             identity: record.identity.clone(),
             tokens: record.tokens.clone(),
             wait: record.wait.clone(),
@@ -227,6 +233,7 @@ impl Stored {
             origin,
             input,
             version,
+            recognized,
             identity,
             tokens,
             wait,
@@ -248,6 +255,7 @@ impl Stored {
             origin,
             input,
             version,
+            recognized,
             identity,
             tokens,
             wait,

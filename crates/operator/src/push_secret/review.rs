@@ -243,7 +243,8 @@ impl<'a> Review<'a> {
         record: &Record,
     ) -> Result<bool, String> {
         let source = self.sources.iter().find(|source| survey.is_value_of(record, source));
-        let Some(source) = source.filter(|_| record.version.is_none() && remote.shows_changes()) else {
+        let shows_changes = remote.shows_changes() || record.recognized;
+        let Some(source) = source.filter(|_| record.version.is_none() && shows_changes) else {
             return Ok(false);
         };
         match remote.inspect(source, &Write::new(&record.entry, &source.data)?).await {

@@ -502,6 +502,7 @@ impl<'a> Attempt<'a> {
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
+        record.recognized = known.as_ref().is_some_and(|known| known.recognized);
         let earlier = known.as_ref().and_then(|known| known.origin.as_ref());
         let earlier_due = earlier.and_then(|origin| origin.due);
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
@@ -630,6 +631,14 @@ impl<'a> Attempt<'a> {
             }
             // Without an identity, the receipt would cover any later secret of this name.
             receipt.identity = remote.identity(&write.entry).await.unwrap_or(receipt.identity);
+            // Only the deletion of a value that comes from a Secret, and has no version, needs to know.
+            let is_compared = object.deletes() && object.origin.is_none() && receipt.version.is_none();
+            if is_compared && remote.compares() && !remote.shows_changes() {
+                let found = remote.inspect(source, write).await;
+                receipt.recognized = found.map_or(receipt.recognized, |found| {
+                    matches!(found, Found::Equal | Found::Marked { equal: true })
+                });
+            }
             self.seeded.extend(needs_version.then(|| receipt.clone()));
             self.wanted.insert(receipt.key());
             self.survey.ledger.put(receipt);

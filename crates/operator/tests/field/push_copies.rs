@@ -379,3 +379,21 @@ async fn a_missing_key_does_not_delete_a_value_that_an_external_secret_reads() {
     assert_eq!(test.backends.shown(), "main/kept=1 main/read=1");
     assert_eq!(test.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn a_store_that_has_returned_the_pushed_value_shows_another_writers_change() {
+    for (store, is_changed, left) in [
+        (json!({"unsure": true}), true, "main/k=theirs"),
+        (json!({"unsure": true}), false, ""),
+        (json!({"blind": true}), false, ""),
+    ] {
+        let test = Pushing::new();
+        test.provider("readable", store);
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        if is_changed {
+            test.backends.set("main/k", "", "theirs");
+        }
+        assert_eq!(test.finalize("p").await, left);
+    }
+}

@@ -83,6 +83,7 @@ impl Backends {
     /// - `deleted`: whether each absent value is a deleted version of another writer.
     /// - `opaque`: whether it cannot tell that a value exists.
     /// - `blind`: whether it cannot compare values, and `undecodable`: whether an inspection fails for good.
+    /// - `unsure`: whether it compares values without promising to recognize them, like a webhook.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
     /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
@@ -303,7 +304,7 @@ fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
 #[async_trait]
 impl SecretWriter for Writer {
     fn recognizes_values(&self) -> bool {
-        self.spec["blind"] != true
+        self.spec["blind"] != true && self.spec["unsure"] != true
     }
 
     fn version_prefix(&self) -> Option<&'static str> {

@@ -2,6 +2,7 @@
 //!
 //! A takeover is a write to a Secret that the ExternalSecret has not written before.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -165,18 +166,20 @@ impl<'a> Write<'a> {
             return Err(Blocked::LacksEntries(dropped));
         }
         let is_filled = |data: &SecretMap, key: &str| data.get(key).is_some_and(|it| !it.expose().is_empty());
-        let lost = old.keys().filter(|key| is_filled(old, key) && !is_filled(new, key));
+        // A composed value keeps its key when an entry gives it less. Any other value was merely rotated.
+        let own = LazyCell::new(|| managed::own_keys(self.owner, self.spec, self.existing));
+        let is_shortened = |key: &String| {
+            new.get(key).is_some_and(|next| next.len() < old[key].len())
+                && self.is_composed(key)
+                && own.contains(key)
+        };
+        let lost = old.keys().filter(|key| is_filled(old, key) && !is_filled(new, key) || is_shortened(key));
         let recorded = self.existing.annotation(&ReadStores::annotation(self.owner));
         check_absent(self.owner, self.spec, self.absent, (self.stores, recorded), lost)?;
         if let Some(index) = self.newly_unmatched() {
-            // A composed value keeps its key when a search gives it less. Any other value was merely rotated.
-            let own = managed::own_keys(self.owner, self.spec, self.existing);
-            let lost = old.iter().filter(|(key, value)| {
-                new.get(*key).is_none_or(|next| {
-                    next.len() < value.len() && own.contains(*key) && self.is_composed(key)
-                })
-            });
-            let keys: Vec<String> = lost.map(|(key, _)| key.clone()).collect();
+            let keys = Vec::from_iter(
+                old.keys().filter(|key| !new.contains_key(*key) || is_shortened(key)).cloned(),
+            );
             if !keys.is_empty() {
                 return Err(Blocked::Unmatched { index, keys });
             }
@@ -445,12 +448,10 @@ pub(super) fn is_repair(owner: &ExternalSecret, spec: &Spec) -> bool {
 /// Whether it has never synced, or the spec or one of `stores` was edited since. What a store lacks may then be mistyped instead
 /// of deleted. `recorded` is the target's [`ReadStores::annotation`].
 pub(crate) fn has_untried_edit(owner: &ExternalSecret, stores: &ReadStores, recorded: Option<&str>) -> bool {
-    !has_synced(owner)
-        || owner.status.synced_generation().is_some_and(|synced| synced != owner.generation)
-        || stores.are_untried(owner, recorded)
+    owner.status.synced_generation() != Some(owner.generation) || stores.are_untried(owner, recorded)
 }
 
-/// Fails if a write drops or empties a key that one of the `absent` entries may have filled before an untried edit.
+/// Fails if a write loses the value of a key that one of the `absent` entries may have filled before an untried edit.
 /// An entry without values counts as absent.
 pub(super) fn check_absent<'a>(
     owner: &ExternalSecret,
@@ -665,7 +666,7 @@ impl fmt::Display for Blocked {
             ),
             Self::NeverFound(keys) => write!(
                 formatter,
-                "{} would be dropped or emptied, and the store lacks entries that have not synced since the \
+                "{} would be dropped or shortened, and the store lacks entries that have not synced since the \
                  ExternalSecret or that store was created or edited. Check the remote keys and the store, or remove those keys by hand",
                 named(keys)
             ),

@@ -244,7 +244,7 @@ async fn a_key_that_may_come_from_a_mistyped_entry_is_not_dropped() {
             let operator = world.start("operator", |_| {}).await;
             edit(&world, &object("typo")).await;
             assert!(is_filled() && state(&world, "es").starts_with("False"), "{plural} {source}");
-            assert!(message(&world, "es").contains("o would be dropped or emptied"), "{plural} {source}");
+            assert!(message(&world, "es").contains("o would be dropped or shortened"), "{plural} {source}");
             assert_eq!(planned(&world).await, "unknown", "{plural} {source}");
             adopt(&world).await;
             assert!(is_filled() && state(&world, "es").starts_with("False"), "{plural} {source}");
@@ -359,7 +359,9 @@ async fn a_first_sync_drops_no_key_of_an_entry_that_the_store_lacks() {
             world.api.put(ES, "ns", name, object("o=typo"));
             world.pass(seconds(8000)).await;
             assert_eq!(shown(world.secret("es")), "k=v o=v", "{creation} {name}");
-            assert!(state(&world, name).starts_with("False"), "{creation} {name}");
+            // A merge under a new name leaves the keys of others.
+            let is_harmless = (creation, name) == ("CreateOrMerge", "renamed");
+            assert_eq!(state(&world, name).starts_with("True"), is_harmless, "{creation} {name}");
             operator.end().await;
         }
     }

@@ -154,8 +154,11 @@ impl SecretsClient for Client {
         Ok(SecretBytes::from(value.to_owned()))
     }
 
-    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap, ProviderError> {
-        Ok(SecretMap::new())
+    /// A value that is no JSON object of strings has no keys.
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
+        let keys: BTreeMap<String, String> =
+            serde_json::from_slice(self.value(document, remote)?.expose()).unwrap_or_default();
+        Ok(keys.into_iter().map(|(key, value)| (key, SecretBytes::from(value))).collect())
     }
 
     /// Only a path matches, as a prefix of the key.

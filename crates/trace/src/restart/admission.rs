@@ -1,5 +1,7 @@
 //! Whether the API server would admit a new pod of a workload, and a node take it. The permissions for this are optional.
 
+use std::fmt;
+
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
@@ -7,14 +9,29 @@ use serde_json::{Value as Json, json};
 use super::Controller;
 use super::controller::SKIP_POD_CHECKS;
 use super::member::Member;
+use super::refusal::without_values;
 use super::stage::Hindrance;
 use crate::cluster::kinds::{DAEMON_SETS, NODES, PODS};
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, members, string};
 
-pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindrance, String)> {
-    let (hindrance, why) = match refusal(api, member).await {
-        Ok(None) => return Ok(()),
+/// The checks that could not be run, each with the reason. It is displayed as the end of a message.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Skipped(Vec<&'static str>);
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.is_empty() {
+            true => Ok(()),
+            false => write!(formatter, "; not checked: {}", self.0.join(", ")),
+        }
+    }
+}
+
+pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<Skipped, (Hindrance, String)> {
+    let mut skipped = Skipped::default();
+    let (hindrance, why) = match refusal(api, member, &mut skipped).await {
+        Ok(None) => return Ok(skipped),
         Ok(Some(why)) => (Hindrance::Blocked, format!("a restart would leave it without pods: {why}")),
         Err(error) => {
             (Hindrance::Unknown, format!("cannot tell whether a new pod would be admitted: {error}"))
@@ -23,7 +40,11 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
     Err((hindrance, format!("{why}; to skip this check, annotate it with {SKIP_POD_CHECKS}=true")))
 }
 
-async fn refusal(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {
+async fn refusal(
+    api: &Api,
+    member: &Member<'_>,
+    Skipped(skipped): &mut Skipped,
+) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
     let (ObjectKey { namespace, name }, mut found) = (controller.key(), None);
     // Restarts may list workloads, but not get them.
@@ -37,8 +58,9 @@ async fn refusal(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiEr
         Ok(Some(node)) => {
             return Ok(Some(format!("its node {node} is cordoned, and no other node can take its pod")));
         }
-        Err(error) if error.code != 403 => return Err(error),
-        _ => {}
+        Ok(None) => {}
+        Err(error) if error.code == 403 => skipped.push("cordoned nodes (Coffer may not list nodes)"),
+        Err(error) => return Err(error),
     }
     let request = http::Request::post(format!("{}?dryRun=All", PODS.path(&namespace, "", "")))
         .header("content-type", "application/json")
@@ -47,16 +69,25 @@ async fn refusal(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiEr
     let Err(error) = api.request::<IgnoredAny>(request).await else { return Ok(None) };
     match answer(&error) {
         Answer::Fits => Ok(None),
-        Answer::Refused => Ok(Some(error.message)),
-        Answer::Unknown => Err(error),
+        Answer::Refused => Ok(Some(without_values(&error.message))),
+        Answer::Unknown if error.code == 0 => Err(error),
+        Answer::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
         Answer::NotAsked => {
+            skipped.push(match error.code {
+                403 => "the admission of a new pod (Coffer may not create pods)",
+                _ => "the admission of a new pod (a webhook takes no dry runs)",
+            });
             // The default one is created again by itself.
             let account = filled(&pod["spec"]["serviceAccountName"]).filter(|it| *it != "default");
             let Some(account) = account else { return Ok(None) };
             match api.get::<IgnoredAny>(&SERVICE_ACCOUNTS, &ObjectKey::new(&namespace, account)).await {
                 Ok(None) => Ok(Some(format!("its ServiceAccount {account} does not exist"))),
-                Err(error) if error.code != 403 => Err(error),
-                _ => Ok(None),
+                Ok(Some(_)) => Ok(None),
+                Err(error) if error.code == 403 => {
+                    skipped.push("its ServiceAccount (Coffer may not get it)");
+                    Ok(None)
+                }
+                Err(error) => Err(error),
             }
         }
     }

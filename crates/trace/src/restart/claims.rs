@@ -1,4 +1,4 @@
-//! Whether the PersistentVolumeClaims of a workload would outlast its pods. The permission to read them is optional.
+//! Whether the PersistentVolumeClaims of a workload would outlast its pods. Only a workload with claims needs the permission to read them.
 
 use std::collections::BTreeSet;
 
@@ -40,13 +40,12 @@ async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError
     })
     .await?;
     for name in names {
-        let why = match api.get::<Object>(&CLAIMS, &ObjectKey::new(&namespace, &name)).await {
+        let why = match api.get::<Object>(&CLAIMS, &ObjectKey::new(&namespace, &name)).await? {
             // A StatefulSet creates the claims of its templates again.
-            Ok(None) if controller.claims.contains(&name) => "does not exist: a restart would fail",
-            Ok(Some(claim)) if !claim.metadata.deletion_timestamp.is_null() => {
+            None if controller.claims.contains(&name) => "does not exist: a restart would fail",
+            Some(claim) if !claim.metadata.deletion_timestamp.is_null() => {
                 "is being deleted: a restart would complete that, and can destroy its data"
             }
-            Err(error) if error.code != 403 => return Err(error),
             _ => continue,
         };
         return Ok(Some(format!("its PersistentVolumeClaim {name} {why}")));

@@ -393,13 +393,17 @@ impl Command<'_> {
                 (status, _) => status,
             };
             let has_moved = round.moved.contains(&index) && !tally.started.contains_key(object);
-            if has_moved || matches!(status, Status::Started(_)) {
+            if has_moved || matches!(status, Status::Started(..)) {
                 let reason = if member.stale.is_empty() {
                     "its last restart has not succeeded"
                 } else {
                     &member.reason
                 };
-                tally.started.insert(object.clone(), reason.to_owned());
+                let reason = match &status {
+                    Status::Started(_, skipped) => format!("{reason}{skipped}"),
+                    _ => reason.to_owned(),
+                };
+                tally.started.insert(object.clone(), reason);
             }
             let recreated = engine.record(member.controller).attempt.and_then(|it| it.recreated);
             let recreated = recreated.filter(|it| !self.options.verify && member.changes.contains_key(it));
@@ -642,7 +646,7 @@ impl Command<'_> {
     fn step(&self, member: &Member<'_>, status: &Status, tally: &Tally) -> Option<Step> {
         let object = &member.controller.object;
         let is_done = match status {
-            Status::Started(false) | Status::Rolling(_, false) => !self.request.wait,
+            Status::Started(false, _) | Status::Rolling(_, false) => !self.request.wait,
             _ => *status == Status::Idle,
         };
         if let Some(input) = tally.recreated.get(object).filter(|_| is_done) {
@@ -664,17 +668,19 @@ impl Command<'_> {
                 (Action::Unknown, plan::crash(takers, member.now)?)
             }
             (Status::Idle, None) => return None,
-            (Status::Started(_), Some(reason)) if self.request.dry_run => {
+            (Status::Started(..), Some(reason)) if self.request.dry_run => {
                 (Action::WouldRestart, reason.clone())
             }
-            (Status::Started(true) | Status::Rolling(_, true), _) => (Action::InProgress, describe(status)),
-            (Status::Started(_) | Status::Rolling(..), _) if self.request.wait => {
+            (Status::Started(true, _) | Status::Rolling(_, true), _) => {
                 (Action::InProgress, describe(status))
             }
-            (Status::Idle | Status::Started(_) | Status::Rolling(..), Some(reason)) => {
+            (Status::Started(..) | Status::Rolling(..), _) if self.request.wait => {
+                (Action::InProgress, describe(status))
+            }
+            (Status::Idle | Status::Started(..) | Status::Rolling(..), Some(reason)) => {
                 (Action::Restarted, reason.clone())
             }
-            (Status::Started(_) | Status::Rolling(..), None) => (Action::InProgress, describe(status)),
+            (Status::Started(..) | Status::Rolling(..), None) => (Action::InProgress, describe(status)),
             (Status::Deferred(_) | Status::Waiting(_) | Status::Halted(_), _) => {
                 (Action::Blocked, describe(status))
             }
@@ -731,7 +737,7 @@ impl Command<'_> {
 impl Tally {
     fn is_hindered(&self) -> bool {
         let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
-        let is_moving = any(|it| matches!(it, Status::Started(_) | Status::Rolling(..)));
+        let is_moving = any(|it| matches!(it, Status::Started(..) | Status::Rolling(..)));
         any(|it| matches!(it, Status::Retrying(_)))
             || (!is_moving && any(|it| *it == Status::Deferred(Deferral::Budget)))
     }
@@ -739,11 +745,14 @@ impl Tally {
     /// Whether another round can move anything. A failure ends the rollout at once.
     fn continues(&self, wait: bool) -> bool {
         let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
-        let is_rolling = any(|it| matches!(it, Status::Started(_) | Status::Rolling(..)));
+        let is_rolling = any(|it| matches!(it, Status::Started(..) | Status::Rolling(..)));
         let has_work = any(|it| {
             matches!(
                 it,
-                Status::Started(true) | Status::Rolling(_, true) | Status::Retrying(_) | Status::Deferred(_)
+                Status::Started(true, _)
+                    | Status::Rolling(_, true)
+                    | Status::Retrying(_)
+                    | Status::Deferred(_)
             ) && !matches!(it, Status::Deferred(Deferral::Window(_)))
         });
         !self.is_stopped
@@ -771,7 +780,7 @@ fn leaving(pod: &Pod, now: i64) -> Status {
 fn describe(status: &Status) -> String {
     match status {
         Status::Idle => "done".to_owned(),
-        Status::Started(_) => "restarting".to_owned(),
+        Status::Started(_, skipped) => format!("restarting{skipped}"),
         Status::Rolling(text, _) | Status::Retrying(text) | Status::Failed(text) | Status::Stuck(_, text) => {
             text.clone()
         }

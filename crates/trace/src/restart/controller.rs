@@ -145,7 +145,8 @@ impl Controller {
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
                 .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),
-            refusal: filled(&object.condition("ReplicaFailure")["message"]).map(str::to_owned),
+            refusal: filled(&object.condition("ReplicaFailure")["message"])
+                .map(super::refusal::without_values),
             policy,
             schedule: Schedule::new(&metadata.annotations),
             record,

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::admission::Skipped;
 use super::lanes::Assessed;
 use super::machine::{self, Lane, Order};
 use super::member::Member;
@@ -18,7 +19,7 @@ use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Hold, Method, Pending, Record};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, exposure, halts, holds, lanes, progress};
+use super::{Controller, RESTARTED_AT, exposure, halts, holds, lanes, progress, refusal};
 use crate::cluster::kinds::PODS;
 use crate::consumers::pod::Pod;
 use crate::{Input, text};
@@ -32,8 +33,8 @@ const RESTORES: usize = 3;
 pub(super) enum Status {
     Idle,
     /// With whether Coffer has to evict its pods. In a dry run, it would have been started.
-    Started(bool),
-    /// With a description, and whether Coffer has pods left to evict.
+    Started(bool, Skipped),
+    /// With a description, and whether Coffer has stale pods left to replace, by evictions or another restart.
     Rolling(String, bool),
     /// A write was refused for now, or its result is unknown.
     Retrying(String),
@@ -133,7 +134,7 @@ impl Engine {
                     let checked = requirements::check(self.api.client(), member, method).await;
                     checked.map_or_else(
                         |(hindrance, why)| Status::Stuck(hindrance, why),
-                        |_| Status::Started(false),
+                        |proof| Status::Started(false, proof.skipped),
                     )
                 }
                 _ => status(member, &seat.stage, order, None),
@@ -156,7 +157,7 @@ impl Engine {
             let (member, seat) = (&members[index], &mut seats[index]);
             match self.act(member, &seat.stage, assessed[index].attempt.as_ref()).await {
                 Ok(status) => {
-                    if matches!(status, Status::Started(_)) {
+                    if matches!(status, Status::Started(..)) {
                         (seat.restarted, seat.doubt) = (Some(member.now), None);
                     }
                     seat.stage = Stage::Rolling(String::new(), None);
@@ -273,7 +274,7 @@ impl Engine {
                 if started.as_ref().is_err_and(is_refusal) {
                     *self.last_start.lock() = None;
                 }
-                started.map(|()| Status::Started(method == Method::Eviction))
+                started.map(|()| Status::Started(method == Method::Eviction, proof.skipped))
             }
             Stage::Rolling(ref state, Some(pod)) => {
                 let proof = check(Method::Eviction).await?;
@@ -380,7 +381,11 @@ impl Engine {
             "annotations": {record::ANNOTATION: record.text()}});
         self.api
             .merge_patch::<IgnoredAny>(&controller.resource, &controller.key(), "", &patch, FIELD_MANAGER)
-            .await?;
+            .await
+            .map_err(|error| match is_refusal(&error) {
+                true => ApiError { message: refusal::without_values(&error.message), ..error },
+                false => error,
+            })?;
         self.remember(controller, record);
         Ok(())
     }
@@ -416,8 +421,12 @@ fn status(member: &Member<'_>, stage: &Stage<'_>, order: Order, attempt: Option<
         (Stage::Idle, _) => Status::Idle,
         (Stage::Due { deferral, .. }, _) => Status::Deferred(deferral.unwrap_or(Deferral::Moment)),
         (Stage::Rolling(state, _), _) => {
-            let evicts = attempt.is_some_and(|it| it.method == Method::Eviction);
-            Status::Rolling(state.clone(), evicts && !member.stale.is_empty())
+            let has_work = attempt.is_some_and(|attempt| {
+                let is_newer =
+                    |it: &Input| member.changes.get(it).is_some_and(|it| attempt.started <= it.changed);
+                member.stale.iter().any(|it| attempt.method == Method::Eviction || is_newer(it))
+            });
+            Status::Rolling(state.clone(), has_work)
         }
         (Stage::Failed(why), _) => Status::Failed(why.clone()),
         (Stage::Stuck(hindrance, why), _) => Status::Stuck(*hindrance, why.clone()),

@@ -20,6 +20,7 @@ mod onset;
 mod plan;
 mod progress;
 mod record;
+mod refusal;
 mod reloader;
 mod requirements;
 mod schedule;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use kube::Client;
 
+use super::admission::Skipped;
 use super::member::Member;
 use super::record::Method;
 use super::stage::Hindrance;
@@ -22,6 +23,7 @@ pub(super) struct Startable<'a> {
     versions: BTreeMap<Input, String>,
     /// A stale input whose predecessor may have been immutable.
     pub(super) recreated: Option<Input>,
+    pub(super) skipped: Skipped,
 }
 
 impl<'a> Startable<'a> {
@@ -75,10 +77,11 @@ pub(super) async fn check<'a>(
     let (controller, api) = (member.controller, Api::new(client.clone()));
     claims::check(&api, member).await?;
     let stops_all = controller.has_downtime || (method != Method::Template && controller.wanted == 1);
-    if stops_all && !controller.skips_pod_checks && member.live().next().is_some() {
-        admission::check(&api, member).await?;
-    }
-    Ok(Startable { controller, versions, recreated })
+    let skipped = match stops_all && !controller.skips_pod_checks && member.live().next().is_some() {
+        true => admission::check(&api, member).await?,
+        false => Skipped::default(),
+    };
+    Ok(Startable { controller, versions, recreated, skipped })
 }
 
 /// What the older pods of a workload have left in their nodes' caches under the name of an object.

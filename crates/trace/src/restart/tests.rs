@@ -76,7 +76,7 @@ async fn a_claim_that_is_missing_or_being_deleted_blocks_a_restart() {
             ((200, json!({"metadata": {}})), None),
             ((200, json!({"metadata": {"deletionTimestamp": time(0)}})), Some(Hindrance::Blocked)),
             (failure(404), (template == &volumes).then_some(Hindrance::Blocked)),
-            (failure(403), None),
+            (failure(403), Some(Hindrance::Unknown)),
             (failure(500), Some(Hindrance::Unknown)),
         ] {
             let found =

@@ -676,8 +676,61 @@ pub(super) fn no_restart_completes_the_deletion_of_a_claim(ns: &Namespace<'_>) {
     ns.rotate(NEW);
     let report = ns.restart("secret/db", 1);
     assert!(text(&report["workloads"][0]["message"]).contains("data is being deleted"), "{report}");
+    assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db", 4), ["Deployment/a unknown"]);
     assert_eq!(ns.restarted(), [""; 0]);
-    assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db", 0), ["Deployment/a restarted"]);
+}
+
+pub(super) fn a_restart_names_the_checks_that_it_may_not_run(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}}}));
+    ns.rotate(NEW);
+    let user = ns.restricted(&PERMISSIONS);
+    for arguments in ["secret/db --dry-run", "secret/db --wait"] {
+        let report = user.restart(arguments, 0);
+        let message = text(&report["workloads"][0]["message"]);
+        assert!(
+            message.contains("may not list nodes") && message.contains("may not create pods"),
+            "{report}"
+        );
+    }
+}
+
+pub(super) fn a_refusal_shows_no_value_from_the_spec_of_a_pod(ns: &Namespace<'_>) {
+    let template = json!({"metadata": {"annotations": {"token": "literal-0f-the-spec"}}});
+    deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}, "template": template}}));
+    let rule =
+        json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
+    let selector = json!({"matchLabels": {"kubernetes.io/metadata.name": ns.name}});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule], "namespaceSelector": selector},
+        "validations": [{"expression": "false", "messageExpression": "string(object.metadata.annotations.token)"}]});
+    let binding = json!({"policyName": "echo", "validationActions": ["Deny"]});
+    for (plural, spec) in
+        [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)]
+    {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{plural}");
+        ns.cluster.send(http::Method::POST, &path, &json!({"metadata": {"name": "echo"}, "spec": spec}));
+    }
+    ns.rotate(NEW);
+    until("the policy", || {
+        let output = ns.paste(&format!("kubectl -n {} run probe --image=app --dry-run=server", ns.name));
+        (output.code != 0).then_some(())
+    });
+    let report = ns.restart("secret/db", 1).to_string();
+    assert!(
+        report.contains("ValidatingAdmissionPolicy 'echo'") && !report.contains("literal-0f"),
+        "{report}"
+    );
+}
+
+pub(super) fn a_restart_in_probation_is_no_progress_for_a_newer_value(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    ns.rotate(NEW);
+    ns.restart("secret/db", 0);
+    ns.wait_for(&["a"], NEW);
+    ns.settle();
+    ns.rotate(OLD);
+    ns.restart("secret/db --probation=10m --timeout=5s", 1);
+    assert_eq!(ns.actions("secret/db --probation=20s", 0), ["Deployment/a restarted"]);
+    ns.wait_for(&["a"], OLD);
 }
 
 pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<'_>) {

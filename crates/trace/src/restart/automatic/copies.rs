@@ -171,7 +171,7 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
                 finding.worked.extend(change.all_keys());
                 Activity::None
             }
-            Status::Started(_) | Status::Rolling(..) => Activity::Rolling,
+            Status::Started(..) | Status::Rolling(..) => Activity::Rolling,
             // A repair waits for no other namespace.
             Status::Deferred(Deferral::Moment) if record.attempt.is_some() => Activity::Rolling,
             Status::Retrying(_) => Activity::Stalled,

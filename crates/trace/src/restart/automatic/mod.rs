@@ -294,7 +294,7 @@ impl Restarter {
         let moves = |status: &Status| {
             matches!(
                 status,
-                Status::Started(_)
+                Status::Started(..)
                     | Status::Rolling(..)
                     | Status::Retrying(_)
                     | Status::Deferred(Deferral::Moment)

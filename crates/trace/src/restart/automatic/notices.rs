@@ -151,10 +151,10 @@ impl Notices {
 fn news(member: &Member<'_>, status: &Status, is_moving: bool) -> Option<(Reason, String)> {
     const RESUME: &str = "a newer value or coffer restart resumes it";
     Some(match status {
-        Status::Started(_) if member.stale.is_empty() => {
-            (Reason::Restarted, "a newer value replaces its last restart".to_owned())
+        Status::Started(_, skipped) if member.stale.is_empty() => {
+            (Reason::Restarted, format!("a newer value replaces its last restart{skipped}"))
         }
-        Status::Started(_) => (Reason::Restarted, member.reason.clone()),
+        Status::Started(_, skipped) => (Reason::Restarted, format!("{}{skipped}", member.reason)),
         Status::Deferred(why @ (Deferral::Window(_) | Deferral::Budget)) => {
             (Reason::RestartPostponed, why.to_string())
         }

@@ -24,7 +24,7 @@ pub(crate) const NOTE: &str = credentials::NOTE;
 pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 /// Present if a store that no longer gets new values may still have the credential.
 pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
-/// Present if a search has found no copy of the credential just before its Secret was deleted.
+/// Present if a search has found no copy of the credential just before its Secret was deleted, and nothing delayed that.
 pub(crate) const UNCOPIED: &str = "coffer.dev/uncopied";
 /// The [`Term`] of a lease, which the operator renews.
 pub(crate) const TERM: &str = "coffer.dev/term";

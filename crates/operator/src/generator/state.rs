@@ -7,6 +7,8 @@
 //! | none or ahead | being deleted | gone, no ExternalSecret will create it, and no PushSecret has a copy | revoked |
 //! | none or ahead | being deleted | there or unknown | kept, with a condition |
 //!
+//! A credential that is retired when unused also needs that no pod uses its Secret, and the mark `coffer.dev/uncopied`.
+//! The ExternalSecret's finalizer sets that after a search for copies, while the Secret still has the values.
 //! A lease is renewed for as long as its state is kept.
 //! A copy of a state revokes nothing, because its original may still be in use in another namespace or cluster.
 //! A namespace that is being deleted is not held up by a credential that can never be revoked.
@@ -21,6 +23,7 @@ use coffer_model::{Object, eso};
 use coffer_providers::contract::{Lifetime, ProviderError};
 use coffer_resolver::spec::{CreationPolicy, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::events::{Reference, Severity};
 use coffer_runtime::queue::{Outcome, Work};
 use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
@@ -355,7 +358,16 @@ impl Case<'_> {
     async fn failed(&self, why: &str) -> Result<Outcome, ApiError> {
         tracing::warn!(state = %self.key, why, "reconciling a GeneratorState failed");
         // The cause may differ at each attempt, and each change of the object would cause another attempt.
-        let message = "The credential could not be revoked; the operator's log has the cause. \
+        let about = Reference {
+            api_version: GENERATOR_STATES.api_version(),
+            kind: GENERATOR_STATES.kind.to_owned(),
+            namespace: self.key.namespace.clone(),
+            name: self.key.name.clone(),
+            uid: self.object.metadata.uid.clone().unwrap_or_default(),
+            resource_version: self.object.metadata.resource_version.clone().unwrap_or_default(),
+        };
+        self.shared.recorder.record(&about, Severity::Warning, "RevocationFailed", why);
+        let message = "The credential could not be revoked; the event RevocationFailed and the operator's log have the cause. \
                        If you revoke it by hand, remove the finalizer.";
         self.report("Error", message).await.map(|()| Outcome::Retry)
     }

@@ -177,9 +177,7 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
     let (ns, mut operator) = (&shop.ns, operator_of(&shop.ns, &shop.home));
     configure(ns, &bao, &postgres);
-    until("the Secret", || {
-        items(&ns.get("secrets")["items"]).any(|it| it["metadata"]["name"] == "db").then_some(())
-    });
+    wait_for_secret(ns, "db");
     next_second();
     let variables = ["secrets/db/password", "secrets/db/username"];
     let web = ns.workload("deployments/web", &variables, json!({"spec": {"replicas": 2}}));
@@ -207,6 +205,33 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
         shop.assert_no_password(path, &cluster.send(Method::GET, path, &Value::Null).to_string());
     }
     shop.assert_no_password("the operator's log", &operator.log());
+}
+
+#[test]
+fn a_deletion_revokes_no_lease_under_the_pods_of_an_overwritten_copy() {
+    let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
+    let (ns, home) = (Namespace::create(&cluster, "shop"), tempfile::tempdir().expect("a directory"));
+    let _operator = operator_of(&ns, &home);
+    configure(&ns, &bao, &postgres);
+    wait_for_secret(&ns, "db.previous");
+    ns.add("secrets/copy", json!({"data": ns.get("secrets/db")["data"]}));
+    next_second();
+    ns.workload("deployments/borrower", &["secrets/copy/password"], json!({}));
+    ns.settle();
+    next_second();
+    ns.patch("secrets/copy", &json!({"stringData": {"password": "its own", "username": "its own"}}));
+
+    cluster.send(Method::DELETE, &format!("{EXTERNAL_SECRET}/db"), &Value::Null);
+    let states = "/apis/generators.external-secrets.io/v1alpha1/generatorstates";
+    until("the verdict", || {
+        let list = cluster.send(Method::GET, states, &Value::Null);
+        (list["items"] == json!([]) || list.to_string().contains("or a copy of it")).then_some(())
+    });
+    assert_eq!(postgres.users().len(), 1);
+}
+
+fn wait_for_secret(ns: &Namespace<'_>, name: &str) {
+    until(name, || items(&ns.get("secrets")["items"]).any(|it| it["metadata"]["name"] == name).then_some(()));
 }
 
 #[test]

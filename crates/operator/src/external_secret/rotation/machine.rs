@@ -121,7 +121,7 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
         (Some(name), _) => {
             record.stage = Stage::Retiring;
             record.obstacle =
-                format!("GeneratorState {name} is being revoked; if that fails, its condition says why");
+                format!("GeneratorState {name} is being revoked; if that fails, its events say why");
         }
         (None, Some((name, _))) => {
             (record.stage, record.stuck) = (Stage::Verifying, true);

@@ -14,7 +14,8 @@ use serde_json::{Value as Json, json};
 
 use super::machine::{Recorded, Retirable};
 use super::{Case, Failure};
-use crate::external_secret::controller::Controller;
+use crate::cascade::Propagation;
+use crate::external_secret::controller::{Controller, FINALIZER};
 use crate::external_secret::target::is_controlled_by;
 use crate::generator::{self, Run};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, State, UNCOPIED};
@@ -41,8 +42,19 @@ pub(super) fn terms(states: &States) -> BTreeMap<String, Term> {
     states.iter().filter_map(|(name, state)| Some((name.clone(), state.term?))).collect()
 }
 
+/// Whether the garbage collector removes `secret` as soon as the operator has let `owner` go.
+fn goes_with(secret: &Secret, owner: &ExternalSecret) -> bool {
+    let metadata = &secret.metadata;
+    is_controlled_by(secret, owner)
+        && metadata.owner_references.iter().flatten().all(|it| it.uid == owner.uid)
+        && metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
+        && (Propagation::shown(&owner.finalizers) == Some(Propagation::Foreground)
+            || owner.finalizers.iter().all(|it| it == FINALIZER))
+}
+
 impl Controller {
-    /// Searches for copies while the target of an ExternalSecret that is being deleted still has the values.
+    /// Searches for copies while the target of an ExternalSecret that is being deleted still has the values. The
+    /// result replaces that of an earlier attempt.
     pub(in crate::external_secret) async fn find_uncopied(
         &self,
         object: &ExternalSecret,
@@ -50,15 +62,23 @@ impl Controller {
         let (shared, target) = (&self.shared, object.target());
         let mut states = shared.caches.generator_states.select(&object.key.namespace, |key, state| {
             let is_own = state.owner.as_ref().is_some_and(|(_, uid)| *uid == object.uid);
-            (is_own && state.needs_search).then(|| key.clone())
+            (is_own && state.is_traced).then(|| key.clone())
         });
         let rotations = shared.settings.rotations.as_ref().filter(|it| it.covers(&target.namespace));
         let Some(rotations) = rotations.filter(|_| !states.is_empty()) else {
             return Ok(Uncopied::default());
         };
+        if shared.api.get::<IgnoredAny>(&SECRETS, &target).await?.is_none() {
+            return Ok(Uncopied::default());
+        }
+        for key in &states {
+            self.patch_state(key, &json!({"metadata": {"annotations": {UNCOPIED: null}}})).await?;
+        }
+        let Ok(turn) = self.searches.acquire().await else { return Ok(Uncopied::default()) };
         if rotations.holders.has_copies(&target).await {
             return Ok(Uncopied::default());
         }
+        drop(turn);
         // The search had the values of the Secrets that are still there.
         let mut searched = BTreeSet::new();
         for key in [target, super::companion_key(object)] {
@@ -73,7 +93,7 @@ impl Controller {
         Ok(Uncopied(states))
     }
 
-    /// Lets these credentials be revoked after the deletion, unless the target stays and can be copied later.
+    /// Lets these credentials be revoked after the deletion, unless a Secret with their values stays and can be copied later.
     pub(in crate::external_secret) async fn note_uncopied(
         &self,
         object: &ExternalSecret,
@@ -82,8 +102,13 @@ impl Controller {
         if states.is_empty() {
             return Ok(());
         }
-        let target = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
-        for key in states.iter().filter(|_| target.as_ref().is_none_or(|it| is_controlled_by(it, object))) {
+        for key in [object.target(), super::companion_key(object)] {
+            if self.shared.api.get::<Secret>(&SECRETS, &key).await?.is_some_and(|it| !goes_with(&it, object))
+            {
+                return Ok(());
+            }
+        }
+        for key in &states {
             self.patch_state(key, &json!({"metadata": {"annotations": {UNCOPIED: "true"}}})).await?;
         }
         Ok(())

@@ -150,6 +150,76 @@ async fn a_deleted_external_secret_revokes_nothing_that_may_have_a_copy() {
 }
 
 #[tokio::test]
+async fn a_secret_that_outlasts_the_search_may_be_copied_later() {
+    for (plural, name) in [(SECRETS, NAME), (SECRETS, COMPANION), (ES, NAME)] {
+        let site = Site::running(rotated(leased("24h")), (60, 6000)).await;
+        site.pass(100).await;
+        site.outside().workloads.clear();
+        site.world.api.edit(plural, "ns", name, |object| {
+            let own = object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
+            object["metadata"]["finalizers"] = own.into_iter().chain([json!("example.com/keep")]).collect();
+        });
+        site.delete().await;
+        site.outside().copy = Some(value(1));
+        site.world.api.edit(plural, "ns", name, |object| object["metadata"]["finalizers"] = json!([]));
+        site.world.pass_collecting(seconds(300)).await;
+        assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]), "{plural}/{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_trusts_no_earlier_search() {
+    let site = Site::running(rotated(leased("24h")), (60, 6000)).await;
+    site.pass(100).await;
+    site.outside().workloads.clear();
+    let state = &site.world.api.all(STATES)[0]["metadata"]["name"];
+    site.world.api.edit(STATES, "ns", state.as_str().unwrap(), |state| {
+        state["metadata"]["annotations"]["coffer.dev/uncopied"] = "true".into();
+    });
+    site.outside().copy = Some(value(1));
+    site.delete().await;
+    site.pass(300).await;
+    assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]));
+}
+
+#[tokio::test]
+async fn deletions_run_two_searches_at_once() {
+    let site = Site::running(rotated(leased("24h")), LONG).await;
+    let names = ["a", "b", "c", "d"];
+    for name in names {
+        // With its own store, each has its own lane.
+        site.world.store(name, json!({}));
+        site.world.api.put(
+            ES,
+            "ns",
+            name,
+            with(rotated(leased("24h")), "secretStoreRef", json!({"name": name})),
+        );
+    }
+    site.pass(100).await;
+    site.outside().workloads.clear();
+    names.iter().for_each(|name| site.world.api.delete_object(ES, "ns", name));
+    site.pass(10).await;
+    site.world.pass_collecting(seconds(100)).await;
+    assert_eq!(site.outside().searches, (0, 2));
+    assert_eq!(site.live(), [1]);
+}
+
+#[tokio::test]
+async fn a_failed_revocation_has_its_cause_in_an_event() {
+    let mut site = Site::running(rotated(leased("24h")), LONG).await;
+    let state = &site.world.api.all(STATES)[0]["metadata"]["name"];
+    site.rotate_and_pass(5).await;
+    site.weather().outage = Some(SERVER);
+    site.pass(200).await;
+    assert_eq!(site.state(), (2, vec![1, 2], Stage::Retiring));
+    let events = site.world.api.all("events");
+    let event = events.iter().find(|it| it["involvedObject"]["name"] == *state).expect("an event");
+    assert_eq!(event["reason"], "RevocationFailed");
+    assert!(event["message"].as_str().unwrap().ends_with("unavailable"), "{event}");
+}
+
+#[tokio::test]
 async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
     let mut site = Site::running(with(leased("1h"), "refreshPolicy", json!("OnChange")), (600, 6000)).await;
     site.pass(599).await;
@@ -423,6 +493,7 @@ async fn a_foreign_secret_with_the_name_of_the_companion_is_never_changed() {
     site.pass(100).await;
     site.world.api.delete_object(ES, "ns", NAME);
     site.outside().workloads.clear();
+    site.pass(10).await;
     site.world.pass_collecting(seconds(100)).await;
     assert_eq!(site.world.api.get(SECRETS, "ns", COMPANION), foreign);
 }

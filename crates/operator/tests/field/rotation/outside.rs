@@ -78,6 +78,8 @@ pub(crate) struct Outside {
     /// The values of emergencies.
     pub(crate) leaked: BTreeSet<String>,
     pub(crate) violations: Vec<String>,
+    /// The searches for copies that run now, and the most that have run at once.
+    pub(crate) searches: (usize, usize),
     /// An instant, and the calls in it.
     calls: (Duration, u64),
 }
@@ -277,6 +279,13 @@ impl Holders for Services {
     }
 
     async fn has_copies(&self, _: &ObjectKey) -> bool {
+        {
+            let (running, most) = &mut self.outside.lock().searches;
+            *running += 1;
+            *most = (*most).max(*running);
+        }
+        self.clock.sleep(seconds(1)).await;
+        self.outside.lock().searches.0 -= 1;
         self.call(SEARCH, |outside, _| outside.copy.is_some() || self.delivered().is_none())
             .await
             .unwrap_or(true)

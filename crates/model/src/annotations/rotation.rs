@@ -21,6 +21,11 @@ pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 pub const REVOKE: &str = "coffer.dev/revoke";
+/// On an ExternalSecret: a request for a rotation, whose value is that of [`REVOKE`] or "". The operator removes it.
+/// If it accepts the request, the same write sets [`RETIRE`], [`REVOKE`] and [`FORCE_SYNC`].
+pub const ROTATE: &str = "coffer.dev/rotate";
+/// On an ExternalSecret: a time, whose change causes a refresh like any other edit.
+pub const FORCE_SYNC: &str = "force-sync";
 /// On a companion: the number of the generation to restore. The operator removes it.
 pub const UNDO: &str = "coffer.dev/undo";
 /// On a companion: its [`Rotation`].

@@ -1,6 +1,7 @@
 //! The child that a parent asks for, and the patch that brings an existing child there. No I/O.
 
 use coffer_model::annotations::SOURCE_VERSIONS;
+use coffer_model::annotations::rotation::ROTATE;
 use coffer_types::go::duration;
 use serde_json::{Value as Json, json};
 
@@ -50,8 +51,9 @@ impl Child {
         if !is_parent(kind, owner) {
             return None;
         }
-        // The ExternalSecret controller writes these, so they are not the parent's to remove.
+        // The ExternalSecret controller writes or removes these, so they are not the parent's to remove.
         meta.annotations.remove(SOURCE_VERSIONS);
+        meta.annotations.remove(ROTATE);
         meta.annotations.remove(coffer_model::annotations::NOTIFIED);
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let ready = conditions.find(|condition| condition["type"] == "Ready");
@@ -194,6 +196,7 @@ pub(super) fn target(kind: &Kind, spec: &Json, name: &str) -> Option<String> {
 pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Json {
     let mut annotations = spec.metadata.annotations.clone();
     annotations.remove(SOURCE_VERSIONS);
+    annotations.remove(ROTATE);
     annotations.remove(coffer_model::annotations::NOTIFIED);
     if kind.is_external_secret() {
         annotations.remove(FORCE_SYNC);

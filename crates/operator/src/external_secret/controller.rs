@@ -196,6 +196,10 @@ impl Controller {
             self.remember(object, |memory| memory.visit = None);
             return Ok(self.ignore(object));
         }
+        // That edit queues the object again.
+        if Box::pin(self.take_request(object)).await? {
+            return Ok(Outcome::Done);
+        }
         if self.awaits_release(object) {
             return Ok(Outcome::Retry);
         }

@@ -5,10 +5,8 @@ mod progress;
 pub(super) mod refresh;
 mod subject;
 
-use coffer_model::annotations::rotation::{RETIRE, REVOKE, WHEN_UNUSED};
 use coffer_trace::text::quote;
 use coffer_types::time::Clock as _;
-use serde_json::json;
 
 pub(crate) use self::plan::Plan;
 use self::progress::{Ending, Progress, Request, Watcher};
@@ -89,13 +87,13 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
         }
         print::notices(&plan).iter().for_each(|line| say(line));
         let revoked = Vec::from_iter(plan.revokes.into_iter().filter(|_| flags.emergency));
-        let names = flags.emergency.then(|| revoked.join(","));
-        subject.request_refresh(json!({RETIRE: WHEN_UNUSED, REVOKE: names})).await?;
+        subject.request_rotation(&revoked).await?;
         // The operator takes the present values as the first generation.
         let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);
         let unrecorded = if flags.emergency { plan.unrecorded } else { Vec::new() };
         return Ok(Some(Request::Rotation {
             synced: subject.object.status.synced.clone(),
+            forced: progress::forced(&subject.object).cloned(),
             replaced,
             revoked,
             unrecorded,
@@ -123,6 +121,16 @@ async fn watch(
         };
         match seen.await {
             Ok((object, companion)) => {
+                if watcher.is_rejected(&object) {
+                    *last = None;
+                    return Err(Failure::problem(
+                        "the operator has rejected the rotation, so nothing was issued or changed",
+                    )
+                    .next(format!(
+                        "add {} to its --rotation-namespaces, or to rotations.namespaces in the chart",
+                        object.key.namespace
+                    )));
+                }
                 let (progress, ending) = watcher.look(&object, companion);
                 // Such a record has ended its stages, but not for this request.
                 let is_void = matches!(ending, Some(Ending::Unchanged | Ending::Unknown | Ending::Refused));

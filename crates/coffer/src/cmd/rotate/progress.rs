@@ -1,6 +1,6 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
-use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_model::annotations::rotation::{FORCE_SYNC, ROTATE, Rotation, Stage};
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
@@ -27,6 +27,8 @@ pub(super) enum Request {
     Rotation {
         /// The `syncedResourceVersion` before it.
         synced: String,
+        /// The result of [`forced`] then.
+        forced: Option<String>,
         /// The generation that was current then.
         replaced: u64,
         /// The GeneratorStates of an emergency that still exist.
@@ -60,6 +62,11 @@ pub(super) enum Ending {
     Partial(Vec<String>),
 }
 
+/// What the operator changes when it accepts a request.
+pub(super) fn forced(object: &ExternalSecret) -> Option<&String> {
+    object.annotations.get(FORCE_SYNC)
+}
+
 pub(super) struct Watcher {
     request: Request,
     waits: bool,
@@ -80,6 +87,14 @@ impl Watcher {
             }
             _ => None,
         }
+    }
+
+    /// Whether the operator has removed the request without causing a refresh.
+    pub(super) fn is_rejected(&self, object: &ExternalSecret) -> bool {
+        let Request::Rotation { forced: before, .. } = &self.request else { return false };
+        self.accepted.is_none()
+            && !object.annotations.contains_key(ROTATE)
+            && forced(object) == before.as_ref()
     }
 
     pub(super) fn look(
@@ -123,6 +138,7 @@ impl Watcher {
             Request::Undo(_) => return None,
             // A refresh that waits for an unfinished rotation must not hide it.
             Request::Status if (Stage::Rolling..Stage::Finished).contains(&rotation.stage) => return None,
+            Request::Rotation { .. } if object.annotations.contains_key(ROTATE) => Some(Pending::Request),
             Request::Rotation { synced, .. } if *synced == object.status.synced => {
                 subject::unsynced(object).or(Some(Pending::Sync))
             }
@@ -195,6 +211,7 @@ mod tests {
         let revoked = Vec::from_iter(revoked.iter().map(|it| (*it).to_owned()));
         Request::Rotation {
             synced: "before".to_owned(),
+            forced: None,
             replaced: 1,
             unrecorded: revoked.clone(),
             revoked,

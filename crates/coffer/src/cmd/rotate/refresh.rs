@@ -1,8 +1,6 @@
 //! `coffer refresh`.
 
-use coffer_model::annotations::rotation::REVOKE;
 use coffer_types::time::Clock as _;
-use serde_json::json;
 
 use super::subject::{self, POLL, Pending, Subject};
 use crate::cli::Global;
@@ -14,7 +12,7 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
     let subject = Subject::find(global, &flags.target, "refresh").await?;
     subject.refreshable()?;
     subject.require_active().await?;
-    subject.request_refresh(json!({REVOKE: null})).await?;
+    subject.request_refresh().await?;
     let (key, mut obstacle) = (&subject.object.key, Pending::Sync);
     let wait = async {
         loop {

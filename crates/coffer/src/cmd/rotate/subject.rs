@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use coffer_model::Object;
-use coffer_model::annotations::rotation::{self, COMPANION_TYPE, Rotation, Stage};
+use coffer_model::annotations::rotation::{
+    self, COMPANION_TYPE, FORCE_SYNC, REVOKE, ROTATE, Rotation, Stage,
+};
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::{GROUP, VERSION};
 use coffer_model::secret::Secret;
@@ -141,9 +143,17 @@ impl Subject {
         restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
     }
 
-    /// Causes a refresh, and sets or removes `annotations` in the same write.
-    pub(super) async fn request_refresh(&self, mut annotations: Json) -> Result<(), Failure> {
-        annotations["force-sync"] = rfc3339_micro(self.clock.now()).into();
+    /// Causes a refresh, and withdraws an emergency in the same write.
+    pub(super) async fn request_refresh(&self) -> Result<(), Failure> {
+        self.annotate(json!({FORCE_SYNC: rfc3339_micro(self.clock.now()), ROTATE: null, REVOKE: null})).await
+    }
+
+    /// `revoked` are the GeneratorStates of an emergency.
+    pub(super) async fn request_rotation(&self, revoked: &[String]) -> Result<(), Failure> {
+        self.annotate(json!({ROTATE: revoked.join(",")})).await
+    }
+
+    async fn annotate(&self, annotations: Json) -> Result<(), Failure> {
         let patch = json!({"metadata": {"uid": self.object.uid, "annotations": annotations}});
         let written = self
             .api
@@ -170,6 +180,8 @@ fn follows_edits(spec: &Spec) -> bool {
 /// Why the cluster does not reflect a request yet.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Pending {
+    #[error("the operator has not accepted the request yet; it has to be Coffer's")]
+    Request,
     #[error("the operator has not synced yet")]
     Sync,
     #[error("the ExternalSecret is not ready: {}", printable(.0))]
@@ -185,12 +197,12 @@ pub(super) enum Pending {
 impl Pending {
     /// Whether every request waits for this.
     pub(super) fn is_routine(&self) -> bool {
-        matches!(self, Self::Sync | Self::Record | Self::Undo)
+        matches!(self, Self::Request | Self::Sync | Self::Record | Self::Undo)
     }
 
     pub(super) fn stage(&self) -> Stage {
         match self {
-            Self::Sync | Self::Readiness(_) => Stage::Issuing,
+            Self::Request | Self::Sync | Self::Readiness(_) => Stage::Issuing,
             Self::Delivery(_) | Self::Record | Self::Undo => Stage::Delivering,
         }
     }

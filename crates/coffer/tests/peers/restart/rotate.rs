@@ -235,6 +235,35 @@ fn wait_for_secret(ns: &Namespace<'_>, name: &str) {
 }
 
 #[test]
+fn a_rotation_outside_the_operators_namespaces_changes_nothing() {
+    let (cluster, home) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
+    let ns = Namespace::create(&cluster, "other");
+    let _operator = operator_of(&ns, &home);
+    let group = "generators.external-secrets.io/v1alpha1";
+    let generator =
+        json!({"apiVersion": group, "kind": "Password", "metadata": {"name": "db"}, "spec": {"length": 24}});
+    cluster.send(Method::POST, &format!("/apis/{group}/namespaces/other/passwords"), &generator);
+    let source = json!({"sourceRef": {"generatorRef": {"kind": "Password", "name": "db"}}});
+    let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "spec": {"dataFrom": [source]}});
+    ns.add("externalsecrets/db", object.clone());
+    until("the sync", || ns.get("externalsecrets/db")["status"]["refreshTime"].as_str().map(drop));
+    let state = || {
+        let object = ns.get("externalsecrets/db");
+        json!([object["metadata"]["annotations"], object["status"], ns.get("secrets/db")["data"]])
+    };
+    let before = state();
+
+    let mut command = crate::quiet();
+    command.args(["rotate", "es/db", "-n", "other", "--timeout=100s"]);
+    let output = run(command.env("KUBECONFIG", &ns.kubeconfig));
+    assert!(output.code == 1 && output.stderr.contains("--rotation-namespaces"), "{}", output.stderr);
+    // A refresh that the request had caused would precede this one.
+    ns.add("externalsecrets/sentinel", object);
+    wait_for_secret(&ns, "sentinel");
+    assert!(state() == before, "it was refreshed or edited");
+}
+
+#[test]
 fn neither_a_plain_password_nor_a_running_job_is_taken_for_proof() {
     let (cluster, home) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
     let ns = Namespace::create(&cluster, "shop");

@@ -5,6 +5,7 @@
 
 mod companion;
 mod machine;
+mod request;
 mod states;
 mod undo;
 mod visit;
@@ -34,6 +35,8 @@ use super::provenance::{self, Provenance};
 use super::target;
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
+
+const UNCOVERED: &str = "the operator's --rotation-namespaces does not include this namespace";
 
 /// The result of one step.
 #[derive(Default)]
@@ -252,7 +255,7 @@ impl Case<'_> {
         match rotations.filter(|it| it.covers(&self.object.key.namespace)) {
             _ if !self.is_traced => Err(format!("the annotation {RETIRE} was removed or is invalid")),
             Some(rotations) => Ok(rotations),
-            None => Err("the operator's --rotation-namespaces does not include this namespace".to_owned()),
+            None => Err(UNCOVERED.to_owned()),
         }
     }
 

@@ -3,7 +3,7 @@
 pub(crate) mod outside;
 pub(crate) mod site;
 
-use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, Stage, UNDO};
+use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, ROTATE, Stage, UNDO};
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
@@ -203,6 +203,31 @@ async fn deletions_run_two_searches_at_once() {
     site.world.pass_collecting(seconds(100)).await;
     assert_eq!(site.outside().searches, (0, 2));
     assert_eq!(site.live(), [1]);
+}
+
+#[tokio::test]
+async fn a_request_is_one_rotation_or_one_emergency() {
+    let site = Site::running(leased("24h"), LONG).await;
+    site.pin(true);
+    site.annotate(ROTATE, "".into());
+    site.pass(100).await;
+    assert_eq!(site.state(), (2, vec![1, 2], Stage::Rolling));
+    site.outside().leaked.extend([value(1), value(2)]);
+    let states = Vec::from_iter(site.record().generations.into_iter().flat_map(|it| it.states));
+    site.annotate(ROTATE, states.join(",").into());
+    site.pass(100).await;
+    assert_eq!(site.live(), [3]);
+}
+
+#[tokio::test]
+async fn a_request_outside_the_namespaces_of_rotations_issues_nothing() {
+    let mut site = Site::new(leased("24h"), LONG, 0, None);
+    site.world.options.generators.push(std::sync::Arc::new(site.services.clone()));
+    let _operator = site.world.start("operator", |_| {}).await;
+    site.annotate(ROTATE, "".into());
+    site.pass(100).await;
+    assert_eq!((site.live(), site.ready()), (vec![1], READY.to_owned()));
+    assert!(site.world.events(NAME).contains("--rotation-namespaces"));
 }
 
 #[tokio::test]

@@ -95,6 +95,14 @@ struct Due<'i> {
     needs_version: bool,
 }
 
+/// The result of the checks of one entry, unless they fail.
+enum Settled<'i> {
+    Skipped,
+    /// It waits for an ExternalSecret, with this message.
+    Waiting(String),
+    Due(Box<Due<'i>>),
+}
+
 impl Item<'_> {
     /// A message if this replaces the whole secret with keys that lack the property of `part`.
     fn erases(&self, part: &Self) -> Option<String> {
@@ -451,14 +459,12 @@ impl<'a> Attempt<'a> {
         let (mut all, mut failed) = (Vec::new(), BTreeSet::new());
         for item in batch {
             match self.settle(remote, item, rules).await {
-                Ok(due) => all.extend(due),
+                Ok(Settled::Skipped) => {}
+                Ok(Settled::Due(due)) => all.push(*due),
+                // A wait permits one attempt, which would be spent on a write that another wait drops.
+                Ok(Settled::Waiting(message)) => errors.push(message),
                 Err(error) => {
-                    // A wait permits one attempt, which would be spent on a write that another wait drops.
-                    let location = Some(item.location.clone());
-                    let key = Record::new(&remote.id, &item.write.entry, location, Standing::Intended).key();
-                    if self.survey.ledger.get(&key).is_none_or(|record| record.wait.is_none()) {
-                        failed.insert(&item.source.name);
-                    }
+                    failed.insert(&item.source.name);
                     errors.push(error);
                 }
             }
@@ -473,7 +479,7 @@ impl<'a> Attempt<'a> {
         remote: &Remote,
         item: &'i Item<'i>,
         rules: Rules,
-    ) -> Result<Option<Due<'i>>, String> {
+    ) -> Result<Settled<'i>, String> {
         let Item { source, write, location } = item;
         let mut record = Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Intended);
         let input = self.survey.input(source);
@@ -495,7 +501,7 @@ impl<'a> Attempt<'a> {
             Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut inspected))
                 .await?
         {
-            return Err(message);
+            return Ok(Settled::Waiting(message));
         }
         let read_back = circle::read_back(&mut self.survey, (source, &write.entry), location, known.as_ref());
         record.read_back = Box::pin(read_back).await;
@@ -584,7 +590,7 @@ impl<'a> Attempt<'a> {
                     self.seeded.push(record.clone());
                 }
                 self.survey.ledger.put(record);
-                return Ok(None);
+                return Ok(Settled::Skipped);
             }
             Step::Create => {
                 (record.replica, record.version) = (remote.is_named_as(&write.entry, source), unread.clone());
@@ -598,7 +604,7 @@ impl<'a> Attempt<'a> {
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let needs_version = is_watched || version.is_some();
         let receipt = Record { standing, input: Some(input), version, tokens, ..record };
-        Ok(Some(Due { item, intent, receipt, needs_version }))
+        Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version })))
     }
 
     /// Writes `all` in one request, and records the result.

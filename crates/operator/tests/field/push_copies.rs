@@ -397,3 +397,24 @@ async fn a_store_that_has_returned_the_pushed_value_shows_another_writers_change
         assert_eq!(test.finalize("p").await, left);
     }
 }
+
+#[tokio::test]
+async fn a_failed_inspection_after_a_wait_withholds_the_other_properties() {
+    let test = circle(external_secret("other", "1h", &["a=k#a"]), &["a>k#a"]).await;
+    test.provider("readable", json!({"joins": true}));
+    test.backends.set("main/origin", "b", "1");
+    test.world.api.put(ES, "ns", "es", external_secret("other", "1h", &["a=k#a", "b=origin#b"]));
+    test.world.pass(seconds(60)).await;
+    test.edit("p", "data", entries(&["a>k#a", "b>k#b"])).await;
+    test.backends.set("main/k", "a", "2");
+    test.world.pass(seconds(700)).await;
+    test.expect_message("p", "ExternalSecret es has not read");
+    test.backends.fail(|call| match (call.verb, call.store.as_str()) {
+        (Verb::Read, "s") => Fault::Unavailable,
+        _ => Fault::None,
+    });
+    test.backends.set("main/origin", "b", "2");
+    test.world.pass(seconds(HOUR)).await;
+    assert_eq!(shown(test.world.secret("es")), "a=2 b=2");
+    assert_eq!(test.backends.shown(), "main/k#a=2 main/k#b=1 main/origin#b=2");
+}

@@ -60,6 +60,12 @@ impl Writer {
         all.into_iter().filter_map(Self::new).map(Arc::new).collect()
     }
 
+    /// All ExternalSecrets of `namespace` that are not being deleted.
+    fn living(view: &View, namespace: &str) -> Vec<Arc<Self>> {
+        let all = view.caches.external_secrets.select(namespace, |_, it| (!it.deleting).then(|| it.clone()));
+        all.into_iter().filter_map(Self::new).map(Arc::new).collect()
+    }
+
     fn new(object: Arc<ExternalSecret>) -> Option<Self> {
         let spec = object.spec.clone().ok()?;
         let patterns = spec.data_from.iter().map(|from| match &from.source {
@@ -178,9 +184,7 @@ pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTre
     if records.is_empty() {
         return needed;
     }
-    let (cache, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
-    let living = cache.select(namespace, |_, it| (!it.deleting).then(|| it.clone()));
-    let living: Vec<_> = living.into_iter().filter_map(Writer::new).map(Arc::new).collect();
+    let living = Writer::living(survey.view, &survey.object.meta.namespace);
     for record in records {
         let was_read = match record.read_back {
             ReadBack::No => false,
@@ -197,6 +201,35 @@ pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTre
         }
     }
     needed
+}
+
+/// Those of `records` whose value may be the original, of which the source is only a copy: an ExternalSecret reads it
+/// that targets the source, or that may have written the source from it.
+pub(super) async fn originals(survey: &mut Survey<'_>, records: &[Record]) -> BTreeSet<Key> {
+    let mut originals = BTreeSet::new();
+    if records.is_empty() {
+        return originals;
+    }
+    let namespace = &survey.object.meta.namespace;
+    let living = Writer::living(survey.view, namespace);
+    for record in records {
+        let is_source = |name: &String| match &record.input {
+            Some(input) => input.secret == *name,
+            None => survey.versions.contains_key(name),
+        };
+        let counts = |writer: &&Arc<Writer>| {
+            let target = writer.object.target();
+            record.read_back != ReadBack::No
+                || writer.object.targets_secret(&target) && is_source(&target.name)
+        };
+        let writers: Vec<_> = living.iter().filter(counts).cloned().collect();
+        if let Some(at) = &record.location
+            && is_read(survey, &writers, &record.entry, at).await != ReadBack::No
+        {
+            originals.insert(record.key());
+        }
+    }
+    originals
 }
 
 /// Whether one of `writers` reads any version of the value at `location`.

@@ -37,6 +37,7 @@
 //! | It existed before the first write, and the adopt annotation is not set | leave |
 //! | Its source Secret is no longer selected, but is not known to be deleted | hold |
 //! | Its source Secret or key is missing, and an ExternalSecret reads it or had written that Secret from it | hold |
+//! | An ExternalSecret reads it that targets its source, or that may have written the source from it | leave |
 //! | The provider requires its marker, and that is gone | leave |
 //! | Its remote secret was created again | leave |
 //! | It has a version or was written once, and neither the store's versions nor its source show it unchanged | leave |
@@ -222,9 +223,13 @@ pub(super) enum Reason {
     SourceMayReturn,
     #[error(
         "its source or source key is missing, and an ExternalSecret reads or has read the value, or its store cannot \
-         tell; to remove it, delete this PushSecret"
+         tell; to remove it, delete that ExternalSecret and then this PushSecret"
     )]
     ReadBack,
+    #[error(
+        "the ExternalSecret of its source reads it, or its store cannot tell; delete it by hand if nothing needs it"
+    )]
+    Original,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]
@@ -242,7 +247,7 @@ pub(super) enum Reason {
 impl Reason {
     /// Whether the value may still be the one that was pushed, so that its receipt is kept for an undo.
     pub(super) fn is_undoable(self) -> bool {
-        matches!(self, Self::Moved | Self::Alias | Self::Predates | Self::MayBeReplaced)
+        matches!(self, Self::Moved | Self::Alias | Self::Predates | Self::MayBeReplaced | Self::Original)
     }
 }
 

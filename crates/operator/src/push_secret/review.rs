@@ -63,6 +63,8 @@ pub(super) struct Review<'a> {
     with_history: BTreeSet<Location>,
     /// The records without a source or source key whose value an ExternalSecret needs.
     read: BTreeSet<Key>,
+    /// The records whose value the ExternalSecret of their source reads.
+    originals: BTreeSet<Key>,
     /// Accounts for the memory of `bundles`.
     _budget: Budget,
 }
@@ -119,7 +121,18 @@ impl<'a> Review<'a> {
         };
         let orphans: Vec<&Record> = stale.iter().filter(is_orphan).collect();
         let read = Box::pin(circle::needed(survey, &orphans)).await;
-        Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, read, _budget: budget })
+        let originals = Box::pin(circle::originals(survey, stale)).await;
+        Ok(Self {
+            cache,
+            sources,
+            unrecorded,
+            bundles,
+            seeds,
+            with_history,
+            read,
+            originals,
+            _budget: budget,
+        })
     }
 
     /// Whether `record` is the reason why its remote secret has to keep its earlier versions.
@@ -198,6 +211,9 @@ impl<'a> Review<'a> {
         let read = self.read.contains(&record.key()).then_some(Reason::ReadBack);
         if let Some(reason) = reason_to_hold(survey, record).or(read) {
             return Ok(hold(survey, record, reason));
+        }
+        if self.originals.contains(&record.key()) {
+            return Ok(Verdict::Leave(Reason::Original));
         }
         let moved = if record.standing == Standing::Intended { Reason::MayNotExist } else { Reason::Moved };
         let Some(remote) = routes.as_ref().map_err(String::clone)?.first() else {

@@ -418,3 +418,46 @@ async fn a_failed_inspection_after_a_wait_withholds_the_other_properties() {
     assert_eq!(shown(test.world.secret("es")), "a=2 b=2");
     assert_eq!(test.backends.shown(), "main/k#a=2 main/k#b=1 main/origin#b=2");
 }
+
+#[tokio::test]
+async fn a_value_that_the_source_is_now_read_from_outlasts_its_entry_and_its_push_secret() {
+    for (is_pushed_again, is_retargeted, removes_entry) in
+        [(false, false, false), (true, false, false), (true, true, false), (true, false, true)]
+    {
+        let test = Pushing::new();
+        test.provider("readable", json!({}));
+        test.start().await;
+        let interval = json!(if is_pushed_again { "1h" } else { "0s" });
+        test.apply("p", with(push_secret(&["a>k#a", "a>unread"]), "refreshInterval", interval)).await;
+        test.world.api.delete_object(SECRETS, "ns", "source");
+        test.world.api.put(ES, "ns", "es", with(extract(), "target", json!({"name": "source"})));
+        test.world.pass(seconds(if is_pushed_again { HOUR + 60 } else { 60 })).await;
+        if is_retargeted {
+            test.world.api.edit(ES, "ns", "es", |it| it["spec"]["target"]["name"] = "renamed".into());
+            test.world.settle().await;
+        }
+        let plan = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        let planned = plan.push_secrets[0].deletion.iter().find(|it| it.entry == "k/a").unwrap();
+        assert!(
+            planned.action == Action::Leave && planned.detail.contains("ExternalSecret"),
+            "{}",
+            planned.detail
+        );
+        if removes_entry {
+            test.edit("p", "data", entries(&["a>unread"])).await;
+        } else {
+            test.finalize("p").await;
+        }
+        assert!(test.backends.shown().contains("main/k#a=1"));
+        test.expect_event("p", "the ExternalSecret of its source");
+        assert!(test.backends.shown().contains("unread") == removes_entry || !is_pushed_again);
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_was_read_back_goes_with_its_push_secret_once_the_reader_is_gone() {
+    let reader = with(extract(), "target", json!({"creationPolicy": "Orphan"}));
+    let test = circle(reader, &["a>k#a"]).await;
+    test.remove("/apis/external-secrets.io/v1/namespaces/ns/externalsecrets/es").await;
+    assert_eq!(test.finalize("p").await, "");
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coffer_model::annotations::NOTIFIED;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::{Outcome, QueueConfig, Work, WorkQueue};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -38,6 +38,17 @@ pub(super) struct Counts {
     pub(super) matched: usize,
     /// Those whose spec does not allow it.
     pub(super) skipped: usize,
+}
+
+/// Makes `object` refresh with a fresh read. The caller checks [`matching::may_refresh`].
+pub(crate) async fn request_refresh(shared: &Shared, object: &ExternalSecret) -> Result<(), ApiError> {
+    let now = shared.clock.now().to_string();
+    let patch = json!({"metadata": {"uid": object.uid, "annotations": {NOTIFIED: now}}});
+    shared
+        .api
+        .merge_patch::<IgnoredAny>(&EXTERNAL_SECRETS, &object.key, "", &patch, FIELD_MANAGER)
+        .await
+        .map(drop)
 }
 
 impl Marker {
@@ -109,12 +120,8 @@ impl Marker {
     async fn annotate(&self, key: &ObjectKey) -> bool {
         let object = self.shared.caches.external_secrets.get(key);
         let Some(object) = object.filter(|object| self.may_refresh(object)) else { return true };
-        let now = self.shared.clock.now().to_string();
-        let patch = json!({"metadata": {"uid": object.uid, "annotations": {NOTIFIED: now}}});
-        let response: Result<IgnoredAny, _> =
-            self.shared.api.merge_patch(&EXTERNAL_SECRETS, key, "", &patch, FIELD_MANAGER).await;
-        match response {
-            Ok(_) => self.count("requested"),
+        match request_refresh(&self.shared, &object).await {
+            Ok(()) => self.count("requested"),
             Err(error) if error.is_not_found() => {}
             Err(error) => {
                 self.count("error");

@@ -15,7 +15,7 @@ use super::message::{Change, Origin};
 
 /// Whether a notification may bring the next refresh forward. It never overrides a refresh policy or a sync
 /// window, and never regenerates a password.
-pub(super) fn may_refresh(spec: &Spec, now: Timestamp) -> bool {
+pub(crate) fn may_refresh(spec: &Spec, now: Timestamp) -> bool {
     spec.is_periodic()
         && !spec.has_generators()
         && spec.windows.as_ref().is_none_or(|windows| windows.blocked_for(now).is_none())

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::annotations::{HASH_ANNOTATION, NOTIFIED};
 use coffer_model::eso::push_secret::{Entry, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::hash;
@@ -15,6 +15,7 @@ use coffer_providers::strategies::compile_name;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source, Spec};
 use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_types::time::Timestamp;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,7 @@ use super::ledger::{Key, Location, Record};
 use super::ownership::{Rules, Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
+use crate::notify::may_refresh;
 use crate::object::ADOPT;
 use crate::view::View;
 
@@ -80,6 +82,11 @@ impl Writer {
             && !self.spec.target.immutable
     }
 
+    fn was_notified(&self, wait: &Wait) -> bool {
+        let time = self.object.annotations.get(NOTIFIED).and_then(|time| time.parse::<Timestamp>().ok());
+        time.is_some_and(|time| wait.since <= time.as_second())
+    }
+
     /// An earlier refresh may have shared a read from before the difference.
     fn has_refreshed(&self, wait: &Wait) -> bool {
         let fresh = wait.since.saturating_add_unsigned(WINDOW.as_secs());
@@ -95,6 +102,14 @@ struct Read {
     is_verbatim: bool,
 }
 
+/// An ExternalSecret that has to refresh before a write.
+pub(super) struct Obstacle {
+    pub(super) message: String,
+    /// Those to refresh at once, because they have written the source since the last push but lack the store's value.
+    /// That happens when the repair of an edit overtakes the push of that edit.
+    pub(super) outdated: Vec<Arc<ExternalSecret>>,
+}
+
 /// Why `write` may not replace the value at `location`, for which `known` is the strongest record. `found` is what
 /// the store has there, once that is inspected.
 pub(super) async fn obstacle(
@@ -103,13 +118,15 @@ pub(super) async fn obstacle(
     (source, write): (&SourceSecret, &Write<'_>),
     (location, known, rules): (&Location, Option<&Record>, Rules),
     found: &mut Option<Found>,
-) -> Result<Option<String>, String> {
+) -> Result<Option<Obstacle>, String> {
     let overwrites = rules.policy == UpdatePolicy::Replace && !rules.keeps && !rules.adopt;
     let is_guarded = overwrites && remote.shows_changes();
     let Some(known) = known.filter(|known| is_guarded && Standing::Skipped < known.standing) else {
         return Ok(None);
     };
-    let readers = readers(survey, (source, &write.entry), location, known).await;
+    let is_unchanged = known.input.as_ref() == Some(&survey.input(source))
+        || known.entry == write.entry && survey.is_value_of(known, source);
+    let readers = readers(survey, (source, &write.entry), location, is_unchanged).await;
     if readers.is_empty() {
         return Ok(None);
     }
@@ -123,7 +140,13 @@ pub(super) async fn obstacle(
     let mut record = survey.ledger.get(&own).unwrap_or(known).clone();
     let version = survey.input(source).version;
     let wait = record.wait.take().filter(|wait| wait.version == version);
-    let wait = wait.unwrap_or(Wait { since: survey.view.clock.now().as_second(), version });
+    let now = survey.view.clock.now();
+    let wait = wait.unwrap_or(Wait { since: now.as_second(), version });
+    // One request is enough for a wait, and the next attempt repeats one that has failed.
+    let is_outdated = |reader: &&Arc<Writer>| {
+        !is_unchanged && may_refresh(&reader.spec, now) && !reader.was_notified(&wait)
+    };
+    let outdated = readers.iter().filter(is_outdated).map(|reader| reader.object.clone()).collect();
     let mut pending = readers.iter().find(|reader| !reader.has_refreshed(&wait));
     // The refresh may have ended after this push had read the source.
     if pending.is_none() && !is_current(survey.view, source, &wait.version).await? {
@@ -132,7 +155,7 @@ pub(super) async fn obstacle(
     // A wait permits one attempt, because the store can change again before the next.
     record.wait = pending.map(|_| wait);
     survey.ledger.put(record);
-    Ok(pending.map(|reader| message(location, &reader.object)))
+    Ok(pending.map(|reader| Obstacle { message: message(location, &reader.object), outdated }))
 }
 
 /// The writers of `source` that may read `location`, unless the source has a newer value.
@@ -140,11 +163,9 @@ async fn readers(
     survey: &mut Survey<'_>,
     (source, entry): (&SourceSecret, &Entry),
     location: &Location,
-    known: &Record,
+    is_unchanged: bool,
 ) -> Vec<Arc<Writer>> {
     let (object, mut readers) = (survey.object, Vec::new());
-    let is_unchanged = known.input.as_ref() == Some(&survey.input(source))
-        || known.entry == *entry && survey.is_value_of(known, source);
     let is_as_written = || {
         object.spec.as_ref().is_ok_and(|spec| spec.template.is_none())
             && source.annotations.get(HASH_ANNOTATION) == Some(&hash::data_hash(&source.data))

@@ -238,7 +238,7 @@ impl Rehearsal<'_> {
             .await
         {
             Ok(None) => {}
-            Ok(Some(detail)) => return self.add(Action::Blocked, &record, &detail),
+            Ok(Some(obstacle)) => return self.add(Action::Blocked, &record, &obstacle.message),
             Err(error) => return self.add(Action::Unknown, &record, &error),
         }
         let prior = match &known {

@@ -7,7 +7,7 @@ use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_resolver::stores::Store;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_types::time::Timestamp;
 use serde_json::{Value as Json, json};
@@ -31,6 +31,7 @@ use super::{
 };
 use crate::generator::Run;
 use crate::generator_state::Holder;
+use crate::notify::request_refresh;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
 const CONFLICT: &str = "Conflict";
@@ -73,6 +74,8 @@ pub(super) struct Attempt<'a> {
     is_random: bool,
     /// The records that still need the store's version.
     seeded: Vec<Record>,
+    /// The ExternalSecrets whose refresh was requested.
+    notified: BTreeSet<ObjectKey>,
     /// The bytes that new records may take.
     room: usize,
     started: Timestamp,
@@ -141,6 +144,7 @@ impl<'a> Attempt<'a> {
             drawn: None,
             is_random: false,
             seeded: Vec::new(),
+            notified: BTreeSet::new(),
             room: 0,
             started: controller.shared.clock.now(),
         }
@@ -497,10 +501,15 @@ impl<'a> Attempt<'a> {
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
         let (claim, mut inspected) = ((location, known.as_ref(), rules), None);
-        if let Some(message) =
+        if let Some(circle::Obstacle { message, outdated }) =
             Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut inspected))
                 .await?
         {
+            for reader in outdated.iter().filter(|reader| self.notified.insert(reader.key.clone())) {
+                if let Err(error) = Box::pin(request_refresh(&self.controller.shared, reader)).await {
+                    tracing::warn!(external_secret = %reader.key, %error, "cannot request a refresh for a push");
+                }
+            }
             return Ok(Settled::Waiting(message));
         }
         let read_back = circle::read_back(&mut self.survey, (source, &write.entry), location, known.as_ref());

@@ -461,3 +461,21 @@ async fn a_value_that_was_read_back_goes_with_its_push_secret_once_the_reader_is
     test.remove("/apis/external-secrets.io/v1/namespaces/ns/externalsecrets/es").await;
     assert_eq!(test.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn an_edit_that_is_pushed_while_it_is_repaired_returns_to_the_secret() {
+    let test = circle(external_secret("other", "1h", &["a=k#a"]), &["a>k#a"]).await;
+    test.world.pass(seconds(60)).await;
+    test.backends.fail(|call| if call.store == "other" { Fault::Slow(seconds(2)) } else { Fault::None });
+    test.world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["a"] = encode("hand").into());
+    let both = || [test.backends.shown(), shown(test.world.secret("es"))];
+    test.world.pass(seconds(5)).await;
+    assert_eq!(both(), ["main/k#a=hand", "a=1"]);
+    test.world.pass(seconds(10)).await;
+    assert_eq!(both(), ["main/k#a=hand", "a=hand"]);
+    test.world.pass(seconds(15)).await;
+    assert_eq!(ready(&test.get("p")), "True Synced");
+    test.backends.take();
+    test.world.pass(seconds(300)).await;
+    assert_eq!(test.backends.take(), []);
+}

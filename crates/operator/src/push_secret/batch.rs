@@ -52,3 +52,37 @@ impl Incomplete {
         self.0.contains(&(source.to_owned(), at.whole()))
     }
 }
+
+/// Finds the properties that IfNotExists adds to a remote secret in which it keeps another value than the source's.
+#[derive(Default)]
+pub(super) struct Mixture {
+    /// By the name of the source and the remote secret.
+    kept: BTreeMap<(String, Location), String>,
+    added: BTreeSet<(String, Location)>,
+}
+
+impl Mixture {
+    /// Notes that the value at `at` stays, although it differs from that of the Secret `source`.
+    pub(super) fn keep(&mut self, source: &str, at: &Location) {
+        if !at.address.part.is_empty() {
+            self.kept.entry((source.to_owned(), at.whole())).or_insert_with(|| at.address.part.clone());
+        }
+    }
+
+    /// Notes that a value of the Secret `source` is written to `at`.
+    pub(super) fn add(&mut self, source: &str, at: &Location) {
+        self.added.insert((source.to_owned(), at.clone()));
+    }
+
+    /// Each added property that may not match a kept one, with the reason.
+    pub(super) fn warnings(self) -> impl Iterator<Item = (Location, String)> {
+        self.added.into_iter().filter_map(move |(source, at)| {
+            let kept = self.kept.get(&(source, at.whole()))?;
+            let why = format!(
+                "it may not match the property {kept}, which keeps another value than the source's; to write both, \
+                 use updatePolicy Replace"
+            );
+            Some((at, why))
+        })
+    }
+}

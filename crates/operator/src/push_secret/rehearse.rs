@@ -142,6 +142,7 @@ impl Rehearsal<'_> {
                             }
                             self.write(&remote, (source, write), rules, valid).await;
                         }
+                        self.note_mixture();
                     }
                     (Err(error), _) | (_, Err(error)) => self.note(Action::Unknown, &id, &error),
                 }
@@ -177,6 +178,16 @@ impl Rehearsal<'_> {
             self.retract(&stale, &sources).await;
         }
         Ok(())
+    }
+
+    /// Adds the push's warning to each new property that may not match one that stays.
+    fn note_mixture(&mut self) {
+        for (at, why) in std::mem::take(&mut self.survey.mixture).warnings() {
+            if let Some(effect) = self.effects.iter_mut().rfind(|it| it.address.as_ref() == Some(&at.address))
+            {
+                effect.detail = why;
+            }
+        }
     }
 
     fn fails(&self) -> bool {
@@ -298,6 +309,10 @@ impl Rehearsal<'_> {
         };
         if let Step::Write(standing) | Step::Skip(standing) = step {
             record.standing = standing;
+        }
+        match action {
+            Action::Skip => self.survey.keep(remote, source, &location, found),
+            _ => self.survey.mixture.add(&source.name, &location),
         }
         self.add(action, &record, detail);
         self.wanted.insert(record.key());

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{Entry, Spec, StoreRef, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_providers::contract::{Found, SecretMap, SourceSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ObjectKey;
 use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
 use super::PushSecret;
+use super::batch::Mixture;
 use super::circle::Writer;
 use super::entries::{self, Write};
 use super::ledger::{Input, Key, Ledger, Location, Record};
-use super::ownership::{Rules, Standing};
+use super::ownership::{Rules, Standing, differs};
 use super::remote::Remote;
 use super::source::Versions;
 use crate::view::View;
@@ -34,6 +35,8 @@ pub(super) struct Survey<'a> {
     pub(super) is_pushing: bool,
     /// Whether the PushSecret is being deleted, or its deletion is rehearsed.
     pub(super) is_ending: bool,
+    /// Of the store that is being pushed to.
+    pub(super) mixture: Mixture,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
     writers: HashMap<String, Vec<Arc<Writer>>>,
 }
@@ -48,6 +51,7 @@ impl<'a> Survey<'a> {
             versions: Versions::new(),
             is_pushing: false,
             is_ending: object.meta.is_deleting(),
+            mixture: Mixture::default(),
             remotes: HashMap::new(),
             writers: HashMap::new(),
         }
@@ -74,6 +78,13 @@ impl<'a> Survey<'a> {
     pub(super) fn has_read(&self, record: &Record, source: &SourceSecret) -> bool {
         let read = record.input.as_ref().zip(self.versions.get(&source.name));
         read.is_some_and(|(then, now)| then.secret == source.name && then.version == now.resource_version)
+    }
+
+    /// Notes that a push leaves what it has `found` at `at`. Generated values have a check of their own.
+    pub(super) fn keep(&mut self, remote: &Remote, source: &SourceSecret, at: &Location, found: Found) {
+        if self.object.origin.is_none() && differs(found) && remote.shows_changes() {
+            self.mixture.keep(&source.name, at);
+        }
     }
 
     /// The ExternalSecrets that have written the source Secret `name`.

@@ -35,6 +35,7 @@ use crate::notify::request_refresh;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
 const CONFLICT: &str = "Conflict";
+const MIXED: &str = "MixedValues";
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
 
@@ -338,6 +339,10 @@ impl<'a> Attempt<'a> {
                         Some(message) => errors.push(message),
                         None => self.push_to(&remote, &items, rules, &mut errors).await,
                     }
+                    for (at, why) in std::mem::take(&mut self.survey.mixture).warnings() {
+                        let message = format!("wrote {}, but {why}", at.address);
+                        self.controller.event(&self.survey.object.meta, Severity::Warning, MIXED, &message);
+                    }
                     // Each write of a property changes the version of the others.
                     for receipt in std::mem::take(&mut self.seeded) {
                         let read = remote.version(&receipt.entry).await;
@@ -576,6 +581,9 @@ impl<'a> Attempt<'a> {
                 if let Some(message) = remote.deleted(&write.entry, location, (step, found)).await? {
                     return Err(message);
                 }
+                if matches!(step, Step::Skip(_)) {
+                    self.survey.keep(remote, source, location, found);
+                }
                 blanks::check(remote, write, (rules, step, found)).await.map(|()| step)?
             }
         };
@@ -630,7 +638,7 @@ impl<'a> Attempt<'a> {
             [only] => remote.deliver(only.source, &only.write).await.map(Some),
             _ => remote.deliver_all(&items).await.map(|()| None),
         };
-        for Due { item: Item { source, write, .. }, intent, mut receipt, needs_version } in all {
+        for Due { item: Item { source, write, location }, intent, mut receipt, needs_version } in all {
             match &delivered {
                 Ok(location) => receipt.location = location.clone().or(receipt.location),
                 Err(error) => {
@@ -644,6 +652,7 @@ impl<'a> Attempt<'a> {
                     continue;
                 }
             }
+            self.survey.mixture.add(&source.name, location);
             // Without an identity, the receipt would cover any later secret of this name.
             receipt.identity = remote.identity(&write.entry).await.unwrap_or(receipt.identity);
             // Only the deletion of a value that comes from a Secret, and has no version, needs to know.

@@ -1,9 +1,10 @@
 //! The properties of one remote secret change together.
 
+use coffer_operator::plan;
 use serde_json::json;
 
 use crate::push_world::{Pushing, entries, push_secret};
-use crate::world::{SECRETS, encode, seconds};
+use crate::world::{SECRETS, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
 async fn source(pushing: &Pushing, keys: &[&str], value: &str) {
@@ -67,4 +68,23 @@ async fn no_property_is_written_while_another_of_its_request_is_blocked() {
     assert_eq!(pushing.backends.shown(), "main/other#a=1 main/tls#b=theirs");
     pushing.adopt("p").await;
     assert_eq!(pushing.backends.shown(), "main/other#a=1 main/tls#a=1 main/tls#b=2");
+}
+
+#[tokio::test]
+async fn a_property_that_is_added_beside_an_older_one_is_reported() {
+    for (joins, renewed) in [(false, "1"), (false, "3"), (true, "1"), (true, "3")] {
+        let pushing = Pushing::new();
+        pushing.provider("readable", json!({"joins": joins}));
+        let (_, operator) = pushing.start().await;
+        pushing.apply("p", with(push_secret(&["a>tls#a"]), "updatePolicy", json!("IfNotExists"))).await;
+        source(&pushing, &["a", "b"], renewed).await;
+        operator.abort();
+        pushing.edit("p", "data", entries(&["b>tls#b", "b>other#b", "a>tls#a"])).await;
+        let plan = plan::run(pushing.config("plan"), pushing.world.options.clone()).await.unwrap();
+        let planned = plan.push_secrets[0].push.iter().filter(|it| it.detail.contains("may not match"));
+        assert_eq!(planned.count(), usize::from(renewed == "3"));
+        pushing.start().await;
+        assert!(pushing.backends.shown().ends_with(&format!("main/tls#a=1 main/tls#b={renewed}")));
+        assert_eq!(pushing.world.events("p").contains("may not match"), renewed == "3");
+    }
 }

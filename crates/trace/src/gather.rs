@@ -23,6 +23,7 @@ use crate::copies::values::{self, Needles};
 use crate::copies::{CopyKind, OtherCopy, containers, manifests, remote};
 use crate::facts::Facts;
 use crate::holders::literals::OldValues;
+use crate::holders::table::names_credential;
 use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Match, Matches};
 use crate::judge::Judge;
@@ -271,6 +272,23 @@ impl Subject {
         self.secret.is_none() && !self.unreadable
     }
 
+    /// The empty keys that had a value. With `may_be_rotated`, also the credentials whose history does not show it.
+    pub(crate) fn emptied_keys(&self, may_be_rotated: bool) -> impl Iterator<Item = &String> {
+        let data = self.secret.iter().flat_map(|it| &it.data);
+        let before =
+            self.earlier.iter().find(|old| self.secret.as_ref().is_some_and(|it| it.data != old.data));
+        let was_filled = move |key: &&String| match before {
+            Some(_) => self
+                .earlier
+                .iter()
+                .any(|old| old.data.get(*key).is_some_and(|it| !it.expose().trim_ascii().is_empty())),
+            None => may_be_rotated && names_credential(key),
+        };
+        data.filter(|(_, value)| value.expose().trim_ascii().is_empty())
+            .map(|(key, _)| key)
+            .filter(was_filled)
+    }
+
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
         Self::read_again(client, key, None).await
     }
@@ -385,7 +403,10 @@ impl Tracer<'_> {
                 retired_since: secret.and_then(|it| it.lifetimes.retired_since(it.created())),
                 verifies: options.verify && needles.knows_old_value(),
             };
-            let found = containers::search(client, options, &scan.drift, &scope, needles).boxed().await;
+            let stale = copies.iter().map(|it| &it.copy).filter(|it| it.kind == CopyKind::OldValue);
+            let stale = Vec::from_iter(stale.map(|it| &it.object));
+            let found =
+                containers::search(client, options, &scan.drift, &scope, needles, &stale).boxed().await;
             in_containers = found.stale;
             holders.extend(
                 found.unverified.into_iter().chain(secret.into_iter().flat_map(unchecked::weak_keys)),

@@ -97,6 +97,7 @@ impl Judge<'_> {
         self.origin(facts, found.of(Part::Sync));
         self.secret(facts, found.of(Part::Secret));
         if self.subject.kind == InputKind::Secret {
+            self.emptied(facts, &mut found);
             self.at_rest(&facts.at_rest, found.of(Part::AtRest));
         }
         self.consumers(facts, found.of(Part::Workload));
@@ -291,6 +292,22 @@ impl Judge<'_> {
             Some((Verdict::Stale, finding)) => found.add(Problem, finding),
             Some((_, finding)) => found.add(Warning, finding),
             None => {}
+        }
+    }
+
+    /// A script with an unset variable writes an empty value, and every pod can be current with that.
+    fn emptied(&self, facts: &Facts<'_>, found: &mut Findings) {
+        let revokes = self.options.value_search.as_ref().is_some_and(|it| it.has_given_value());
+        for key in self.subject.emptied_keys(revokes) {
+            let (object, message) =
+                (ObjectRef::new("Key", "", key), format!("the new value of key {key} is empty"));
+            match revokes && !facts.acknowledged.covers(&object) {
+                true => found.gap(Gap {
+                    message,
+                    flag: format!("--acknowledge {}", text::quote(&object.to_string())),
+                }),
+                false => found.add(Warning, message),
+            }
         }
     }
 

@@ -18,7 +18,7 @@ use crate::text::count;
 pub(crate) struct Vacancy<'a> {
     pub(crate) workload: &'a ObjectRef,
     wanted: usize,
-    /// Its pods that lack the Secret, or a key that the template names.
+    /// Its pods that lack the Secret, or a key where the template puts it.
     pub(crate) behind: Vec<&'a Pod>,
     kind: InputKind,
 }
@@ -32,12 +32,15 @@ impl fmt::Display for Vacancy<'_> {
             }
             pods => write!(
                 formatter,
-                "{workload} has {} of another template, without the {kind} or a key that it names now",
+                "{workload} has {} of another template, with another {kind} or key than it names now",
                 count(pods, "pod")
             ),
         }
     }
 }
+
+/// The pods that a workload wants, and the keys that it names.
+type Template<'a> = (usize, BTreeSet<&'a (String, String)>);
 
 /// The vacancies among the `referrers` of the input with this `name`.
 pub(crate) fn find<'a>(
@@ -49,17 +52,17 @@ pub(crate) fn find<'a>(
     if inventory.failure(&kinds::PODS).is_some() {
         return Vec::new();
     }
-    let mut templates = BTreeMap::<_, (usize, BTreeSet<&str>)>::new();
+    let mut templates = BTreeMap::<_, Template<'a>>::new();
     for referrer in referrers {
         let Usage::PodTemplate(_, _, keys) = referrer.usage else { continue };
         let (wanted, named) = templates.entry(inventory.workload(referrer.object)).or_default();
         *wanted = referrer.wanted.max(*wanted);
-        named.extend(keys.iter().map(String::as_str));
+        named.extend(keys);
     }
-    let vacancy = |(workload, (wanted, keys)): (&'a ObjectRef, (usize, BTreeSet<&str>))| {
+    let vacancy = |(workload, (wanted, keys)): (&'a ObjectRef, Template<'a>)| {
         let has_arrived = |pod: &&Pod| {
             let uses = || pod.uses.iter().filter(|it| it.is_of(kind, name));
-            let has = |key: &&str| uses().any(|it| it.named_keys().any(|named| named == *key));
+            let has = |key: &&(String, String)| uses().any(|it| it.named_keys().any(|named| named == **key));
             uses().next().is_some() && keys.iter().all(has)
         };
         let (arrived, behind): (Vec<_>, Vec<_>) =

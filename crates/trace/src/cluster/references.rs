@@ -38,8 +38,8 @@ impl From<&Referrer<'_>> for Reference {
 /// What an object uses a Secret for.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// With the container or volume, which a pull credential lacks, and the keys that it names.
-    PodTemplate(UseKind, String, Box<[String]>),
+    /// With the container or volume, which a pull credential lacks, and its [`uses::Use::named_keys`].
+    PodTemplate(UseKind, String, Box<[(String, String)]>),
     /// A ServiceAccount's `imagePullSecrets`.
     PullCredential,
     /// A ServiceAccount's `secrets`.

@@ -149,10 +149,10 @@ impl Use {
         Some(keys.collect::<BTreeSet<_>>().into_iter().collect())
     }
 
-    /// The keys that the pod spec names, with repetitions.
-    pub(crate) fn named_keys(&self) -> impl Iterator<Item = String> {
+    /// The keys that the pod spec names, each with its variable or file.
+    pub(crate) fn named_keys(&self) -> impl Iterator<Item = (String, String)> {
         let parts = self.parts.iter().filter(|part| self.owns(part));
-        parts.filter_map(|part| part.key.clone().or_else(|| self.mounted_key()))
+        parts.filter_map(|part| Some((part.key.clone().or_else(|| self.mounted_key())?, part.target.clone())))
     }
 
     /// The key that a subPath selects from a volume with only this Secret. Without the key, the kubelet mounts

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::ObjectRef;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
 
 use super::OtherCopy;
 use super::candidates::{self, Candidate, Check, Scope};
 use super::drift::{Doubt, Drift};
-use super::ledger::Cache;
 use super::values::Needles;
 use crate::consumers::pod::Pod;
 use crate::consumers::verify::{Container, Sighting};
@@ -34,6 +34,7 @@ pub(crate) async fn search(
     drift: &Drift,
     scope: &Scope<'_>,
     needles: &Needles,
+    stale_copies: &[&ObjectRef],
 ) -> Found {
     let (candidates, retired) = (candidates::choose(drift, scope, options), needles.retired());
     let searches = candidates.iter().map(|it| {
@@ -49,18 +50,14 @@ pub(crate) async fn search(
         let open = results.filter(|(it, result)| it.tolerated < *result).rev();
         match open.max_by_key(|(it, result)| (*result == Sighting::Found, it.tolerated == Sighting::Absent)) {
             Some((check, Sighting::Found)) => {
-                // The object itself may still have the value.
-                let condition = match check.doubt {
-                    Some(Doubt::Cached(Cache::Possible)) => {
-                        format!(
-                            "it runs with {} {}; if that lacks the value, ",
-                            check.usage.from, check.usage.secret
-                        )
+                // No cache is needed to explain a value that the object still has.
+                let explanation = match stale_copies.contains(&&candidates::object(pod, check.usage)) {
+                    true => {
+                        format!("it runs with {} {}, which has one too", check.usage.from, check.usage.secret)
                     }
-                    _ => String::new(),
+                    false => cause(pod, check) + remedy(check),
                 };
-                let (cause, remedy) = (cause(pod, check), remedy(check));
-                let message = format!("pod {} has an old value: {condition}{cause}{remedy}", pod.name);
+                let message = format!("pod {} has an old value: {explanation}", pod.name);
                 stale
                     .entry(&pod.workload)
                     .or_insert_with(|| OtherCopy::in_container(pod.workload.clone(), message));

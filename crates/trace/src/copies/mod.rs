@@ -10,6 +10,7 @@ pub(crate) mod candidates;
 pub(crate) mod containers;
 mod credentials;
 pub(crate) mod drift;
+mod fields;
 pub(crate) mod follow;
 pub(crate) mod lag;
 mod ledger;

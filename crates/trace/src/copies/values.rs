@@ -14,8 +14,8 @@ use memchr::memmem;
 use parking_lot::Mutex;
 
 use super::credentials::{self, Clue, SHELL_QUOTES};
-use super::manifests;
 use super::views::{Views, unescaped, unindented};
+use super::{fields, manifests};
 use crate::ReferenceTable;
 use crate::gather::Subject;
 use crate::holders::table::names_credential;
@@ -329,6 +329,10 @@ impl ValueSearch {
         Self { given: given.collect(), ..Self::default() }
     }
 
+    pub(crate) fn has_given_value(&self) -> bool {
+        !self.given.is_empty()
+    }
+
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
         let mut needles = Needles { given: self.given.clone(), ..Needles::default() };
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
@@ -369,7 +373,13 @@ impl ValueSearch {
             needles.current.get(key) != Some(value) && !needles.is_current(key, value)
         });
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
-        let given = self.given.iter().flat_map(|it| &it.value.0).map(|form| (None, form.clone()));
+        let texts =
+            Vec::from_iter(subject.secret.iter().flat_map(|it| it.data.values()).map(SecretBytes::expose));
+        let forms = self.given.iter().flat_map(|it| &it.value.0);
+        // A file can have its password under a name that is not recognized.
+        let replaced = forms.clone().flat_map(|form| fields::replaced(form.0.expose(), &texts));
+        let replaced = replaced.filter_map(|field| Needle::new(field).ok()).take(MAX_LINES);
+        let given = forms.cloned().chain(replaced).map(|form| (None, form));
         needles.old = old.chain(given).collect();
         needles.last.clone_from(last);
         needles

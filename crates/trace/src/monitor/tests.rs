@@ -88,6 +88,13 @@ fn secret(changed: i64) -> Json {
         "managedFields": [{"manager": "m", "time": time(changed), "fieldsV1": {"f:data": {"f:a": {}}}}]}})
 }
 
+fn two_keys() -> Json {
+    let mut values = secret(0);
+    values["data"]["b"] = "bmV3".into();
+    values["metadata"]["managedFields"][0]["fieldsV1"]["f:data"]["f:b"] = json!({});
+    values
+}
+
 fn pod(container: Json, volumes: Json) -> Json {
     json!({"metadata": {"creationTimestamp": time(100)},
         "spec": {"nodeName": NODE, "containers": [container], "volumes": volumes},
@@ -378,10 +385,8 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
         (REPLICA_SETS, owned_by("apps/v1", "ReplicaSet", "web-h")),
     ] {
         for (name, key) in [("db2", "a"), ("db", "b")] {
-            let (mut cluster, mut values) = (Cluster::new(Settings::default()), secret(0));
-            values["data"]["b"] = "bmV3".into();
-            values["metadata"]["managedFields"][0]["fieldsV1"]["f:data"]["f:b"] = json!({});
-            ["db", "db2"].iter().for_each(|name| cluster.put_secret("ns", name, values.clone()));
+            let mut cluster = Cluster::new(Settings::default());
+            ["db", "db2"].iter().for_each(|name| cluster.put_secret("ns", name, two_keys()));
             for (pod, mut object) in [("old", with_variable("db", "a")), ("new", with_variable(name, key))] {
                 object["metadata"]["ownerReferences"] = controller.clone();
                 object["metadata"]["labels"] = json!({"pod-template-hash": "h"});
@@ -402,6 +407,27 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
             cluster.delete(&PODS, "old");
             assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"], "{kind}");
         }
+    }
+}
+
+#[test]
+fn a_pod_is_behind_if_its_template_has_swapped_two_keys() {
+    let swapped = |keys: [&str; 2]| {
+        let variable = |(name, key)| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": "db", "key": key, "optional": true}}});
+        let mut pod = pod(
+            json!({"name": "c", "env": Json::from_iter(["NEW", "OLD"].into_iter().zip(keys).map(variable))}),
+            json!([]),
+        );
+        pod["metadata"]["ownerReferences"] =
+            json!([{"kind": "StatefulSet", "name": "s", "controller": true}]);
+        pod
+    };
+    let mut cluster = Cluster::new(Settings::default());
+    cluster.put_secret("ns", "db", two_keys());
+    cluster.put(&PODS, "s-0", swapped(["a", "b"]));
+    for (keys, expected) in [(["a", "b"], "ns current=1"), (["b", "a"], "ns unknown=1")] {
+        cluster.put(&kinds::STATEFUL_SETS, "s", json!({"spec": {"template": swapped(keys)}}));
+        assert_eq!(cluster.series(NOW, "secrets"), [expected]);
     }
 }
 

@@ -115,12 +115,13 @@ groups:
       - alert: CofferConsumersFailing
         expr: >-
           max by (namespace, secret) (label_replace(
-          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="failing"}[5m]),
+          max_over_time(coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="failing"}[5m])
+          or coffer_monitor_secret_consumers{job="coffer-monitor-metrics", state="unready"},
           "namespace", "$1", "exported_namespace", "(.+)")) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Pods that use Secret {{ $labels.namespace }}/{{ $labels.secret }} are failing. Run coffer trace.
+          summary: Pods that use Secret {{ $labels.namespace }}/{{ $labels.secret }} are failing or not ready. Run coffer trace.
       - alert: CofferSecretMissing
         expr: >-
           max by (namespace, secret) (label_replace(

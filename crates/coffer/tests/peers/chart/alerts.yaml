@@ -94,6 +94,17 @@ tests:
           - {labels: '{alertname="CofferRestartHalted"}', value: 1}
           - {labels: '{alertname="CofferRestartWatchFailing", resource="secrets"}', value: 1}
 
+  - name: a pod that never becomes ready, and pods that start every few minutes
+    interval: 1m
+    input_series:
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", secret="db", state="unready"}', values: 1x20}
+      - {series: 'coffer_monitor_secret_consumers{job="coffer-monitor-metrics", secret="job", state="unready"}', values: 1x4 stale 1x4 stale 1x4 stale 1x2}
+    promql_expr_test:
+      - expr: count by (secret) (ALERTS{alertstate="firing", alertname="CofferConsumersFailing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{secret="db"}', value: 1}
+
   - name: a stale pod that fails for a while, and a current one that fails
     interval: 1m
     input_series:

@@ -66,6 +66,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
         while_a_secret_is_rotated_by_renaming,
         with_an_old_value_and_no_secret,
         under_nested_encodings,
+        of_an_unrecognized_field,
+        of_a_value_that_was_emptied,
         in_the_cache_of_a_node,
         in_a_mirror_that_only_a_listing_dates,
         in_a_deleted_config_map_that_is_written,
@@ -782,6 +784,26 @@ fn with_an_old_value_and_no_secret(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let absent = format!("trace absent --old-value-file {}", file.path().display());
     hub.expect(&absent, 1, &["an old value is in key c/P"]);
     hub.expect("trace deploy/inline --wait", 0, &["Not checked: values in ConfigMaps and pod specs"]);
+}
+
+fn of_an_unrecognized_field(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let settings = |value: &str| format!("SERVER=unnamed.example\nDB_PW={value}\nDEBUG=false");
+    write(hub, "unnamed", &settings("unnamed-002"), json!({}));
+    write(spoke, "unnamed", "postgres://app:unnamed-001@db/app", json!({}));
+    write(spoke, "unnamed-host", "unnamed.example", json!({}));
+    let file = file_with(&settings("unnamed-001"));
+    let found = copies(hub, &format!("unnamed --old-value-file {}", file.path().display()));
+    assert_eq!(found, ["spoke Secret/unnamed oldValue stale"]);
+}
+
+fn of_a_value_that_was_emptied(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    hub.kubectl("create secret generic emptied --from-literal=a=emptied-001 --from-literal=token=");
+    hub.kubectl(r#"patch secret emptied -p {"data":{"a":""}}"#);
+    let file = file_with("emptied-001");
+    let line = format!("trace emptied --old-value-file {}", file.path().display());
+    hub.expect("trace emptied", 0, &["! the new value of key a is empty"]);
+    hub.expect(&line, 4, &["--acknowledge Key/a"]);
+    hub.expect(&format!("{line} --acknowledge Key/a"), 0, &[]);
 }
 
 fn under_nested_encodings(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

@@ -10,8 +10,10 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::controller::FINALIZER;
 use super::ledger::Record;
 use super::ownership::Standing;
+use super::review::is_rival;
 use super::{PUSH_SECRETS, PushSecret};
 use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State};
 use crate::object::kept;
@@ -76,6 +78,18 @@ impl Copies {
         let holds = |it: &&PushSecret| records(it, secret).any(|record| may_have(it, record, name, state));
         self.0.iter().find(holds).map(|object| object.meta.name.as_str())
     }
+
+    /// Whether another PushSecret than `object` wants the address of `record`, and keeps the credential `name` valid.
+    fn has_heir(&self, object: &PushSecret, record: &Record, name: &str) -> bool {
+        let covers = |other: &Record| {
+            !other.stale
+                && other.location == record.location
+                && other.source() == record.source()
+                && other.tokens.as_ref().is_some_and(|tokens| tokens.states.contains(name))
+        };
+        let mut others = self.0.iter().filter(|it| is_rival(object, it) && it.meta.has_finalizer(FINALIZER));
+        others.any(|other| other.ledger.records().any(covers))
+    }
 }
 
 /// Whether `record` names a credential of its source Secret.
@@ -85,17 +99,22 @@ pub(super) fn is_copy(record: &Record) -> bool {
 
 /// Makes the stores the holder of the credentials that they may have at `records`, which `object` is about to drop.
 /// Nothing else would show those copies afterwards. A rotation has its own search for copies.
+///
+/// The API server must already show `records` as stale or `object` as being deleted. Otherwise two PushSecrets that
+/// give up one address could each rely on the other.
 pub(super) async fn leave(view: &View, object: &PushSecret, records: &[&Record]) -> Result<(), ApiError> {
     if !view.settings.generator_state || !records.iter().any(|record| is_copy(record)) {
         return Ok(());
     }
     let namespace = &object.meta.namespace;
+    let copies = Copies::read(view, namespace).await?;
     for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
         let (state, name) = (State::of(&found), found.metadata.name.as_deref().unwrap_or_default());
         let (Some(Holder::Secret(secret)), Some(note)) = (&state.holder, Note::of(&found)) else { continue };
         let holds = |record: &&Record| {
-            record.input.as_ref().is_some_and(|it| it.secret == *secret)
+            record.source() == Some(secret)
                 && may_have(object, record, name, &state)
+                && !copies.has_heir(object, record, name)
         };
         if !state.is_traced && records.iter().any(holds) {
             let note = json!(Note { holder: Holder::Stores, ..note }).to_string();

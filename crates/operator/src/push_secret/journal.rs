@@ -8,7 +8,8 @@ use coffer_runtime::api::ApiError;
 use serde_json::{Value as Json, json};
 
 use super::controller::{Controller, FINALIZER};
-use super::ledger::{Key, Ledger, Record};
+use super::ledger::{Input, Key, Ledger, Record};
+use super::ownership::Standing;
 use super::review::Want;
 use super::{PUSH_SECRETS, PushSecret, copies};
 use crate::object::merge_diff;
@@ -78,7 +79,6 @@ impl<'a> Journal<'a> {
         let heir = self.controller.cache.get(&want.owner.meta.key());
         let heir = heir.filter(|heir| heir.meta.uid == want.owner.meta.uid && !heir.meta.is_deleting());
         let mut journal = Journal::new(self.controller, heir.ok_or_else(gone)?);
-        journal.keep_finalizer().await?;
         let is_exact = record.location == want.record.location;
         let entry = if is_exact { &want.record.entry } else { &record.entry };
         let mut passed = Record::new(&want.record.store, entry, record.location.clone(), record.standing);
@@ -98,6 +98,16 @@ impl<'a> Journal<'a> {
         passed.origin = origin.map(|origin| origin.in_run(run));
         let writer = known.filter(|known| known.standing.is_receipt()).unwrap_or(record);
         passed.origin.iter_mut().for_each(|it| it.expires = writer.origin.as_ref().and_then(|it| it.expires));
+        // With the same source, the heir keeps the copied credentials valid until it has replaced the value.
+        let has_source = heir.meta.namespace == self.current.meta.namespace
+            && known.and_then(Record::source).or(heir.source_name()) == record.source();
+        if copies::is_copy(record) && has_source && known.is_none_or(|it| it.standing <= Standing::Equal) {
+            passed.tokens.clone_from(&record.tokens);
+            passed.input = record.input.clone().map(|input| Input { generation: 0, ..input });
+        }
+        if heir.deletes() || copies::is_copy(&passed) {
+            journal.set_finalizer(true).await?;
+        }
         if known.is_none_or(|known| known.standing < passed.standing) {
             ledger.put(passed);
         }

@@ -67,7 +67,7 @@ pub(super) struct Input {
     /// empty in a record from a backup.
     pub(super) secret: String,
     pub(super) version: String,
-    /// The generation of the PushSecret.
+    /// The generation of the PushSecret, or 0 if another one has made the value.
     pub(super) generation: i64,
 }
 
@@ -151,6 +151,11 @@ impl Record {
         } else {
             self.standing
         }
+    }
+
+    /// The name of the Secret that its value was made from, if that is recorded.
+    pub(super) fn source(&self) -> Option<&str> {
+        self.input.as_ref().map(|input| input.secret.as_str())
     }
 
     /// Whether it comes from a backup, and no push has read its source since.

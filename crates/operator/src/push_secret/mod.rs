@@ -161,6 +161,11 @@ impl PushSecret {
         self.seeds() || self.spec.as_ref().is_ok_and(|spec| interval(spec) == Ok(Duration::ZERO))
     }
 
+    /// The source Secret, if the spec selects it by name.
+    fn source_name(&self) -> Option<&str> {
+        Some(&self.spec.as_ref().ok()?.selector.secret.as_ref()?.name.as_ref()?.0)
+    }
+
     /// Whether its status has the records of an earlier object.
     fn is_restored(&self) -> bool {
         self.pushed().is_some_and(|pushed| is_from_backup(pushed, self.created)) && self.origin.is_none()

@@ -243,6 +243,11 @@ impl<'a> Attempt<'a> {
         }
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {
+            if stale.iter().any(copies::is_copy) {
+                self.save(json!({}))
+                    .await
+                    .map_err(|error| format!("could not update the status: {error}"))?;
+            }
             self.leave(&stale).await?;
             for record in &stale {
                 self.survey.ledger.shelve(record, self.started);

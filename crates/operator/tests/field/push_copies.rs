@@ -479,3 +479,55 @@ async fn an_edit_that_is_pushed_while_it_is_repaired_returns_to_the_secret() {
     test.world.pass(seconds(300)).await;
     assert_eq!(test.backends.take(), []);
 }
+
+#[tokio::test]
+async fn a_renamed_push_secret_keeps_a_token_valid_only_while_the_store_has_it() {
+    // The policies of `p` and `q`, and whether `q` has pushed before `p` gives the address up.
+    for (old, new, has_pushed) in [
+        ("Delete", "Delete", true),
+        ("Delete", "Delete", false),
+        ("Delete", "None", false),
+        ("None", "None", true),
+    ] {
+        for end in ["overwritten", "entry removed", "left"] {
+            let (test, tokens) = issuing().await;
+            let object = |policy| with(copy(&["token>t"]), "deletionPolicy", json!(policy));
+            test.apply("p", object(old)).await;
+            test.world.api.put(PUSHES, "ns", "q", object(new));
+            if has_pushed {
+                test.world.settle().await;
+            }
+            match end {
+                "entry removed" => test.edit("p", "data", entries(&["token>u"])).await,
+                _ => test.delete("p").await,
+            }
+            if end == "left" {
+                test.edit("q", "deletionPolicy", json!("None")).await;
+                test.finalize("q").await;
+            }
+            test.world.pass(seconds(4 * HOUR + 600)).await;
+            let (stored, valid) = if end == "left" { (1, vec![1, 4, 5]) } else { (5, vec![4, 5]) };
+            assert!(test.backends.shown().starts_with(&format!("main/t={stored}")));
+            assert_eq!(live(&tokens), valid, "{old} {new} {has_pushed} {end}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_token_stays_valid_when_two_push_secrets_leave_its_address_at_once() {
+    for is_deleted in [false, true] {
+        let (test, tokens) = issuing().await;
+        for name in ["p", "q"] {
+            test.apply(name, with(copy(&["token>t"]), "deletionPolicy", json!("None"))).await;
+        }
+        for name in ["p", "q"] {
+            if is_deleted {
+                test.world.api.delete_object(PUSHES, "ns", name);
+            } else {
+                test.world.api.edit(PUSHES, "ns", name, |it| it["spec"]["data"] = entries(&["token>u"]));
+            }
+        }
+        test.world.pass(seconds(4 * HOUR + 600)).await;
+        assert_eq!(live(&tokens), [1, 4, 5], "{is_deleted}");
+    }
+}

@@ -38,12 +38,25 @@ pub(super) struct Wait {
 }
 
 /// Whether an ExternalSecret reads an address, or has written the source from it.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum ReadBack {
     No,
-    /// Its store could not be looked up. That postpones a deletion until a later lookup succeeds.
-    Unknown,
+    /// The UIDs of those whose store could not be looked up. A deletion waits for a successful lookup for each.
+    Unknown(BTreeSet<String>),
     Yes,
+}
+
+impl ReadBack {
+    /// `No`, unless the lookup has failed for one of `uids`.
+    pub(super) fn unless_unknown(uids: BTreeSet<String>) -> Self {
+        if uids.is_empty() { Self::No } else { Self::Unknown(uids) }
+    }
+
+    /// The UIDs for which the lookup has failed, except for `writers`, for which it can be repeated.
+    pub(super) fn unknown_except(&self, writers: &[Arc<Writer>]) -> BTreeSet<String> {
+        let Self::Unknown(uids) = self else { return BTreeSet::new() };
+        uids.iter().filter(|uid| writers.iter().all(|it| it.object.uid != **uid)).cloned().collect()
+    }
 }
 
 /// An ExternalSecret that has written a source, or may write one.
@@ -191,12 +204,18 @@ pub(super) async fn read_back(
     known: Option<&Record>,
 ) -> ReadBack {
     let earlier = known.filter(|_| source.annotations.contains_key(HASH_ANNOTATION));
-    let earlier = earlier.map_or(ReadBack::No, |known| known.read_back);
+    let earlier = earlier.map_or(ReadBack::No, |known| known.read_back.clone());
     let writers = survey.writers_of(&source.name);
-    if earlier == ReadBack::Yes || writers.is_empty() {
+    if earlier == ReadBack::Yes {
         return earlier;
     }
-    is_read(survey, &writers, entry, location).await
+    let mut unknown = earlier.unknown_except(&writers);
+    match is_read(survey, &writers, entry, location).await {
+        ReadBack::No => {}
+        ReadBack::Unknown(failed) => unknown.extend(failed),
+        ReadBack::Yes => return ReadBack::Yes,
+    }
+    ReadBack::unless_unknown(unknown)
 }
 
 /// Those of `records` whose value an ExternalSecret of the namespace may read, or may have written to their source.
@@ -207,14 +226,9 @@ pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTre
     }
     let living = Writer::living(survey.view, &survey.object.meta.namespace);
     for record in records {
-        let was_read = match record.read_back {
-            ReadBack::No => false,
-            // The lookup can be repeated only while the writer exists.
-            ReadBack::Unknown => {
-                record.input.as_ref().is_none_or(|it| survey.writers_of(&it.secret).is_empty())
-            }
-            ReadBack::Yes => true,
-        };
+        let writers = record.source().map(|name| survey.writers_of(name)).unwrap_or_default();
+        let was_read =
+            record.read_back == ReadBack::Yes || !record.read_back.unknown_except(&writers).is_empty();
         if let Some(at) = &record.location
             && (was_read || is_read(survey, &living, &record.entry, at).await != ReadBack::No)
         {
@@ -260,17 +274,17 @@ async fn is_read(
     entry: &Entry,
     location: &Location,
 ) -> ReadBack {
-    let mut result = ReadBack::No;
+    let mut unknown = BTreeSet::new();
     for writer in writers {
         for read in reads(writer, entry, |_| true) {
             match leads_to(survey, &read, entry, location).await {
                 Some(true) => return ReadBack::Yes,
                 Some(false) => {}
-                None => result = ReadBack::Unknown,
+                None => unknown.extend([writer.object.uid.clone()]),
             }
         }
     }
-    result
+    ReadBack::unless_unknown(unknown)
 }
 
 /// Whether a read gets the value that a push replaces.

@@ -85,7 +85,7 @@ impl<'a> Journal<'a> {
         let mut ledger = journal.current.ledger.clone();
         let known = ledger.get(&passed.key());
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
-        (passed.replica, passed.read_back) = (record.replica, record.read_back);
+        (passed.replica, passed.read_back) = (record.replica, record.read_back.clone());
         passed.version = record.version.clone().filter(|_| is_exact);
         passed.identity.clone_from(&record.identity);
         let origin = known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());

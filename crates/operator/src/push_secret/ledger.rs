@@ -188,8 +188,8 @@ struct Stored {
     replica: bool,
     #[serde(default, rename = "readBack", skip_serializing_if = "std::ops::Not::not")]
     read_back: bool,
-    #[serde(default, rename = "readBackUnknown", skip_serializing_if = "std::ops::Not::not")]
-    read_back_unknown: bool,
+    #[serde(default, rename = "readBackUnknown", skip_serializing_if = "BTreeSet::is_empty")]
+    read_back_unknown: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -215,7 +215,7 @@ impl Stored {
             stale: record.stale,
             replica: record.replica,
             read_back: record.read_back == ReadBack::Yes,
-            read_back_unknown: record.read_back == ReadBack::Unknown,
+            read_back_unknown: record.read_back.unknown_except(&[]),
             origin: record.origin.clone(),
             input: record.input.clone(),
             version: record.version.clone(),
@@ -244,11 +244,7 @@ impl Stored {
             wait,
         } = self;
         let (store, entry) = (store.to_owned(), entry.unwrap_or_else(|| holder.clone()));
-        let read_back = match (read_back, read_back_unknown) {
-            (true, _) => ReadBack::Yes,
-            (false, true) => ReadBack::Unknown,
-            (false, false) => ReadBack::No,
-        };
+        let read_back = if read_back { ReadBack::Yes } else { ReadBack::unless_unknown(read_back_unknown) };
         Record {
             store,
             entry,

@@ -531,3 +531,33 @@ async fn a_token_stays_valid_when_two_push_secrets_leave_its_address_at_once() {
         assert_eq!(live(&tokens), [1, 4, 5], "{is_deleted}");
     }
 }
+
+#[tokio::test]
+async fn only_the_writer_whose_lookup_failed_can_permit_the_deletion() {
+    for is_pushed_again in [false, true] {
+        let test = Pushing::new();
+        test.world.api.track_fields();
+        test.provider("readable", json!({}));
+        test.world.api.put("secretstores", "ns", "other", json!({"spec": {"provider": {"readable": {}}}}));
+        test.backends.set("main/k", "a", "1");
+        test.backends.set("main/unrelated", "b", "2");
+        test.world.api.put(SECRETS, "ns", "es", json!({}));
+        for (name, store, entry) in [("a", "other", "a=k#a"), ("b", "s", "b=unrelated#b")] {
+            let target = json!({"name": "es", "creationPolicy": "Merge"});
+            test.world.api.put(
+                ES,
+                "ns",
+                name,
+                with(external_secret(store, "0s", &[entry]), "target", target),
+            );
+        }
+        test.start().await;
+        test.remove("/apis/external-secrets.io/v1/namespaces/ns/secretstores/other").await;
+        test.apply("p", legacy(copy(&["a>k#a"]))).await;
+        test.remove("/apis/external-secrets.io/v1/namespaces/ns/externalsecrets/a").await;
+        test.world.pass(seconds(if is_pushed_again { HOUR + 60 } else { 1 })).await;
+        test.world.api.delete_object(SECRETS, "ns", "es");
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!(test.backends.shown(), "main/k#a=1 main/unrelated#b=2", "{is_pushed_again}");
+    }
+}

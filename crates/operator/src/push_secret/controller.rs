@@ -363,7 +363,7 @@ impl Controller {
         cancelled: &CancellationToken,
     ) -> Result<Outcome, ApiError> {
         let (object, stop, now) = (attempt.survey.object, attempt.survey.stop, self.shared.clock.now());
-        attempt.journal.keep_finalizer().await?;
+        attempt.journal.keep_finalizer(None).await?;
         let valid = object.spec.as_ref().map_err(String::clone).and_then(|spec| Ok((spec, interval(spec)?)));
         let (spec, interval) = match valid {
             Ok(valid) => valid,

@@ -60,12 +60,19 @@ impl<'a> Journal<'a> {
         Ok(())
     }
 
-    /// The finalizer is needed to delete values, or to keep copied credentials valid.
-    pub(super) async fn keep_finalizer(&mut self) -> Result<(), ApiError> {
-        self.set_finalizer(self.current.deletes() || self.current.ledger.records().any(copies::is_copy)).await
+    /// The finalizer is needed to delete values, or to keep copied credentials valid. It stays until a push has
+    /// shown whether a source Secret `has_tokens`, because those need it before any record names them.
+    pub(super) async fn keep_finalizer(&mut self, has_tokens: Option<bool>) -> Result<(), ApiError> {
+        let object = &self.current;
+        let may_have_tokens = || {
+            object.meta.has_finalizer(FINALIZER)
+                && object.spec.as_ref().is_ok_and(|spec| spec.selector.secret.is_some())
+        };
+        let is_needed = object.deletes() || object.ledger.records().any(copies::is_copy);
+        self.set_finalizer(is_needed || has_tokens.unwrap_or_else(may_have_tokens)).await
     }
 
-    pub(super) async fn set_finalizer(&mut self, wanted: bool) -> Result<(), ApiError> {
+    async fn set_finalizer(&mut self, wanted: bool) -> Result<(), ApiError> {
         let api = &self.controller.shared.api;
         if let Some(written) = self.current.meta.set_finalizer(api, &PUSH_SECRETS, FINALIZER, wanted).await? {
             self.accept(&written);

@@ -206,11 +206,12 @@ impl<'a> Attempt<'a> {
         object.check_rotation(!self.run.revocable().is_empty())?;
         self.render(spec, &mut secrets).await?;
         self.survey.locate_legacy().await;
-        if self.survey.versions.values().any(|read| read.tokens.has_names()) {
+        let has_tokens = self.survey.versions.values().any(|read| read.tokens.has_names());
+        let updated = self.journal.keep_finalizer(Some(has_tokens)).await;
+        updated.map_err(|error| format!("could not update the finalizer: {error}"))?;
+        if has_tokens {
             // Otherwise each push would extend the time of a record whose value it keeps.
             self.survey.ledger.assume(&Tokens::unknown(object, self.started));
-            let added = self.journal.set_finalizer(true).await;
-            added.map_err(|error| format!("could not add the finalizer: {error}"))?;
         }
         self.survey.ledger.shelf.expire(self.started);
         self.room = self.survey.ledger.room();

@@ -561,3 +561,22 @@ async fn only_the_writer_whose_lookup_failed_can_permit_the_deletion() {
         assert_eq!(test.backends.shown(), "main/k#a=1 main/unrelated#b=2", "{is_pushed_again}");
     }
 }
+
+#[tokio::test]
+async fn a_push_that_copies_no_token_leaves_the_finalizer_alone() {
+    for policy in ["IfNotExists", "Replace"] {
+        let (test, _) = issuing().await;
+        test.backends.set("main/t", "", "theirs");
+        let object = with(copy(&["token>t"]), "deletionPolicy", json!("None"));
+        test.apply("p", with(with(object, "updatePolicy", json!(policy)), "refreshInterval", json!("10m")))
+            .await;
+        test.world.api.take();
+        test.world.pass(seconds(1300)).await;
+        let seen = test.world.api.take();
+        let writes: Vec<_> = seen.iter().filter(|it| it.writes() && it.place.0 == PUSHES).collect();
+        // Each push writes its status once at most.
+        assert!(writes.windows(2).all(|pair| pair[0].at != pair[1].at), "{policy}: {}", writes.len());
+        test.edit("p", "selector", json!({"secret": {"name": "source"}})).await;
+        assert!(test.get("p")["metadata"]["finalizers"][0].is_null(), "{policy}");
+    }
+}

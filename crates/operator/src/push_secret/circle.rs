@@ -250,7 +250,7 @@ pub(super) async fn originals(survey: &mut Survey<'_>, records: &[Record]) -> BT
     for record in records {
         let is_source = |name: &String| match &record.input {
             Some(input) => input.secret == *name,
-            None => survey.versions.contains_key(name),
+            None => survey.versions.contains_key(name) || survey.object.source_name() == Some(name),
         };
         let counts = |writer: &&Arc<Writer>| {
             let target = writer.object.target();

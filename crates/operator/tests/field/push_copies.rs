@@ -580,3 +580,15 @@ async fn a_push_that_copies_no_token_leaves_the_finalizer_alone() {
         assert!(test.get("p")["metadata"]["finalizers"][0].is_null(), "{policy}");
     }
 }
+
+#[tokio::test]
+async fn a_receipt_that_names_no_source_leaves_the_value_that_the_source_is_read_from() {
+    let test = circle(extract(), &["a>k#a"]).await;
+    test.edit("p", "template", json!({"data": {"a": "{{ .a }}"}})).await;
+    test.world.api.edit(PUSHES, "ns", "p", |object| {
+        let entry = &mut object["status"]["syncedPushSecrets"]["SecretStore/s"]["k/a"];
+        let record = entry["metadata"]["coffer.dev/receipts"][0].as_object_mut().unwrap();
+        record.retain(|name, _| name == "standing" || name == "address");
+    });
+    assert_eq!(test.finalize("p").await, "main/k#a=1");
+}

@@ -102,8 +102,8 @@ impl Snapshot {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/stores-"));
             annotations.remove("coffer.dev/taken-over");
         }
-        // Only ESO copies the source's manifest, and it does so at its next push.
-        if id.ends_with("/pushed") {
+        // Only ESO copies the manifest of a source or of a merging ExternalSecret, and it does so at its next write.
+        if id.ends_with("/pushed") || id.ends_with("/merge") {
             secret["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"].take();
             secret["metadata"]["resourceVersion"].take();
         }
@@ -156,7 +156,9 @@ impl Snapshot {
             for (id, value) in members.chain((!value.is_object()).then(|| (id.clone(), value))) {
                 let random =
                     id.contains("/generated") && (id.contains(" data ") || id.ends_with("data-hash"));
-                let masked = random || INDIVIDUAL.iter().any(|field| id.ends_with(field));
+                // ESO makes one version for each property, and Coffer one for all.
+                let is_joined = id.ends_with("/properties version");
+                let masked = random || is_joined || INDIVIDUAL.iter().any(|field| id.ends_with(field));
                 let value = if masked {
                     json!(value.is_null())
                 } else {

@@ -8,6 +8,7 @@ use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
 use coffer_runtime::clock::SystemClock;
+use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
@@ -272,21 +273,17 @@ impl Subject {
         self.secret.is_none() && !self.unreadable
     }
 
-    /// The empty keys that had a value. With `may_be_rotated`, also the credentials whose history does not show it.
+    /// The empty keys that had a value. With `may_be_rotated`, also the credentials that can have had one.
     pub(crate) fn emptied_keys(&self, may_be_rotated: bool) -> impl Iterator<Item = &String> {
-        let data = self.secret.iter().flat_map(|it| &it.data);
-        let before =
-            self.earlier.iter().find(|old| self.secret.as_ref().is_some_and(|it| it.data != old.data));
-        let was_filled = move |key: &&String| match before {
-            Some(_) => self
-                .earlier
-                .iter()
-                .any(|old| old.data.get(*key).is_some_and(|it| !it.expose().trim_ascii().is_empty())),
-            None => may_be_rotated && names_credential(key),
+        let is_empty = |value: &SecretBytes| value.expose().trim_ascii().is_empty();
+        // One that was never updated may have replaced another.
+        let is_known = self.timeline.as_ref().is_some_and(|it| it.is_complete) && !self.earlier.is_empty();
+        let was_filled = move |key: &&String| {
+            self.earlier.iter().any(|old| old.data.get(*key).is_some_and(|it| !is_empty(it)))
+                || may_be_rotated && !is_known && names_credential(key)
         };
-        data.filter(|(_, value)| value.expose().trim_ascii().is_empty())
-            .map(|(key, _)| key)
-            .filter(was_filled)
+        let data = self.secret.iter().flat_map(|it| &it.data);
+        data.filter(move |(_, value)| is_empty(value)).map(|(key, _)| key).filter(was_filled)
     }
 
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {

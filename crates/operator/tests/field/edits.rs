@@ -366,3 +366,19 @@ async fn a_first_sync_drops_no_key_of_an_entry_that_the_store_lacks() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_mistyped_find_shortens_no_value_of_a_generic_target() {
+    let mut world = setting();
+    world.options.generic_targets = true;
+    world.remote.set("db", "x");
+    let target = json!({"deletionPolicy": "Merge", "manifest": {"apiVersion": "v1", "kind": "ConfigMap"},
+        "template": {"data": {"all": "{{ range . }}{{ . }}{{ end }}"}}});
+    let base = with(external_secret("s", "1h", &["k=k"]), "target", target);
+    let object = |path: &str| with(base.clone(), "dataFrom", json!([{"find": {"path": path}}]));
+    world.api.put(ES, "ns", "es", object("d"));
+    let operator = world.start("operator", |_| {}).await;
+    edit(&world, &object("typo")).await;
+    assert_eq!(world.api.get("configmaps", "ns", "es").unwrap()["data"]["all"], "xv");
+    operator.end().await;
+}

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use memchr::memmem;
+
 /// What ends a field even if that has punctuation.
 const STRONG: &[u8] = b" \t\r\n\"'<>";
 /// What can end a field or be a part of a password.
@@ -11,17 +13,41 @@ fn split<'a>(text: &'a [u8], separators: &'a [u8]) -> impl Iterator<Item = &'a [
     text.split(|byte| separators.contains(byte)).filter(|field| !field.is_empty())
 }
 
-/// What follows the first separator of each word, and the pieces of the word.
-fn fields(text: &[u8]) -> BTreeSet<&[u8]> {
-    let assigned = split(text, STRONG).filter_map(|word| word.splitn(2, |byte| WEAK.contains(byte)).last());
-    assigned.chain(split(text, STRONG).flat_map(|word| split(word, WEAK))).collect()
+/// The words outside PEM blocks, whose lines other certificates share.
+fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut is_inside = false;
+    let lines = split(text, b"\n").filter(move |line| {
+        let has = |marker: &str| memmem::find(line, marker.as_bytes()).is_some();
+        let was_inside = is_inside;
+        is_inside = (is_inside || has("-----BEGIN")) && !has("-----END");
+        !was_inside && !is_inside
+    });
+    lines.flat_map(|line| split(line, STRONG))
 }
 
-/// The fields of `old` that no `current` text has. None if no such text resembles it, or if it is a PEM file.
+fn pieces(text: &[u8]) -> BTreeSet<&[u8]> {
+    words(text).flat_map(|word| split(word, WEAK)).collect()
+}
+
+/// Each word without the name before its first separator, whole and in pieces.
+fn values(text: &[u8]) -> BTreeSet<&[u8]> {
+    let assigned = words(text).filter_map(|word| word.splitn(2, |byte| WEAK.contains(byte)).last());
+    assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, WEAK).chain([it])).collect()
+}
+
+/// The values in `old` that no `current` text has, if one of those is a version of it: they share a third of their
+/// pieces.
 pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
-    let (before, after) = (fields(old), BTreeSet::from_iter(current.iter().flat_map(|text| fields(text))));
-    let is_related = !old.ends_with(b"-----") && before.iter().any(|field| after.contains(field));
-    before.into_iter().filter(|field| is_related && !after.contains(field)).collect()
+    let before = pieces(old);
+    let is_version = |text: &&[u8]| {
+        let after = pieces(text);
+        before.len().max(after.len()) <= 3 * before.intersection(&after).count()
+    };
+    if !current.iter().any(is_version) {
+        return Vec::new();
+    }
+    let kept = BTreeSet::from_iter(current.iter().flat_map(|text| values(text)));
+    values(old).into_iter().filter(|value| !kept.contains(value)).collect()
 }
 
 #[cfg(test)]
@@ -35,6 +61,9 @@ mod tests {
             ("\"a\" \"one\"\n\"b\" \"same\"", "\"a\" \"two\"\n\"b\" \"same\"", &["one"]),
             ("PW=o;ne", "PW=two", &["ne", "o", "o;ne"]),
             ("PW=one", "two", &[]),
+            ("A=a\nB=b\nLEVEL=info", "A=a\nB=b", &["info"]),
+            ("postgres://app:one@db.example:5432/app", "postgres", &[]),
+            ("PW=one\n-----BEGIN X-----\nx\n-----END X-----", "PW=two", &["one"]),
             ("-----BEGIN X-----\none\n-----END X-----", "-----BEGIN X-----\ntwo\n-----END X-----", &[]),
         ] {
             let expected = Vec::from_iter(expected.iter().map(|it| it.as_bytes()));

@@ -378,9 +378,10 @@ impl ValueSearch {
         let forms = self.given.iter().flat_map(|it| &it.value.0);
         // A file can have its password under a name that is not recognized.
         let replaced = forms.clone().flat_map(|form| fields::replaced(form.0.expose(), &texts));
-        let replaced = replaced.filter_map(|field| Needle::new(field).ok()).take(MAX_LINES);
-        let given = forms.cloned().chain(replaced).map(|form| (None, form));
+        let mut replaced = replaced.filter_map(|field| Needle::new(field).ok());
+        let given = forms.cloned().chain(replaced.by_ref().take(MAX_LINES)).map(|form| (None, form));
         needles.old = old.chain(given).collect();
+        needles.omits_fields = replaced.next().is_some();
         needles.last.clone_from(last);
         needles
     }
@@ -400,6 +401,8 @@ pub(crate) struct Needles {
     /// With the key, unless a person gave the value.
     old: Vec<(Option<String>, Needle)>,
     given: Arc<[Given]>,
+    /// Whether a given file has too many changed fields to search for all.
+    omits_fields: bool,
     /// The keys with a value that is short or a word, and the public ones that have changed.
     pub(crate) ignored: BTreeSet<String>,
 }
@@ -463,7 +466,7 @@ impl Needles {
 
     /// Whether a person gave a text in which the value may stand anywhere.
     pub(crate) fn has_unclear_value(&self) -> bool {
-        self.given.iter().any(|it| it.value.has_unnamed_fields())
+        self.omits_fields || self.given.iter().any(|it| it.value.has_unnamed_fields())
     }
 
     pub(crate) fn has_private_key(&self) -> bool {

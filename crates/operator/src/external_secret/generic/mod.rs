@@ -48,7 +48,12 @@ pub(crate) fn check_absent(
 ) -> Result<(), Blocked> {
     let is_filled = |value: &Json| !value.is_null() && value != "";
     let old = existing.and_then(|it| it["data"].as_object()).into_iter().flatten();
-    let lost = old.filter(|(key, value)| is_filled(value) && !is_filled(&wanted["data"][key]));
+    let length =
+        |value: &Json| value.as_str().filter(|_| inputs.spec.target.template.is_some()).map(str::len);
+    let lost = old.filter(|(key, value)| {
+        let next = &wanted["data"][key];
+        is_filled(value) && (!is_filled(next) || length(next) < length(value))
+    });
     let recorded = existing.and_then(|it| recorded_stores(inputs.owner, it));
     takeover::check_absent(inputs.owner, inputs.spec, absent, (stores, recorded), lost.map(|(key, _)| key))
 }

@@ -46,7 +46,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "Coffer resolves an address before it rejects a push",
     );
     scenario.differs(
-        r"^coffer: request GET \S+/versions/(latest_enabled|1/access)",
+        r"^coffer: request GET \S+/versions/(latest_enabled|[12]/access)",
         "Coffer records the version of a pushed secret, and compares it before a deletion",
     );
     vec![scenario]

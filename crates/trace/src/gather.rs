@@ -162,7 +162,7 @@ pub fn report<'a>(
         let tracer = Tracer { client, options, inventory: &inventory, matches: &matches, scan: &scan };
         let mut traces = Vec::new();
         for (index, (subject, copies)) in subjects.iter().zip(copies).enumerate() {
-            traces.push(tracer.trace(subject, needles.get(index), copies).boxed().await);
+            traces.push(tracer.trace(subject, (index, needles.get(index)), copies).boxed().await);
         }
         Ok(Traces::new(traces))
     })
@@ -353,7 +353,13 @@ struct Tracer<'a> {
 }
 
 impl Tracer<'_> {
-    async fn trace(&self, subject: &Subject, needles: Option<&Needles>, copies: Vec<Followed>) -> Trace {
+    /// `index` is that of the needles in the scan.
+    async fn trace(
+        &self,
+        subject: &Subject,
+        (index, needles): (usize, Option<&Needles>),
+        copies: Vec<Followed>,
+    ) -> Trace {
         let Self { client, options, inventory, matches, scan } = *self;
         let (key, secret) = (&subject.key, subject.secret.as_ref());
         let mut facts = self.delivery(subject, inventory).await;
@@ -379,6 +385,7 @@ impl Tracer<'_> {
         let mut holders: Vec<Match> = unchecked::among(&facts.referrers)
             .chain(facts.matches.clone())
             .chain(scan.unsearched())
+            .chain(scan.releases(index))
             .collect();
         holders.extend(
             copies
@@ -400,11 +407,14 @@ impl Tracer<'_> {
                 retired_since: secret.and_then(|it| it.lifetimes.retired_since(it.created())),
                 verifies: options.verify && needles.knows_old_value(),
             };
-            let stale = copies.iter().map(|it| &it.copy).filter(|it| it.kind == CopyKind::OldValue);
+            let stale = copies.iter().map(|it| &it.copy).filter(|it| it.verdict == Verdict::Stale);
             let stale = Vec::from_iter(stale.map(|it| &it.object));
             let found =
                 containers::search(client, options, &scan.drift, &scope, needles, &stale).boxed().await;
             in_containers = found.stale;
+            if needles.has_given_value() {
+                holders.extend(scan.stranded(inventory, &key.namespace));
+            }
             holders.extend(
                 found.unverified.into_iter().chain(secret.into_iter().flat_map(unchecked::weak_keys)),
             );

@@ -156,7 +156,9 @@ impl Judge<'_> {
                 found.add(Problem, format!("{external} never refreshes its Secret{edit}: {evidence}"));
             }
             Verdict::Stale | Verdict::Unknown if source.edited => {
-                let message = format!("the Secret was edited after {external} wrote it: {evidence}");
+                let message = format!(
+                    "the Secret was edited after {external} wrote it, and a refresh undoes that: {evidence}"
+                );
                 found.with_fix(Problem, message, action, &refresh);
             }
             Verdict::Stale if source.entries.iter().any(|entry| entry.gone) => {

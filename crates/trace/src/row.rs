@@ -7,6 +7,7 @@ use coffer_model::annotations::rotation::COMPANION_TYPE;
 use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
+use crate::cluster::references::Usage;
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
 use crate::holders::unchecked::{self, UncheckedHolder};
@@ -105,6 +106,12 @@ pub(crate) fn row(
     };
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
+    for referrer in references.iter().filter(|_| secret.is_some()) {
+        if matches!(referrer.usage, Usage::Pushed(push) if push.failed) {
+            row.sync = SyncState::Failed.name();
+            row.note(Verdict::Stale, format!("{} failed to push it", referrer.object));
+        }
+    }
     let evaluator = Evaluator::new(inventory, options, key, timeline);
     let vacancies = vacancy::find(InputKind::Secret, &key.name, inventory, &references);
     let mut missing: BTreeSet<_> =

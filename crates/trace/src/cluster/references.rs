@@ -62,6 +62,8 @@ pub(crate) enum Usage {
 #[derive(PartialEq, Eq)]
 pub(crate) struct Push {
     pub(crate) ready: bool,
+    /// One that was never tried is neither ready nor failed.
+    pub(crate) failed: bool,
     /// Whether it overwrites a remote value that exists.
     pub(crate) replaces: bool,
     /// The time of the last push, in Unix seconds.
@@ -94,6 +96,7 @@ impl Push {
         }
         Self {
             ready: object.condition("Ready")["status"] == "True",
+            failed: object.condition("Ready")["status"] == "False",
             replaces: object.spec["updatePolicy"] != "IfNotExists",
             refreshed: second(&object.status["refreshTime"]),
             destinations,

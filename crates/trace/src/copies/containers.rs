@@ -53,7 +53,10 @@ pub(crate) async fn search(
                 // No cache is needed to explain a value that the object still has.
                 let explanation = match stale_copies.contains(&&candidates::object(pod, check.usage)) {
                     true => {
-                        format!("it runs with {} {}, which has one too", check.usage.from, check.usage.secret)
+                        format!(
+                            "it runs with {} {}, which is stale too",
+                            check.usage.from, check.usage.secret
+                        )
                     }
                     false => cause(pod, check) + remedy(check),
                 };

@@ -133,6 +133,12 @@ impl Drift {
         self.ledger.entries.get(name)?.content.as_ref()
     }
 
+    /// Whether the list has shown that a Secret does not exist.
+    pub(super) fn lacks(&self, secret: &ObjectKey) -> bool {
+        self.has_listed(InputKind::Secret, &secret.namespace)
+            && self.content(&(InputKind::Secret, secret.clone())).is_none()
+    }
+
     /// The files that `usage` has if its node serves an immutable predecessor.
     pub(super) fn former_files(&self, pod: &Pod, usage: &Use) -> Vec<String> {
         let entry = self.ledger.entries.get(&name(pod, usage)).filter(|_| usage.kind == UseKind::File);

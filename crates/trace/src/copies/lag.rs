@@ -10,15 +10,15 @@ use crate::secret::Secret;
 /// The part that a Secret has in mirroring.
 #[derive(Clone)]
 pub(crate) struct Mirroring {
-    /// Its source, whose namespace can be unstated, and the time of its own last write.
-    follows: Option<(ObjectKey, i64)>,
+    /// Its source, whose namespace can be unstated.
+    follows: Option<ObjectKey>,
     is_source: bool,
 }
 
 impl Mirroring {
     /// Reads only the metadata.
     pub(crate) fn of(secret: &Secret, table: &ReferenceTable) -> Option<Box<Self>> {
-        let follows = table.mirrored_from(secret).map(|(_, source)| source).zip(secret.written());
+        let follows = table.mirrored_from(secret).map(|(_, source)| source);
         let is_source = table.mirrors_of(secret).next().is_some();
         (follows.is_some() || is_source).then(|| Box::new(Self { follows, is_source }))
     }
@@ -32,18 +32,18 @@ pub(crate) struct Mirrors {
     sources: BTreeSet<(String, String)>,
     /// Each source as its copies state it, with one of them.
     followers: BTreeSet<(ObjectKey, ObjectKey)>,
-    copies: HashMap<ObjectKey, (ObjectKey, i64)>,
+    copies: HashMap<ObjectKey, ObjectKey>,
 }
 
 impl Mirrors {
     /// Replaces what is known about a Secret whose keys last `changed` then.
     pub(crate) fn replace(&mut self, key: &ObjectKey, part: Option<&Mirroring>, changed: Option<i64>) {
-        if let Some((source, _)) = self.copies.remove(key) {
+        if let Some(source) = self.copies.remove(key) {
             self.followers.remove(&(source, key.clone()));
         }
-        if let Some((source, written)) = part.and_then(|it| it.follows.clone()) {
+        if let Some(source) = part.and_then(|it| it.follows.clone()) {
             self.followers.insert((source.clone(), key.clone()));
-            self.copies.insert(key.clone(), (source, written));
+            self.copies.insert(key.clone(), source);
         }
         match changed {
             Some(changed) => self.changed.insert(key.clone(), changed),
@@ -67,10 +67,10 @@ impl Mirrors {
         unstated.into_iter().chain([key.clone()]).flat_map(following).collect()
     }
 
-    /// The source of `copy`, if that has changed since the copy was written. Where the copy states no namespace,
+    /// The source of `copy`, if that has changed since the values of the copy were written. Where the copy states no namespace,
     /// this must hold for every Secret of that name that allows copies.
     pub(crate) fn newer_source(&self, copy: &ObjectKey) -> Option<ObjectKey> {
-        let (stated, written) = self.copies.get(copy)?;
+        let stated = self.copies.get(copy)?;
         let mut source = stated.clone();
         if stated.namespace.is_empty() {
             let later = self.sources.range((stated.name.clone(), String::new())..);
@@ -78,6 +78,6 @@ impl Mirrors {
             let keys = named.map(|(name, namespace)| ObjectKey::new(namespace, name));
             source = keys.min_by_key(|key| self.changed.get(key))?;
         }
-        (written < self.changed.get(&source)?).then_some(source)
+        (self.changed.get(copy) < self.changed.get(&source)).then_some(source)
     }
 }

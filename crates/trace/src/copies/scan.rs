@@ -14,10 +14,12 @@ use parking_lot::Mutex;
 use serde_json::Value as Json;
 
 use super::drift::Drift;
+use super::manifests::unpack_release;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
 use crate::cluster::object::{Object, items, members, string};
-use crate::cluster::{kinds, list};
+use crate::cluster::references::{Referrer, Usage};
+use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::Pod;
 use crate::holders::{Confidence, Match};
 use crate::secret::Secret;
@@ -146,6 +148,8 @@ pub(crate) struct Scan {
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     /// The objects whose gzipped values are too large to search in full.
     cut: BTreeSet<ObjectRef>,
+    /// The deployed Helm revisions with an old value, and the index of its [`Needles`].
+    releases: Vec<(usize, ObjectKey)>,
     /// Only for a wait.
     pub(crate) drift: Drift,
     pub(crate) searched: Vec<Search>,
@@ -172,6 +176,7 @@ impl Scan {
                 drift.lock().add_object(kind, object);
             }
             if object.secret_type == HELM_RELEASE {
+                scan.note_release(object, needles);
                 return;
             }
             let (key, entries) = (object.key(), Views::of(&object.data));
@@ -200,6 +205,48 @@ impl Scan {
         };
         let searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;
         Self { searched, drift: drift.into_inner(), ..scan }
+    }
+
+    /// Releases are large, so they are searched only before a revocation.
+    fn note_release(&mut self, stored: &Secret, needles: &[Needles]) {
+        let status = stored.metadata.labels.as_ref().and_then(|labels| labels.get("status"));
+        let counts =
+            status.is_some_and(|it| it == "deployed") && needles.iter().any(Needles::has_given_value);
+        let Some(release) = stored.data.get("release").filter(|_| counts).and_then(unpack_release) else {
+            return;
+        };
+        let found = needles.iter().enumerate().filter(|(_, it)| it.finds_old(release.expose()));
+        self.releases.extend(found.map(|(index, _)| (index, stored.key())));
+    }
+
+    /// The Helm releases that can bring an old value of item `index` back.
+    pub(crate) fn releases(&self, index: usize) -> impl Iterator<Item = Match> {
+        self.releases.iter().filter(move |(at, _)| *at == index).map(|(_, key)| Match {
+            object: ObjectRef::new(SECRETS.kind, &key.namespace, &key.name),
+            usage: "this deployed Helm revision has one, which an upgrade can bring back; change the release's values"
+                .to_owned(),
+            confidence: Confidence::Certain,
+            holds: true,
+        })
+    }
+
+    /// The objects of `namespace` that need an absent Secret. That may have had the value, as after a change of names.
+    pub(crate) fn stranded(&self, inventory: &Inventory, namespace: &str) -> Vec<Match> {
+        let mut found = Vec::new();
+        for key in inventory.expected().iter().filter(|it| it.namespace == namespace && self.drift.lacks(it))
+        {
+            let needs = |it: &Referrer<'_>| {
+                it.missing.is_some()
+                    && matches!(it.usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_))
+            };
+            found.extend(inventory.references(key, None).into_iter().filter(needs).map(|it| Match {
+                object: it.object.clone(),
+                usage: format!("it needs the absent Secret {}, which may have had the value", key.name),
+                confidence: Confidence::Possible,
+                holds: true,
+            }));
+        }
+        found
     }
 
     /// The objects that may hold any value, because a part of them was not searched.

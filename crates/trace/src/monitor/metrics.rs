@@ -83,7 +83,7 @@ impl Families {
             ),
             sync_problems: registry.gauge(
                 "coffer_monitor_sync_problems",
-                "Secrets whose ExternalSecret has a problem, and mirrors that are behind.",
+                "Secrets whose ExternalSecret or PushSecret has a problem, and mirrors that are behind.",
                 &["namespace"],
             ),
             expiring: registry.gauge(
@@ -108,7 +108,7 @@ impl Families {
             ),
             secret_sync_problem: registry.gauge(
                 "coffer_monitor_secret_sync_problem",
-                "1 for the problem of the Secret's ExternalSecret: failed, overdue, outdated or edited. A mirror that is behind is outdated.",
+                "1 for the problem of the Secret's ExternalSecret or PushSecret: failed, overdue, outdated or edited. A mirror that is behind is outdated.",
                 &["namespace", "secret", "reason"],
             ),
             secret_changed: registry.gauge(

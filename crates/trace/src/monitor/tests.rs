@@ -456,3 +456,27 @@ fn a_mirror_is_outdated_from_a_change_of_its_source_to_its_next_write() {
         }
     }
 }
+
+#[test]
+fn a_label_does_not_bring_a_mirror_up_to_date() {
+    let mut cluster = Cluster::new(Settings::default());
+    let mut copy = secret(10);
+    copy["metadata"]["annotations"] = json!({"reflector.v1.k8s.emberstack.com/reflects": "hub/db"});
+    let label = json!({"manager": "labels", "time": time(30), "fieldsV1": {"f:metadata": {}}});
+    copy["metadata"]["managedFields"].as_array_mut().unwrap().push(label);
+    cluster.put_secret("hub", "db", secret(20));
+    cluster.put_secret("ns", "db", copy);
+    assert_eq!(cluster.series(NOW, "secret_sync_problem"), ["ns db outdated=1"]);
+}
+
+#[test]
+fn a_failed_push_is_a_sync_problem_of_its_source() {
+    let mut cluster = Cluster::new(Settings::default());
+    cluster.put_secret("ns", "db", secret(0));
+    for (ready, expected) in [("False", &["ns db failed=1"][..]), ("True", &[])] {
+        let push = json!({"spec": {"selector": {"secret": {"name": "db"}}},
+            "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+        cluster.put(&kinds::PUSH_SECRETS, "p", push);
+        assert_eq!(cluster.series(NOW, "secret_sync_problem"), expected);
+    }
+}

@@ -31,6 +31,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
     );
     // First, because the pods of other scenarios block a wait that is given an old value.
+    in_what_comes_back_after_a_revocation(&hub);
     with_a_file_that_hides_the_value(&hub);
     unless_the_old_value_is_given(&hub);
     let scenarios = [
@@ -515,6 +516,29 @@ fn deleted_before_a_wait(hub: &Namespace<'_>) {
     hub.kubectl("delete secret named-v1");
     let waiting = hub.wait("named-v2", "Pod/left");
     hub.kubectl("delete pod left --force");
+    waiting.passes();
+}
+
+fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    let ns = &Namespace { name: "revoked", ..hub.clone() };
+    ns.kubectl("create namespace revoked");
+    write(ns, "db-v2", "revoked-002", json!({}));
+    let pod =
+        json!({"spec": {"restartPolicy": "Never", "containers": variable(&["db-v1"], "a")["containers"]}});
+    ns.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "backup"},
+        "spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": pod}}}}));
+    for (name, status) in [("app.v1", "superseded"), ("app.v2", "deployed")] {
+        let release = BASE64_STANDARD.encode(json!({"config": {"pw": "revoked-001"}}).to_string());
+        ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "type": "helm.sh/release.v1",
+            "metadata": {"name": name, "labels": {"status": status}}, "stringData": {"release": release}}));
+    }
+    let file = file_with("revoked-001");
+    let line = format!("db-v2 --old-value-file {}", file.path().display());
+    let waiting = ns.wait(&line, "CronJob/backup may hold an old value");
+    ns.kubectl("delete cronjob backup");
+    waiting.shows("Secret/app.v2 may hold an old value");
+    ns.kubectl("delete secret app.v2");
     waiting.passes();
 }
 

@@ -63,7 +63,9 @@ pub(super) fn a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone(ns:
     }
     let owners = owned_by("apps/v1", "ReplicaSet", "web-i");
     let metadata = json!({"name": "new", "labels": {"pod-template-hash": "i"}, "ownerReferences": owners});
-    ns.pod(metadata, &variable(&["db2"], "a"));
+    let mut spec = variable(&["db2"], "a");
+    spec["containers"][0]["env"][0]["name"] = "db".into();
+    ns.pod(metadata, &spec);
     ns.kubectl("delete pod web --wait=false --grace-period=600");
     ns.expect("trace deployment/web", 4, &[behind]);
     ns.kubectl("delete pod web --force");

@@ -23,6 +23,11 @@ pub(crate) fn period(object: &impl Hash, interval: Duration, last: Timestamp) ->
     (interval - early).max(MIN_INTERVAL)
 }
 
+/// No [`period`] of `interval` is shorter.
+pub(crate) fn shortest_period(interval: Duration) -> Duration {
+    interval - interval / EARLY_DIVISOR
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,7 +22,7 @@ use crate::fetch::EntryPath;
 use crate::lookup::Snapshot;
 use crate::mixed::MixedKeys;
 use crate::spec::{DeletionPolicy, ExternalSecret, Spec};
-use crate::stores::reads::WINDOW;
+use crate::stores::reads::{Freshness, WINDOW};
 use crate::{Config, Error, ErrorKind, Resolver, managed, render};
 
 /// The time for all reads of one ExternalSecret.
@@ -134,7 +134,7 @@ async fn compare(
     spec: &Spec,
     secret: &Secret,
 ) -> Result<Comparison, Error> {
-    let fetched = match resolver.fetch(object, spec, WINDOW, None).await {
+    let fetched = match resolver.fetch(object, spec, Freshness::within(WINDOW), None).await {
         Ok(fetched) => fetched,
         Err(error) if error.kind() != ErrorKind::Absent => return Err(error.into()),
         Err(error) => return Ok(Comparison { blocked: true, ..Comparison::with_absent(spec, error.absent) }),

@@ -62,6 +62,8 @@ pub(super) struct Memory {
     pub(super) sources: Option<u64>,
     /// A digest of the version that the last refresh was for.
     pub(super) attempted: Option<u64>,
+    /// The monotonic time of the last event that no pass has dealt with. No read from before it is shared.
+    pub(super) noticed: Option<Duration>,
     /// The generated values of the last refresh, if it failed.
     pub(super) undelivered: Option<Box<Undelivered>>,
     /// Whether another ExternalSecret has left its target, and may have overwritten a key before.
@@ -159,6 +161,11 @@ impl Controller {
             outcome = self.shared.resolver.pool.budget(namespace).scope(self.pass(&work)) => outcome,
             () = abandoned, if work.urgency != Urgency::Deletion => Outcome::Done,
         };
+        if !matches!(outcome, Outcome::Retry)
+            && let Some(memory) = self.memory.lock().get_mut(&work.key)
+        {
+            memory.noticed.take_if(|noticed| *noticed <= started);
+        }
         let metrics = &self.shared.metrics;
         if self.shared.caches.external_secrets.get(&work.key).is_some() {
             metrics.synced(name, namespace);

@@ -4,6 +4,7 @@ mod anchor;
 mod backfill;
 pub(crate) mod controller;
 pub(crate) mod delete;
+mod early;
 mod first_look;
 pub(crate) mod generic;
 mod idle;

@@ -12,7 +12,7 @@ use coffer_providers::contract::SecretMap;
 use coffer_resolver::fetch::{self, EntryPath, FetchError, ReadStores, Unmatched};
 use coffer_resolver::render::{TemplateSources, source_resource};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
-use coffer_resolver::stores::WINDOW;
+use coffer_resolver::stores::{Freshness, WINDOW};
 use coffer_resolver::{Error, ErrorKind};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_runtime::events::Severity;
@@ -28,7 +28,7 @@ use super::provenance::Refresh;
 use super::resume::Cleared;
 use super::standing::Standing;
 use super::write::Fetched;
-use super::{generic, placeholder, status, takeover, target};
+use super::{early, generic, placeholder, status, takeover, target};
 use crate::generator::{self, Delivery, Issuer, Run};
 use crate::generator_state::Holder;
 
@@ -130,6 +130,7 @@ impl Controller {
                     .hold
                     .as_ref()
                     .filter(|_| why != Why::Drifted && standing.expiring(now).is_empty());
+                let resolver = &self.shared.resolver;
                 let evidence = self.evidence(object, spec, why).boxed().await?;
                 let end = match (evidence.completed, evidence.check(object, spec)) {
                     (_, Err(end)) => Some(*end),
@@ -138,6 +139,14 @@ impl Controller {
                     }
                     (None, Ok(_)) if let Some(why) = hold => {
                         Some(failed(Ending::Held, why).saying(format!(": {why}")))
+                    }
+                    (None, Ok(_))
+                        if why == Why::Expiring
+                            && standing.refreshes_early()
+                            && let Some(text) =
+                                early::blocked_by_random(resolver, object, spec).boxed().await =>
+                    {
+                        Some(failed(Ending::SpecRefused, &text).saying(text))
                     }
                     (None, Ok(cleared)) if matches!(why, Why::Changed | Why::Drifted) => {
                         let sync = self.sync(object, spec, (why, standing), cleared, cancelled).boxed();
@@ -273,17 +282,22 @@ impl Controller {
             // Somebody changed it and expects what is there now.
             Why::Changed | Why::Expiring => Duration::ZERO,
             Why::NeverSynced | Why::Drifted if edited => Duration::ZERO,
-            // No later refresh would correct a value from before a rotation. Retries share their failures.
-            Why::NeverSynced | Why::Drifted if !spec.is_periodic() && object.status.ready() != "False" => {
-                Duration::ZERO
-            }
             Why::Due => WINDOW.min(spec.interval / 2),
             Why::NeverSynced | Why::Drifted => WINDOW,
         };
+        let since = self.remember(object, |memory| match why {
+            // A pass can find a drift before the watch tells of it.
+            Why::NeverSynced | Why::Drifted => *memory.noticed.get_or_insert(self.shared.clock.monotonic()),
+            _ => memory.noticed.unwrap_or_default(),
+        });
+        let freshness = Freshness::within(max_age).since(since);
         let generators = generator::resolve_all(&self.shared, object, spec).await?;
         let mut run = Run::new(&self.shared, object.reference(), Holder::target_of(object));
         if spec.target.manifest.is_none() && !spec.target.creation.keeps_foreign_keys() {
             run.replace_all();
+        }
+        if spec.is_periodic() {
+            run.spare(spec.interval, why == Why::Due);
         }
         if standing.is_traced {
             run.trace();
@@ -302,7 +316,7 @@ impl Controller {
         let fetched = tokio::select! {
             biased;
             () = interruption => None,
-            fetched = self.shared.resolver.fetch(object, spec, max_age, Some(&mut issuer)) => Some(fetched),
+            fetched = self.shared.resolver.fetch(object, spec, freshness, Some(&mut issuer)) => Some(fetched),
         };
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
             Some(Ok(fetched)) => {
@@ -385,14 +399,25 @@ impl Controller {
         let is_empty = data.is_empty();
         let stored = takeover::stored_values(spec, &data, &run.values());
         let merges_random = takeover::merges_random(&self.shared.resolver, spec, &sources).boxed().await;
+        let spare = early::may_narrow(spec, run).then(|| data.clone());
         let content = self.shared.resolver.render(object, spec, data, &sources).await;
+        let narrowed = match spare.zip(content.as_ref().ok()) {
+            Some((data, content)) => {
+                early::narrow(&self.shared.resolver, object, spec, run, data, content).boxed().await
+            }
+            None => Vec::new(),
+        };
         if undone.zip(content.as_ref().ok()).is_some_and(|(undone, content)| undone.is_in(&content.data)) {
             let why = "it would bring back the values that were undone. Correct the store, or run coffer refresh to deliver them anyway";
             return failed(Ending::Held, why).saying(format!(": {why}"));
         }
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
-            generated: run.values(),
+            generated: run
+                .values()
+                .into_iter()
+                .chain(narrowed.iter().map(|(key, used)| (*key, used)))
+                .collect(),
             kept: run.kept(),
             revocable: run.revocable(),
             credentials,

@@ -17,7 +17,7 @@ use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
 use super::write::refused;
-use super::{generic, restored, takeover, target};
+use super::{early, generic, restored, takeover, target};
 use crate::generator::Run;
 
 /// What the target says about a refresh that seems due.
@@ -246,7 +246,7 @@ impl Evidence {
         }
         let Some(secret) = &self.secret else { return self.awaited.clone() };
         if let Some(record) = self.record.as_ref().filter(|_| self.is_early && self.keeps_values) {
-            return takeover::blocked_early_refresh(object, spec, secret, record);
+            return early::blocked_by_generator(object, spec, secret, record);
         }
         // A rename deletes only a Secret that the ExternalSecret owns.
         let is_owned =
@@ -281,6 +281,7 @@ impl Cleared {
                 if !revocable
                     || (record.is_by(object)
                         && !evidence.renamed
+                        && !record.may_lack_values(object, spec)
                         && !record.is_superseded(object, spec, secret))
                 {
                     if let Some(credential) = credentials.remove(&earlier_key) {

@@ -6,7 +6,6 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::{self, HASH_ANNOTATION, OWNER_LABEL};
 use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::hash;
@@ -526,30 +525,6 @@ pub(super) fn blocked_abandonment(owner: &ExternalSecret, spec: &Spec, secret: &
             "the spec no longer generates {}, which would be lost. Restore its dataFrom entry, remove that key \
              from the secret, or annotate the ExternalSecret with {ADOPT}: \"true\"",
             named(&keys)
-        )
-    })
-}
-
-/// Why a credential must not be replaced before the refresh is due: generated values that do not expire would go too.
-pub(super) fn blocked_early_refresh(
-    owner: &ExternalSecret,
-    spec: &Spec,
-    secret: &Secret,
-    record: &Provenance,
-) -> Option<String> {
-    let mut replaceable = Credentials::of(&secret.metadata, &owner.key.name)
-        .unwrap_or_default()
-        .entries
-        .into_keys()
-        .collect::<Vec<_>>();
-    replaceable.extend(record.recover(spec, secret).into_iter().map(|it| it.key));
-    let (_, lost) = spec.generators().find(|(index, _)| !replaceable.contains(&index.to_string()))?;
-    (!is_adopted(owner)).then(|| {
-        format!(
-            "a credential is about to expire, but replacing it would also replace the values of {} {}, which the \
-             template has changed. Move the credential to another ExternalSecret, or annotate this one with \
-             {ADOPT}: \"true\" to replace both",
-            lost.kind, lost.name
         )
     })
 }

@@ -114,7 +114,13 @@ impl Controller {
         };
         let lane =
             change.new.as_ref().or(change.old.as_ref()).map(|object| object.lane()).unwrap_or_default();
-        self.queue.add(change.key.clone(), lane, urgency);
+        self.notice(change.key.clone(), lane, urgency);
+    }
+
+    /// Queues an ExternalSecret for an event, whose author may have written to the store just before.
+    fn notice(&self, key: ObjectKey, lane: u64, urgency: Urgency) {
+        self.memory.lock().entry(key.clone()).or_default().noticed = Some(self.shared.clock.monotonic());
+        self.queue.add(key, lane, urgency);
     }
 
     /// `old` no longer writes its target. A successor may continue from its record, or repair what it overwrote.
@@ -196,7 +202,7 @@ impl Controller {
             if let Some(object) =
                 self.shared.caches.external_secrets.get(&key).filter(|object| concerned(object))
             {
-                self.queue.add(key, object.lane(), Urgency::Fresh);
+                self.notice(key, object.lane(), Urgency::Fresh);
             }
         }
     }
@@ -253,7 +259,7 @@ impl Drop for WritingGuard<'_> {
         let cached = self.controller.shared.caches.secrets.get_versioned(&self.object.target());
         // Somebody else wrote too: that is a change like any other.
         if cached.map(|(version, _)| version) != self.written {
-            self.controller.queue.add(self.object.key.clone(), self.object.lane(), Urgency::Fresh);
+            self.controller.notice(self.object.key.clone(), self.object.lane(), Urgency::Fresh);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | delivery | the new credential | older ones |
 //! |---|---|---|
-//! | complete | confirmed | retired, except the last confirmed one, any after it, and those that a PushSecret has copied |
+//! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a PushSecret has copied |
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
@@ -94,6 +94,8 @@ pub(crate) struct Run {
     superseded: Vec<String>,
     /// Whether a delivery replaces all that the holder has, including the credentials of deleted owners.
     replaces_all: bool,
+    /// How long a credential stays valid after the issue of its successor.
+    spared: Duration,
     /// Locked from the request for a credential until it is recorded.
     issuing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -111,6 +113,7 @@ impl Run {
             revocable: BTreeSet::new(),
             superseded: Vec::new(),
             replaces_all: false,
+            spared: Duration::ZERO,
             issuing: Arc::default(),
         }
     }
@@ -145,6 +148,12 @@ impl Run {
     /// Makes [`Run::credentials`] return `credential` for a value that is kept.
     pub(crate) fn keep_credential(&mut self, key: String, credential: Credential) {
         self.kept_credentials.insert(key, credential);
+    }
+
+    /// Keeps a replaced credential for the `interval` of a periodic owner, so that no edit or repair brings its
+    /// revocation forward. Only a refresh that `is_due` ends that time as early as the schedule does.
+    pub(crate) fn spare(&mut self, interval: Duration, is_due: bool) {
+        self.spared = if is_due { schedule::shortest_period(interval) } else { interval };
     }
 
     /// Records leases, and leaves the retirement of older credentials to a rotation.
@@ -413,8 +422,8 @@ impl Run {
         }
     }
 
-    /// The states of `key` before the last confirmed one, which pods may still use, with their names and versions. A
-    /// state whose holder is another object that still exists has no successor there, and stays.
+    /// The states of `key` before the last confirmed one that is old enough, with their names and versions. Pods may
+    /// still use the others. A state whose holder is another object that still exists has no successor there, and stays.
     fn retired(&self, key: &str) -> Vec<(Arc<State>, String, String)> {
         let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
         let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
@@ -444,7 +453,12 @@ impl Run {
                 && state.holder.as_ref().is_none_or(is_replaced)
         });
         let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
-        let last = confirmed.filter_map(|(state, ..)| state.issued).max();
+        // Credentials that expire follow each other faster than the interval, and would pile up.
+        let in_use = self.undelivered.issued.get(key).and_then(|it| Some(expiry::span(it.at, it.due()?)));
+        let spared = in_use.map_or(self.spared, |in_use| in_use.min(self.spared));
+        let wait = spared.saturating_sub(self.shared.settings.generator_gc_grace_period);
+        let is_old = |issued: &Timestamp| wait <= expiry::span(*issued, self.shared.clock.now());
+        let last = confirmed.filter_map(|(state, ..)| state.issued).filter(is_old).max();
         earlier.retain(|(state, ..)| state.issued < last);
         earlier
     }

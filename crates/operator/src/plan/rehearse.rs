@@ -12,7 +12,7 @@ use coffer_resolver::fetch::{EntryPath, ReadStores, Unmatched};
 use coffer_resolver::mixed::MixedKeys;
 use coffer_resolver::render::{TemplateSources, check_syntax};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
-use coffer_resolver::stores::WINDOW;
+use coffer_resolver::stores::{Freshness, WINDOW};
 use coffer_runtime::api::SECRETS;
 use coffer_template::Meter;
 use parking_lot::Mutex;
@@ -100,7 +100,8 @@ impl<'a> Rehearsal<'a> {
             return Err(finding(verdict, "the ExternalSecret is being deleted"));
         }
         self.check_support(object, spec).await?;
-        let fetched = view.resolver.fetch(object, spec, WINDOW, None).await.map_err(unknown)?;
+        let fetched =
+            view.resolver.fetch(object, spec, Freshness::within(WINDOW), None).await.map_err(unknown)?;
         let (data, absent, unmatched, stores) =
             (fetched.data, fetched.absent, fetched.unmatched, fetched.stores);
         let sources = view.resolver.template_sources(&object.key.namespace, spec.target.template.as_deref());

@@ -425,6 +425,8 @@ impl Controller {
         }
         let has_changed = self.followed.begin(&key, started);
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
+        let is_edited = object.status.synced_resource_version != object.version();
+        attempt.run.spare(interval, due == Some(Duration::ZERO) && !is_edited);
         attempt.run.resume(earlier, &object.version(), Some(interval).filter(|it| !it.is_zero())).await;
         let outcome = self.push_and_report(&mut attempt, spec, interval, cancelled).await;
         let is_over = !matches!(outcome, Ok(Outcome::Retry) | Err(_));

@@ -56,12 +56,15 @@ impl Generator for Tokens {
         if !delay.is_zero() {
             context.clock().sleep(delay).await;
         }
-        Ok(Generated { data: [("token".to_owned(), id.to_string().into())].into(), state: Some(json!(id)) })
+        let user = spec["user"].as_str().map(|user| ("user".to_owned(), format!("{user}-{id}").into()));
+        let data = [("token".to_owned(), id.to_string().into())].into_iter().chain(user).collect();
+        Ok(Generated { data, state: Some(json!(id)) })
     }
 
     async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued, ProviderError> {
         let mut issued = Issued::from(self.generate(spec, context).await?);
-        issued.lifetime = self.0.lock().lifetime.map(|it| Lifetime::until(context.clock().now() + it));
+        let lifetime = spec["seconds"].as_u64().map(seconds).or(self.0.lock().lifetime);
+        issued.lifetime = lifetime.map(|it| Lifetime::until(context.clock().now() + it));
         Ok(issued)
     }
 

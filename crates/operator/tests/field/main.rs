@@ -10,6 +10,7 @@ mod compare;
 mod conditions;
 mod deletion;
 mod drift;
+mod early;
 mod edits;
 mod features;
 mod fields;

@@ -318,14 +318,30 @@ async fn o29_a_namespace_with_200_failing_ones_and_a_hung_remote_goes_at_once() 
 }
 
 #[tokio::test]
-async fn a_value_that_is_read_only_once_is_not_older_than_its_external_secret() {
-    let world = crate::target_world::setting();
-    let operator = world.start("operator", |_| {}).await;
-    for name in ["first", "second"] {
-        world.remote.set("k", name);
-        world.api.put(ES, "ns", name, external_secret("s", "0s", &["k=k"]));
-        world.pass(seconds(1)).await;
-        assert_eq!(shown(world.secret(name)), format!("k={name}"));
+async fn a_first_sync_or_a_repair_shares_no_read_from_before_its_cause() {
+    for interval in ["0s", "1h"] {
+        let world = crate::target_world::setting();
+        let operator = world.start("operator", |_| {}).await;
+        let names = ["a", "b", "c"];
+        let create = |name| world.api.put(ES, "ns", name, external_secret("s", interval, &["k=late"]));
+        // Its "not found" is shared for the time of a back-off.
+        create("early");
+        world.pass(seconds(70)).await;
+        for (value, changed) in [("1", &names[..1]), ("2", &names[1..]), ("3", &names[..])] {
+            world.remote.set("late", value);
+            world.remote.take();
+            for &name in changed {
+                match world.secret(name) {
+                    None => create(name),
+                    Some(_) => world.api.delete_object(SECRETS, "ns", name),
+                }
+            }
+            world.pass(seconds(1)).await;
+            for name in changed {
+                assert_eq!(shown(world.secret(name)), format!("k={value}"), "{interval} {name}");
+            }
+            assert_eq!(world.remote.take().len(), 1, "{interval} {value}");
+        }
+        operator.end().await;
     }
-    operator.end().await;
 }

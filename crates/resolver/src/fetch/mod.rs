@@ -7,8 +7,6 @@ pub(crate) mod rewrite;
 mod unmatched;
 mod versions;
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use coffer_model::secret::SecretMap;
 use coffer_providers::contract::ProviderError;
@@ -20,6 +18,7 @@ use self::reader::Reader;
 pub use self::unmatched::{PREFIX as UNMATCHED_PREFIX, Unmatched};
 pub use self::versions::SourceVersions;
 use crate::spec::{DeletionPolicy, ExternalSecret, Spec};
+use crate::stores::Freshness;
 use crate::{Error, ErrorKind, Resolver};
 
 /// What the stores and generators returned.
@@ -47,7 +46,7 @@ pub trait Generate: Send {
 }
 
 impl Resolver {
-    /// Reads everything that `spec` names. A read that another caller began at most `max_age` ago is shared.
+    /// Reads everything that `spec` names. Another caller's read is shared if `freshness` allows it.
     /// Without `generators`, their entries are left out.
     ///
     /// # Errors
@@ -56,10 +55,10 @@ impl Resolver {
         &self,
         owner: &ExternalSecret,
         spec: &Spec,
-        max_age: Duration,
+        freshness: Freshness,
         generators: Option<&mut dyn Generate>,
     ) -> Result<Fetched, FetchError> {
-        let reader = Reader::new(self, owner, spec, max_age);
+        let reader = Reader::new(self, owner, spec, freshness);
         let mut absent = Absent { spec, entries: Vec::new() };
         let mut maps = Vec::with_capacity(spec.data_from.len());
         for (index, entry) in spec.data_from.iter().enumerate() {

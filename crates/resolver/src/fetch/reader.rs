@@ -1,7 +1,6 @@
 //! Reads the entries of one ExternalSecret, and converts their keys and values.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use coffer_model::eso::external_secret::StoreRef;
 use coffer_providers::budget::{self, Budget};
@@ -19,14 +18,14 @@ use super::unmatched::Unmatched;
 use super::versions::SourceVersions;
 use crate::spec::{DataEntry, DeletionPolicy, ExternalSecret, FromEntry, Source, Spec};
 use crate::stores::Connection;
-use crate::stores::reads::{ReadKey, ReadResult};
+use crate::stores::reads::{Freshness, ReadKey, ReadResult};
 use crate::{Error, ErrorKind, Resolver};
 
 pub(super) struct Reader<'a> {
     resolver: &'a Resolver,
     owner: &'a ExternalSecret,
     spec: &'a Spec,
-    max_age: Duration,
+    freshness: Freshness,
     budget: Budget,
     /// Of what was read so far.
     versions: Mutex<SourceVersions>,
@@ -40,14 +39,14 @@ impl<'a> Reader<'a> {
         resolver: &'a Resolver,
         owner: &'a ExternalSecret,
         spec: &'a Spec,
-        max_age: Duration,
+        freshness: Freshness,
     ) -> Self {
         let (versions, unmatched, stores, expires) = Default::default();
         Self {
             resolver,
             owner,
             spec,
-            max_age,
+            freshness,
             budget: Budget::current(),
             versions,
             unmatched,
@@ -111,7 +110,7 @@ impl<'a> Reader<'a> {
                     client.get_all_secrets(&search).await.map(|map| ReadResult::Map(Arc::new(map)))
                 };
                 let key = ReadKey::Find(find.clone());
-                let result = self.resolver.reads.get(connection.number, key, self.max_age, read).await;
+                let result = self.resolver.reads.get(connection.number, key, self.freshness, read).await;
                 let result =
                     result.map_err(|error| Error::of_read(error.context("error getting all secrets")))?;
                 let ReadResult::Map(map) = result else {
@@ -164,7 +163,7 @@ impl<'a> Reader<'a> {
             client.fetch_leased(&key).await.map(|(document, expires)| ReadResult::Document(document, expires))
         };
         let what = ReadKey::Key(remote.remote.clone());
-        match self.resolver.reads.get(connection.number, what, self.max_age, read).await? {
+        match self.resolver.reads.get(connection.number, what, self.freshness, read).await? {
             ReadResult::Document(document, expires) => {
                 let first = &mut *self.expires.lock();
                 *first = expires.into_iter().chain(*first).min();
@@ -183,7 +182,8 @@ impl<'a> Reader<'a> {
         let key = reference.key(namespace);
         let store = self.resolver.readable_store(&key, namespace)?;
         // A "not found" during login says nothing about the secret.
-        let connection = self.resolver.connections.connect(&store, namespace, self.max_age.is_zero()).await;
+        let connection =
+            self.resolver.connections.connect(&store, namespace, self.freshness.max_age.is_zero()).await;
         let connection = connection.map_err(|error| {
             let has_provider = self.resolver.connections.provider(&store).is_ok();
             Error::caused_by(

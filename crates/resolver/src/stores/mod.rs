@@ -9,5 +9,5 @@ mod usage;
 
 pub use self::access::Recording;
 pub use self::connections::{Connection, Connections, NoWriter, Writable};
-pub use self::reads::WINDOW;
+pub use self::reads::{Freshness, WINDOW};
 pub use self::store::Store;

@@ -33,6 +33,28 @@ const BACKOFF_MAX: Duration = Duration::from_secs(420);
 /// A failure that nobody asked for again is forgotten.
 const FAILURE_KEPT: Duration = Duration::from_secs(900);
 
+/// Which earlier reads a caller accepts.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Freshness {
+    /// With zero, only a read that begins from now on counts, and no earlier failure either.
+    pub(crate) max_age: Duration,
+    since: Duration,
+}
+
+impl Freshness {
+    /// A value whose read began at most `max_age` ago, or a failure that still backs off.
+    pub fn within(max_age: Duration) -> Self {
+        Self { max_age, since: Duration::ZERO }
+    }
+
+    /// Also rules out every read that began before this monotonic time.
+    #[must_use]
+    pub fn since(self, since: Duration) -> Self {
+        Self { since, ..self }
+    }
+}
+
 /// What is read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ReadKey {
@@ -99,13 +121,12 @@ impl Reads {
         }
     }
 
-    /// What `read` gives, or what it gave to somebody at most `max_age` ago. With a `max_age` of zero only a
-    /// read that begins from now on counts, and no earlier failure either.
+    /// What `read` gives, or what it gave to somebody recently enough.
     pub(crate) async fn get<Fut>(
         &self,
         client: u64,
         what: ReadKey,
-        max_age: Duration,
+        Freshness { max_age, since }: Freshness,
         read: impl FnOnce() -> Fut,
     ) -> Result<ReadResult, ProviderError>
     where
@@ -124,7 +145,7 @@ impl Reads {
                     asked < last.began.saturating_add(wait)
                 }
             };
-            if fresh_enough {
+            if fresh_enough && since <= last.began {
                 return last.result.clone();
             }
         }
@@ -244,7 +265,10 @@ mod tests {
                 let document = ReadResult::Document(Document::new(SecretBytes::from("x".to_owned())), None);
                 if found { Ok(document) } else { Err(ProviderError::NotFound) }
             };
-            self.reads.get(client, what, Duration::from_millis(max_age), read).await.is_ok()
+            self.reads
+                .get(client, what, Freshness::within(Duration::from_millis(max_age)), read)
+                .await
+                .is_ok()
         }
 
         fn calls(&self) -> usize {
@@ -315,7 +339,9 @@ mod tests {
             let what = ReadKey::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
             assert!(
                 reads
-                    .get(1, what, WINDOW, || async { Ok(ReadResult::Document(document, None)) })
+                    .get(1, what, Freshness::within(WINDOW), || async {
+                        Ok(ReadResult::Document(document, None))
+                    })
                     .await
                     .is_ok()
             );

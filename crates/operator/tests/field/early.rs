@@ -1,0 +1,97 @@
+//! A refresh that comes before the interval is over neither replaces nor revokes more than it has to.
+
+use serde_json::json;
+
+use crate::generators::Tokens;
+use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::target_world::{FAILED, SYNCED, adopt, message, setting, state};
+use crate::world::{ES, SECRETS, encode, generated, seconds, shown, with};
+
+#[tokio::test]
+async fn an_early_refresh_keeps_a_token_or_a_random_value_or_fails() {
+    for (text, expected) in [
+        ("{{ .user }}:{{ .token }}", SYNCED),
+        ("{{ .token }}", SYNCED),
+        ("{{ b64enc .token }}", FAILED),
+        ("{{ .token }} {{ b64enc .user }}", FAILED),
+        (r#"{{ .token }} {{ index . "user" | b64enc }}"#, FAILED),
+        ("{{ .user }}:{{ .token }} {{ randAlphaNum 16 }}", FAILED),
+    ] {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        world.api.put("tokens", "ns", "t", json!({"spec": {"user": "deploy"}}));
+        world.api.put("tokens", "ns", "short", json!({"spec": {"seconds": 600}}));
+        let template = json!({"data": {"kept": text, "lease": "{{ .lease }}"}});
+        let mut object = with(generated("Token", "t", "720h"), "target", json!({"template": template}));
+        object["spec"]["dataFrom"].as_array_mut().unwrap().push(json!({
+            "sourceRef": {"generatorRef": {"kind": "Token", "name": "short"}},
+            "rewrite": [{"regexp": {"source": "token", "target": "lease"}}],
+        }));
+        world.api.put(ES, "ns", "es", object);
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap();
+        world.pass(seconds(3600)).await;
+        let (after, live) = (world.secret("es").unwrap(), tokens.0.lock().live.clone());
+        assert!(after["kept"] == before["kept"], "{text}");
+        assert!(live.contains(&1) && live.len() <= 5, "{text} {live:?}");
+        assert_eq!(state(&world, "es"), expected, "{text}");
+        assert_eq!(after["lease"] == before["lease"], expected == FAILED, "{text}");
+        if expected == FAILED {
+            assert!(message(&world, "es").contains("about to expire"), "{text}");
+            adopt(&world).await;
+            world.pass(seconds(3600)).await;
+            assert_eq!(state(&world, "es"), SYNCED, "{text}");
+            assert!(tokens.0.lock().live.contains(&1), "{text}");
+        }
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn edits_and_repairs_revoke_no_token_within_an_interval_of_its_replacement() {
+    for cause in ["edit", "repair", "push"] {
+        let mut pushing = Pushing::new();
+        let tokens = Tokens::install(&mut pushing.world);
+        pushing.start().await;
+        let (world, plural) = (&pushing.world, if cause == "push" { PUSHES } else { ES });
+        let selector = json!({"generatorRef": {"kind": "Token", "name": "t"}});
+        let push =
+            with(with(push_secret(&["token>t"]), "selector", selector), "refreshInterval", json!("1h"));
+        world.api.put(plural, "ns", "it", if cause == "push" { push } else { generated("Token", "t", "1h") });
+        // Token 2 is issued at 600 seconds, and token 8 an interval later.
+        for round in 2..=8 {
+            world.pass(seconds(600)).await;
+            assert_eq!(tokens.0.lock().live, Vec::from_iter(1..round), "{cause}");
+            let annotations = json!({"force-sync": round.to_string()});
+            match cause {
+                "repair" => world.api.delete_object(SECRETS, "ns", "it"),
+                _ => world.api.edit(plural, "ns", "it", |it| it["metadata"]["annotations"] = annotations),
+            }
+        }
+        world.pass(seconds(600)).await;
+        assert_eq!(tokens.0.lock().live, Vec::from_iter(2..=8), "{cause}");
+        world.pass(seconds(3200)).await;
+        assert_eq!(tokens.0.lock().live, [8, 9], "{cause}");
+    }
+}
+
+#[tokio::test]
+async fn a_repair_keeps_a_partly_used_token_unless_an_edit_needs_the_rest() {
+    for (text, expected) in [("{{ .token }}", "1"), ("{{ .user }}", "deploy-2")] {
+        let mut world = setting();
+        Tokens::install(&mut world);
+        world.api.put("tokens", "ns", "t", json!({"spec": {"user": "deploy"}}));
+        let target = |text| json!({"template": {"data": {"login": text, "host": "db"}}});
+        world.api.put(ES, "ns", "es", with(generated("Token", "t", "1h"), "target", target("{{ .token }}")));
+        let operator = world.start("operator", |_| {}).await;
+        world.api.edit(ES, "ns", "es", |es| {
+            (es["spec"]["refreshInterval"], es["spec"]["target"]) = ("0s".into(), target(text));
+        });
+        world.pass(seconds(5)).await;
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["host"] = encode("x").into());
+        world.pass(seconds(5)).await;
+        assert_eq!(shown(world.secret("es")), format!("host=db login={expected}"));
+        assert_eq!(state(&world, "es"), SYNCED);
+        operator.end().await;
+    }
+}

@@ -146,6 +146,8 @@ impl Judge<'_> {
             );
         } else if source.outdated {
             found.add(Problem, format!("{external} was changed after its last sync"));
+        } else if writer.is_frozen() && source.verdict == Verdict::Unknown {
+            found.add(Problem, format!("{external}: {}", source.message));
         }
         let annotate = self.command("kubectl annotate externalsecret", &[&external.name]);
         let (action, refresh) =

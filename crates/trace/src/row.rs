@@ -225,6 +225,7 @@ impl Row {
                 (!source.ready, SyncState::Failed, "failed to sync"),
                 (external.is_overdue(inventory.now), SyncState::Overdue, "is overdue"),
                 (source.outdated, SyncState::Outdated, "was changed after its last sync"),
+                (external.is_frozen(), SyncState::Outdated, "has other values than its immutable Secret"),
                 (external.was_edited(secret), SyncState::Edited, "wrote other data"),
             ];
             match problems.into_iter().find(|(applies, ..)| *applies) {

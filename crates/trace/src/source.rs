@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::annotations::credentials::{Credentials, STORES};
-use coffer_model::eso::external_secret::{Find, RemoteRef, SourceRef, Spec};
+use coffer_model::eso::external_secret::{Find, IMMUTABLE_KEPT, RemoteRef, SourceRef, Spec};
 use coffer_model::eso::{self, Condition, DecodeError, store};
 use coffer_model::{ObjectRef, tree};
 use coffer_providers::registry;
@@ -154,6 +154,12 @@ impl External {
 
     pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
         compare::is_overdue(&self.checked, now)
+    }
+
+    /// Whether the operator reports that the immutable target lacks a store's values. Generated ones are meant to stay.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.source.message.starts_with(IMMUTABLE_KEPT)
+            && self.checked.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !spec.renders_random)
     }
 
     pub(crate) fn was_edited(&self, secret: Option<&Outline>) -> bool {

@@ -3,7 +3,7 @@
 //! A rotation can also change a template, so that it names another Secret or key. A pod of the earlier template is
 //! then current for what it uses, but the new value has not arrived.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use coffer_model::ObjectRef;
@@ -12,13 +12,14 @@ use crate::InputKind;
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::pod::Pod;
+use crate::consumers::uses::Use;
 use crate::text::count;
 
 /// A workload that lacks pods with the Secret.
 pub(crate) struct Vacancy<'a> {
     pub(crate) workload: &'a ObjectRef,
     wanted: usize,
-    /// Its pods that lack the Secret, or a key where the template puts it.
+    /// Its pods that lack the Secret or a key where the template puts it.
     pub(crate) behind: Vec<&'a Pod>,
     kind: InputKind,
 }
@@ -39,9 +40,6 @@ impl fmt::Display for Vacancy<'_> {
     }
 }
 
-/// The pods that a workload wants, and the keys that it names.
-type Template<'a> = (usize, BTreeSet<&'a (String, String)>);
-
 /// The vacancies among the `referrers` of the input with this `name`.
 pub(crate) fn find<'a>(
     kind: InputKind,
@@ -52,18 +50,15 @@ pub(crate) fn find<'a>(
     if inventory.failure(&kinds::PODS).is_some() {
         return Vec::new();
     }
-    let mut templates = BTreeMap::<_, Template<'a>>::new();
-    for referrer in referrers {
-        let Usage::PodTemplate(_, _, keys) = referrer.usage else { continue };
-        let (wanted, named) = templates.entry(inventory.workload(referrer.object)).or_default();
-        *wanted = referrer.wanted.max(*wanted);
-        named.extend(keys);
+    let mut templates = BTreeMap::<_, Vec<_>>::new();
+    for referrer in referrers.iter().filter(|it| matches!(it.usage, Usage::PodTemplate(..))) {
+        templates.entry(inventory.workload(referrer.object)).or_default().push(referrer);
     }
-    let vacancy = |(workload, (wanted, keys)): (&'a ObjectRef, Template<'a>)| {
+    let vacancy = |(workload, stated): (&'a ObjectRef, Vec<&Referrer<'a>>)| {
+        let wanted = stated.iter().map(|it| it.wanted).max().unwrap_or_default();
         let has_arrived = |pod: &&Pod| {
             let uses = || pod.uses.iter().filter(|it| it.is_of(kind, name));
-            let has = |key: &&(String, String)| uses().any(|it| it.named_keys().any(|named| named == **key));
-            uses().next().is_some() && keys.iter().all(has)
+            stated.iter().all(|referrer| uses().any(|it| follows(it, referrer.usage)))
         };
         let (arrived, behind): (Vec<_>, Vec<_>) =
             inventory.members(workload).filter(|pod| !pod.finished).partition(has_arrived);
@@ -71,4 +66,12 @@ pub(crate) fn find<'a>(
         (is_empty || !behind.is_empty()).then_some(Vacancy { workload, wanted, behind, kind })
     };
     templates.into_iter().filter_map(vacancy).collect()
+}
+
+/// Whether a pod's `usage` is what its template has `stated`. Admission can have added to it.
+fn follows(usage: &Use, stated: &Usage) -> bool {
+    let Usage::PodTemplate(kind, place, keys) = stated else { return false };
+    usage.kind == *kind
+        && usage.place() == *place
+        && keys.iter().all(|key| usage.named_keys().any(|it| it == *key))
 }

@@ -20,6 +20,9 @@ use crate::Labels;
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
 /// ESO's message for a `dataFrom` entry with more than one of [`DataFrom::sources`].
 pub const SEVERAL_SOURCES: &str = "extract, find, or generatorRef cannot be set at the same time";
+/// Starts the message of a Ready condition that is true although the target lacks the values that were read.
+pub const IMMUTABLE_KEPT: &str =
+    "the immutable secret keeps other values and must be deleted to get the new ones";
 
 /// The values to read and the Secret to write.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]

@@ -263,13 +263,9 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
     };
     match ending {
         Ending::Synced => row(true, SYNCED, "secret synced", true, Next::AtInterval),
-        Ending::ImmutableKept => row(
-            true,
-            SYNCED,
-            "the immutable secret keeps other values and must be deleted to get the new ones",
-            true,
-            Next::AtInterval,
-        ),
+        Ending::ImmutableKept => {
+            row(true, SYNCED, coffer_model::eso::external_secret::IMMUTABLE_KEPT, true, Next::AtInterval)
+        }
         Ending::OrphanMissing => row(
             false,
             MISSING,

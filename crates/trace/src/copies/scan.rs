@@ -148,11 +148,22 @@ pub(crate) struct Scan {
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     /// The objects whose gzipped values are too large to search in full.
     cut: BTreeSet<ObjectRef>,
-    /// The deployed Helm revisions with an old value, and the index of its [`Needles`].
-    releases: Vec<(usize, ObjectKey)>,
+    /// The Helm revisions with an old value that are not superseded.
+    releases: Vec<Revision>,
+    /// The number of the newest revision of each release.
+    newest: HashMap<ObjectKey, u64>,
     /// Only for a wait.
     pub(crate) drift: Drift,
     pub(crate) searched: Vec<Search>,
+}
+
+struct Revision {
+    /// That of the [`Needles`] that found the value.
+    index: usize,
+    secret: ObjectKey,
+    release: ObjectKey,
+    number: u64,
+    is_deployed: bool,
 }
 
 impl Scan {
@@ -209,21 +220,31 @@ impl Scan {
 
     /// Releases are large, so they are searched only before a revocation.
     fn note_release(&mut self, stored: &Secret, needles: &[Needles]) {
-        let status = stored.metadata.labels.as_ref().and_then(|labels| labels.get("status"));
-        let counts =
-            status.is_some_and(|it| it == "deployed") && needles.iter().any(Needles::has_given_value);
-        let Some(release) = stored.data.get("release").filter(|_| counts).and_then(unpack_release) else {
+        let label = |name: &str| stored.metadata.labels.as_ref()?.get(name).map(String::as_str);
+        if !needles.iter().any(Needles::has_given_value) {
+            return;
+        }
+        let release = ObjectKey::new(stored.key().namespace, label("name").unwrap_or_default());
+        let number: u64 = label("version").and_then(|it| it.parse().ok()).unwrap_or_default();
+        let newest = self.newest.entry(release.clone()).or_default();
+        *newest = number.max(*newest);
+        let counts = !matches!(label("status"), Some("superseded" | "uninstalled"));
+        let Some(text) = stored.data.get("release").filter(|_| counts).and_then(unpack_release) else {
             return;
         };
-        let found = needles.iter().enumerate().filter(|(_, it)| it.finds_old(release.expose()));
-        self.releases.extend(found.map(|(index, _)| (index, stored.key())));
+        for (index, _) in needles.iter().enumerate().filter(|(_, it)| it.finds_old(text.expose())) {
+            let (secret, is_deployed) = (stored.key(), label("status") == Some("deployed"));
+            self.releases.push(Revision { index, secret, release: release.clone(), number, is_deployed });
+        }
     }
 
-    /// The Helm releases that can bring an old value of item `index` back.
+    /// The Helm releases that can bring an old value of item `index` back. An upgrade starts from the deployed
+    /// revision, or without one from the newest.
     pub(crate) fn releases(&self, index: usize) -> impl Iterator<Item = Match> {
-        self.releases.iter().filter(move |(at, _)| *at == index).map(|(_, key)| Match {
-            object: ObjectRef::new(SECRETS.kind, &key.namespace, &key.name),
-            usage: "this deployed Helm revision has one, which an upgrade can bring back; change the release's values"
+        let is_base = |it: &&Revision| it.is_deployed || self.newest.get(&it.release) == Some(&it.number);
+        self.releases.iter().filter(move |it| it.index == index).filter(is_base).map(|it| Match {
+            object: ObjectRef::new(SECRETS.kind, &it.secret.namespace, &it.secret.name),
+            usage: "this Helm revision has one, which an upgrade can bring back; change the release's values"
                 .to_owned(),
             confidence: Confidence::Certain,
             holds: true,

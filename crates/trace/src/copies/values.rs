@@ -122,6 +122,7 @@ impl Needle {
                 credentials::in_single_quotes(text.0.expose()).and_then(|it| Self::new(it.expose()).ok()),
             );
         }
+        forms.extend(text.pasted());
         forms.dedup();
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
         // Whoever gives a file has no use for a guess that its password is too plain to search for.
@@ -136,6 +137,18 @@ impl Needle {
             [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => Some(inner),
             _ => None,
         }
+    }
+
+    /// A line without the name that it is assigned to, and without the `%` with which zsh marks a missing line end.
+    fn pasted(&self) -> Option<Self> {
+        let line = Some(self.0.expose()).filter(|text| !text.contains(&b'\n'))?;
+        let unmarked = line.strip_suffix(b"%").unwrap_or(line);
+        let statement = unmarked.strip_prefix(b"export ").unwrap_or(unmarked);
+        let name =
+            statement.iter().take_while(|it| it.is_ascii_alphanumeric() || b"_.-".contains(it)).count();
+        let value = Self::new(statement[name..].strip_prefix(b"=").unwrap_or(unmarked)).ok()?;
+        let value = value.unquoted().map_or(Ok(value.clone()), Self::new).ok()?;
+        (value.0.expose() != line).then_some(value)
     }
 
     fn decoded(&self) -> Option<Self> {
@@ -544,6 +557,13 @@ mod tests {
             for file in [quoted, &script] {
                 assert!(forms(file.as_bytes()).unwrap().contains(&value("it's a secret")), "{file}");
             }
+        }
+    }
+
+    #[test]
+    fn a_pasted_line_stands_for_its_value() {
+        for file in ["STRIPE_KEY=pasted-001", "export PW='pasted-001'\n", "pasted-001%", "a.b=pasted-001%"] {
+            assert!(forms(file.as_bytes()).unwrap().contains(&value("pasted-001")), "{file}");
         }
     }
 

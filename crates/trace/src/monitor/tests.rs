@@ -480,3 +480,34 @@ fn a_failed_push_is_a_sync_problem_of_its_source() {
         assert_eq!(cluster.series(NOW, "secret_sync_problem"), expected);
     }
 }
+
+#[test]
+fn a_container_is_behind_although_another_has_its_new_secret() {
+    let with = |first: &str| {
+        let mut pod = with_variable(first, "a");
+        let mut sidecar = with_variable("db2", "a")["spec"]["containers"][0].take();
+        sidecar["name"] = "sidecar".into();
+        pod["spec"]["containers"].as_array_mut().unwrap().push(sidecar);
+        let running = json!({"name": "sidecar", "state": {"running": {"startedAt": time(100)}}});
+        pod["status"]["containerStatuses"].as_array_mut().unwrap().push(running);
+        pod["metadata"]["ownerReferences"] =
+            json!([{"kind": "StatefulSet", "name": "s", "controller": true}]);
+        pod
+    };
+    let mut cluster = Cluster::new(Settings::default());
+    ["db", "db2"].iter().for_each(|name| cluster.put_secret("ns", name, secret(0)));
+    cluster.put(&PODS, "s-0", with("db"));
+    for (first, expected) in [("db", &[][..]), ("db2", &["ns db2 unknown=1"])] {
+        cluster.put(&kinds::STATEFUL_SETS, "s", json!({"spec": {"template": with(first)}}));
+        assert_eq!(cluster.series(NOW, "secret_consumers"), expected);
+    }
+}
+
+#[test]
+fn an_immutable_target_that_lacks_the_stores_values_is_outdated() {
+    let (mut cluster, mut kept) = (Cluster::new(Settings::default()), external("True"));
+    kept["status"]["conditions"][0]["message"] = coffer_model::eso::external_secret::IMMUTABLE_KEPT.into();
+    cluster.put_secret("ns", "db", secret(0));
+    cluster.put(&EXTERNAL_SECRETS, "db", kept);
+    assert_eq!(cluster.series(NOW, "secret_sync_problem"), ["ns db outdated=1"]);
+}

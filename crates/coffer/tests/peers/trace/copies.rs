@@ -528,17 +528,22 @@ fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
         json!({"spec": {"restartPolicy": "Never", "containers": variable(&["db-v1"], "a")["containers"]}});
     ns.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "backup"},
         "spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": pod}}}}));
-    for (name, status) in [("app.v1", "superseded"), ("app.v2", "deployed")] {
+    let revisions =
+        [("app", 1, "failed"), ("app", 2, "superseded"), ("app", 3, "deployed"), ("new", 1, "failed")];
+    for (name, version, status) in revisions {
+        let labels = json!({"name": name, "version": version.to_string(), "status": status});
         let release = BASE64_STANDARD.encode(json!({"config": {"pw": "revoked-001"}}).to_string());
         ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "type": "helm.sh/release.v1",
-            "metadata": {"name": name, "labels": {"status": status}}, "stringData": {"release": release}}));
+            "metadata": {"name": format!("{name}.v{version}"), "labels": labels}, "stringData": {"release": release}}));
     }
     let file = file_with("revoked-001");
     let line = format!("db-v2 --old-value-file {}", file.path().display());
     let waiting = ns.wait(&line, "CronJob/backup may hold an old value");
     ns.kubectl("delete cronjob backup");
-    waiting.shows("Secret/app.v2 may hold an old value");
-    ns.kubectl("delete secret app.v2");
+    for revision in ["app.v3", "new.v1"] {
+        waiting.shows(&format!("Secret/{revision} may hold an old value"));
+        ns.kubectl(&format!("delete secret {revision}"));
+    }
     waiting.passes();
 }
 
@@ -714,7 +719,7 @@ fn with_a_file_that_hides_the_value(hub: &Namespace<'_>) {
     for (names, text, is_found) in [
         ("hidden", "hidden-001\n", true),
         ("beside hidden", "hidden-001\n", true),
-        ("hidden", "hidden-001%\n", false),
+        ("hidden", "hidden-001%\n", true),
         ("hidden", "map[a:aGlkZGVuLTAwMQ==]", false),
         ("beside hidden", "DATABASE_CRED=hidden-001\nUSER=app\n", false),
     ] {

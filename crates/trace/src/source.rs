@@ -158,8 +158,11 @@ impl External {
 
     /// Whether the operator reports that the immutable target lacks a store's values. Generated ones are meant to stay.
     pub(crate) fn is_frozen(&self) -> bool {
+        let is_random = |spec: &spec::Spec| {
+            spec.target.template.as_deref().is_some_and(|it| spec::calls_random_function(it, None))
+        };
         self.source.message.starts_with(IMMUTABLE_KEPT)
-            && self.checked.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !spec.renders_random)
+            && self.checked.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !is_random(spec))
     }
 
     pub(crate) fn was_edited(&self, secret: Option<&Outline>) -> bool {

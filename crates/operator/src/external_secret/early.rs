@@ -8,7 +8,9 @@ use coffer_resolver::Resolver;
 use coffer_resolver::render::{Rendered, TemplateSources};
 use coffer_resolver::spec::{ExternalSecret, Spec, calls_random_function};
 
+use super::machine::Ending;
 use super::provenance::Provenance;
+use super::refresh::{End, failed};
 use super::takeover::is_adopted;
 use crate::generator::Run;
 use crate::object::ADOPT;
@@ -32,16 +34,23 @@ pub(super) fn blocked_by_generator(
     refusal(owner, &format!("the values of {} {}, which the template has changed", lost.kind, lost.name))
 }
 
-/// Why the refresh must not happen: the template would make another random value.
+/// The end of a refresh that must not happen, because the template would or might make another random value.
 pub(super) async fn blocked_by_random(
     resolver: &Resolver,
     owner: &ExternalSecret,
     spec: &Spec,
-) -> Option<String> {
-    let template = spec.target.template.as_deref()?;
-    let is_random = calls_random_function(template, Some(&resolver.engine))
-        || resolver.reads_random_text(&owner.key.namespace, template).await == Some(true);
-    refusal(owner, "the random values of the template").filter(|_| is_random)
+) -> Option<End> {
+    let (template, why) =
+        spec.target.template.as_deref().zip(refusal(owner, "the random values of the template"))?;
+    let is_random = match calls_random_function(template, Some(&resolver.engine)) {
+        true => Some(true),
+        false => resolver.reads_random_text(&owner.key.namespace, template).await,
+    };
+    match is_random {
+        Some(true) => Some(failed(Ending::SpecRefused, &why).saying(why)),
+        Some(false) => None,
+        None => Some(failed(Ending::TemplateFailed, "could not read a text of templateFrom")),
+    }
 }
 
 fn refusal(owner: &ExternalSecret, lost: &str) -> Option<String> {

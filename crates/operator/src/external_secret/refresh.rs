@@ -142,11 +142,11 @@ impl Controller {
                     }
                     (None, Ok(_))
                         if why == Why::Expiring
-                            && standing.refreshes_early()
-                            && let Some(text) =
+                            && !standing.expiring(now).is_empty()
+                            && let Some(end) =
                                 early::blocked_by_random(resolver, object, spec).boxed().await =>
                     {
-                        Some(failed(Ending::SpecRefused, &text).saying(text))
+                        Some(end)
                     }
                     (None, Ok(cleared)) if matches!(why, Why::Changed | Why::Drifted) => {
                         let sync = self.sync(object, spec, (why, standing), cleared, cancelled).boxed();
@@ -503,7 +503,12 @@ impl Controller {
                 let snapshot = Snapshot { refresh_time: Some(started), ..snapshot }.spread(&object.key);
                 machine::next_look(&snapshot).map_or(Outcome::Done, Outcome::After)
             }
-            (_, Some(spec)) if !spec.interval.is_zero() => Outcome::After(spec.interval),
+            (_, Some(spec)) if !spec.interval.is_zero() => {
+                // What has failed early may be allowed once the refresh is due.
+                let snapshot = Snapshot::new(spec, &new, &new.synced, self.shared.clock.now());
+                let due = machine::next_look(&snapshot).filter(|wait| Duration::from_secs(1) < *wait);
+                Outcome::After(due.unwrap_or(spec.interval).min(spec.interval))
+            }
             _ => Outcome::After(DEFAULT_INTERVAL),
         })
     }

@@ -46,11 +46,6 @@ impl Standing {
         self.due.iter().filter(|(_, due)| **due <= now).map(|(key, _)| key.as_str()).collect()
     }
 
-    /// Whether an expiry will cause a refresh, or has.
-    pub(super) fn refreshes_early(&self) -> bool {
-        !self.due.is_empty()
-    }
-
     fn read(&mut self, spec: &Spec, credentials: &Credentials, terms: &BTreeMap<String, Term>, share: Share) {
         let replaces =
             spec.is_periodic() && !spec.target.immutable && spec.target.creation != CreationPolicy::None;

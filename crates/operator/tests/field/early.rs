@@ -95,3 +95,18 @@ async fn a_repair_keeps_a_partly_used_token_unless_an_edit_needs_the_rest() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_refused_early_refresh_does_not_delay_the_due_one() {
+    let mut world = setting();
+    Tokens::install(&mut world);
+    world.api.put("tokens", "ns", "t", json!({"spec": {"seconds": 1800}}));
+    let target = json!({"template": {"data": {"login": "{{ .token }}", "salt": "{{ randAlphaNum 16 }}"}}});
+    world.api.put(ES, "ns", "es", with(generated("Token", "t", "1h"), "target", target));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(3000)).await;
+    assert_eq!(state(&world, "es"), FAILED);
+    world.pass(seconds(700)).await;
+    assert_eq!(state(&world, "es"), SYNCED);
+    operator.end().await;
+}

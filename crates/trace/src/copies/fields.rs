@@ -29,9 +29,14 @@ fn pieces(text: &[u8]) -> BTreeSet<&[u8]> {
     words(text).flat_map(|word| split(word, WEAK)).collect()
 }
 
-/// Each word without the name before its first separator, whole and in pieces.
+/// Each word, whole and in pieces, without a name that it starts with. Base64 ends in `=`, but is no name.
 fn values(text: &[u8]) -> BTreeSet<&[u8]> {
-    let assigned = words(text).filter_map(|word| word.splitn(2, |byte| WEAK.contains(byte)).last());
+    let assigned = words(text).map(|word| match word.iter().position(|byte| WEAK.contains(byte)) {
+        Some(at) if word[at] == b':' || word[at] == b'=' && word[at..].iter().any(|it| *it != b'=') => {
+            &word[at + 1..]
+        }
+        _ => word,
+    });
     assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, WEAK).chain([it])).collect()
 }
 
@@ -61,6 +66,8 @@ mod tests {
             ("\"a\" \"one\"\n\"b\" \"same\"", "\"a\" \"two\"\n\"b\" \"same\"", &["one"]),
             ("PW=o;ne", "PW=two", &["ne", "o", "o;ne"]),
             ("PW=one", "two", &[]),
+            ("seed: b25l==", "seed: dHdv==", &["b25l", "b25l=="]),
+            ("one@host", "two@host", &["one", "one@host"]),
             ("A=a\nB=b\nLEVEL=info", "A=a\nB=b", &["info"]),
             ("postgres://app:one@db.example:5432/app", "postgres", &[]),
             ("PW=one\n-----BEGIN X-----\nx\n-----END X-----", "PW=two", &["one"]),

@@ -1,5 +1,6 @@
 //! Reads every Secret, ConfigMap, pod spec and Ingress, one page at a time, and keeps the names of those that contain a value.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use coffer_model::ObjectRef;
@@ -229,10 +230,9 @@ impl Scan {
         let newest = self.newest.entry(release.clone()).or_default();
         *newest = number.max(*newest);
         let counts = !matches!(label("status"), Some("superseded" | "uninstalled"));
-        let Some(text) = stored.data.get("release").filter(|_| counts).and_then(unpack_release) else {
-            return;
-        };
-        for (index, _) in needles.iter().enumerate().filter(|(_, it)| it.finds_old(text.expose())) {
+        let text = LazyCell::new(|| stored.data.get("release").and_then(unpack_release));
+        let may_have = |it: &Needles| counts && text.as_ref().is_none_or(|text| it.finds_old(text.expose()));
+        for (index, _) in needles.iter().enumerate().filter(|(_, it)| may_have(it)) {
             let (secret, is_deployed) = (stored.key(), label("status") == Some("deployed"));
             self.releases.push(Revision { index, secret, release: release.clone(), number, is_deployed });
         }
@@ -244,7 +244,7 @@ impl Scan {
         let is_base = |it: &&Revision| it.is_deployed || self.newest.get(&it.release) == Some(&it.number);
         self.releases.iter().filter(move |it| it.index == index).filter(is_base).map(|it| Match {
             object: ObjectRef::new(SECRETS.kind, &it.secret.namespace, &it.secret.name),
-            usage: "this Helm revision has one, which an upgrade can bring back; change the release's values"
+            usage: "this Helm revision has one or is unreadable, and an upgrade can bring it back; change the release's values"
                 .to_owned(),
             confidence: Confidence::Certain,
             holds: true,

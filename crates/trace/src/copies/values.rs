@@ -140,15 +140,16 @@ impl Needle {
     }
 
     /// A line without the name that it is assigned to, and without the `%` with which zsh marks a missing line end.
-    fn pasted(&self) -> Option<Self> {
-        let line = Some(self.0.expose()).filter(|text| !text.contains(&b'\n'))?;
+    fn pasted(&self) -> Vec<Self> {
+        let line = self.0.expose();
         let unmarked = line.strip_suffix(b"%").unwrap_or(line);
         let statement = unmarked.strip_prefix(b"export ").unwrap_or(unmarked);
         let name =
             statement.iter().take_while(|it| it.is_ascii_alphanumeric() || b"_.-".contains(it)).count();
-        let value = Self::new(statement[name..].strip_prefix(b"=").unwrap_or(unmarked)).ok()?;
-        let value = value.unquoted().map_or(Ok(value.clone()), Self::new).ok()?;
-        (value.0.expose() != line).then_some(value)
+        let texts = [unmarked].into_iter().chain(statement[name..].strip_prefix(b"="));
+        let values =
+            texts.filter(|it| *it != line && !line.contains(&b'\n')).filter_map(|it| Self::new(it).ok());
+        values.filter_map(|it| it.unquoted().map_or(Ok(it.clone()), Self::new).ok()).collect()
     }
 
     fn decoded(&self) -> Option<Self> {
@@ -562,7 +563,13 @@ mod tests {
 
     #[test]
     fn a_pasted_line_stands_for_its_value() {
-        for file in ["STRIPE_KEY=pasted-001", "export PW='pasted-001'\n", "pasted-001%", "a.b=pasted-001%"] {
+        for file in [
+            "STRIPE_KEY=pasted-001",
+            "export PW='pasted-001'\n",
+            "pasted-001%",
+            "a.b=pasted-001%",
+            "cGFzdGVkLTAwMQ==%",
+        ] {
             assert!(forms(file.as_bytes()).unwrap().contains(&value("pasted-001")), "{file}");
         }
     }

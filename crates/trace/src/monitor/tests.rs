@@ -508,6 +508,9 @@ fn an_immutable_target_that_lacks_the_stores_values_is_outdated() {
     let (mut cluster, mut kept) = (Cluster::new(Settings::default()), external("True"));
     kept["status"]["conditions"][0]["message"] = coffer_model::eso::external_secret::IMMUTABLE_KEPT.into();
     cluster.put_secret("ns", "db", secret(0));
-    cluster.put(&EXTERNAL_SECRETS, "db", kept);
+    cluster.put(&EXTERNAL_SECRETS, "db", kept.clone());
     assert_eq!(cluster.series(NOW, "secret_sync_problem"), ["ns db outdated=1"]);
+    kept["spec"]["target"]["template"]["data"]["a"] = "{{ randAlphaNum 32 }}".into();
+    cluster.put(&EXTERNAL_SECRETS, "db", kept);
+    assert_eq!(cluster.series(NOW, "secret_sync_problem"), [""; 0]);
 }

@@ -414,6 +414,7 @@ impl Tracer<'_> {
             in_containers = found.stale;
             if needles.has_given_value() {
                 holders.extend(scan.stranded(inventory, &key.namespace));
+                holders.extend(unchecked::parked(inventory, &facts.referrers));
             }
             holders.extend(
                 found.unverified.into_iter().chain(secret.into_iter().flat_map(unchecked::weak_keys)),
@@ -652,9 +653,10 @@ impl Tracer<'_> {
             copy.add(Verdict::Unknown, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
-        // Only its store shows whether a merging ExternalSecret will undo an edit.
+        // Only its store shows whether an ExternalSecret will undo an edit.
         let outline = subject.secret.as_ref().map(Secret::outline);
-        let may_revert = writers.iter().any(|it| it.may_hide_edit(outline.as_ref()));
+        let may_revert =
+            writers.iter().any(|it| it.may_hide_edit(outline.as_ref()) || it.was_edited(outline.as_ref()));
         let source = options.source.clone().filter(|_| is_sibling || may_revert);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
         let life = Tracer { options, ..*self }.life(&subject, &local, acknowledged.clone()).await;

@@ -86,6 +86,8 @@ pub(crate) struct Outline {
     pub(crate) credential_expiry: Option<i64>,
     /// `KIND/NAME`, or "".
     pub(crate) owner: String,
+    /// See [`Secret::written`].
+    pub(crate) written: Option<i64>,
     /// Only the monitor keeps it here.
     pub(crate) mirroring: Option<Box<Mirroring>>,
 }
@@ -313,6 +315,7 @@ impl Secret {
             certificate_expiry: self.certificate_expiry(),
             credential_expiry: lifetimes::stated_expiry(&self.metadata),
             owner: self.owner().map(|owner| owner.object.to_string()).unwrap_or_default(),
+            written: self.written(),
             mirroring: None,
         }
     }

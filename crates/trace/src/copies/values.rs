@@ -278,7 +278,9 @@ fn is_manifest(text: &[u8]) -> bool {
         STANDARD.decode(value).map(SecretBytes::new).is_ok_and(|it| str::from_utf8(it.expose()).is_ok())
     };
     let data = serde_json::from_slice::<BTreeMap<&str, &str>>(text);
-    has_kind || data.is_ok_and(|data| !data.is_empty() && data.values().all(is_encoded))
+    has_kind
+        || text.starts_with(b"map[")
+        || data.is_ok_and(|data| !data.is_empty() && data.values().all(is_encoded))
 }
 
 impl fmt::Debug for Needle {

@@ -7,9 +7,10 @@ use coffer_model::ObjectRef;
 use serde::Serialize;
 
 use super::{Confidence, Match};
-use crate::cluster::kinds;
 use crate::cluster::references::{Referrer, Usage};
+use crate::cluster::{Inventory, kinds};
 use crate::copies::values::replaces_weak;
+use crate::restart::Controller;
 use crate::secret::Secret;
 use crate::{Options, Search, SearchResult, judge, text};
 
@@ -189,6 +190,19 @@ pub(crate) fn among<'a>(referrers: &'a [Referrer<'_>]) -> impl Iterator<Item = M
         confidence: Confidence::Certain,
         holds: true,
     })
+}
+
+/// The paused Deployments without pods. They start pods from the template that they had before the pause.
+pub(crate) fn parked(inventory: &Inventory, referrers: &[Referrer<'_>]) -> Vec<Match> {
+    let is_parked =
+        |it: &&Referrer<'_>| inventory.controllers.get(it.object).is_some_and(Controller::is_parked);
+    let parked = referrers.iter().filter(is_parked).map(|it| Match {
+        object: it.object.clone(),
+        usage: "it is paused, so its next pod may have an earlier template".to_owned(),
+        confidence: Confidence::Possible,
+        holds: true,
+    });
+    parked.collect()
 }
 
 /// The credentials that a rotation has replaced and that no search can find, as `Key/NAME`.

@@ -10,6 +10,7 @@ mod state;
 mod status;
 #[cfg(test)]
 mod tests;
+mod undated;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

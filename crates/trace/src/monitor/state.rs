@@ -7,6 +7,7 @@ use coffer_runtime::api::{ObjectKey, SECRETS};
 
 use super::index::Index;
 use super::status::Status;
+use super::undated::{self, Listed};
 use crate::cluster::reduced::Reduced;
 use crate::cluster::watch::Phase;
 use crate::cluster::{Inventory, kinds};
@@ -28,6 +29,10 @@ pub(super) struct State {
     pub(super) watches: BTreeMap<&'static str, Phase>,
     /// Whether the nodes have ever been listed.
     has_nodes: bool,
+    /// The same for the Secrets.
+    has_secrets: bool,
+    /// The lowest revision in their first list.
+    oldest: Option<u64>,
     /// Whether the evaluations have caught up since a watch last changed its phase.
     caught_up: bool,
     pub(super) index: Index,
@@ -45,6 +50,7 @@ struct Entry {
     deleted: Option<i64>,
     /// The same for each key that it has lost. No metadata has that time.
     removed: BTreeMap<String, i64>,
+    listed: Option<Listed>,
     frozen: Frozen,
     status: Option<Box<Status>>,
     due: i64,
@@ -102,6 +108,7 @@ impl State {
             return false;
         }
         self.caught_up = false;
+        self.has_secrets |= watch == SECRETS.plural && phase == Phase::Watching;
         if watch == kinds::NODES.plural && phase == Phase::Watching && !self.has_nodes {
             // From now on, a pod's node can be known not to exist.
             self.has_nodes = true;
@@ -119,6 +126,10 @@ impl State {
         mirrors.extend(self.mirrors.followers(key));
         mirrors.iter().for_each(|mirror| self.touch(mirror));
         if let Some(entry) = self.entries.get_mut(key) {
+            if let Some(listed) = secret.as_deref().filter(|_| !self.has_secrets).and_then(Listed::new) {
+                self.oldest = self.oldest.into_iter().chain([listed.revision]).min();
+                entry.listed = Some(listed);
+            }
             let immutable = |it: &Option<Arc<Outline>>| {
                 it.as_ref().filter(|it| it.timeline.immutable).map(|it| it.timeline.created)
             };
@@ -151,6 +162,7 @@ impl State {
             secret: None,
             deleted: None,
             removed: BTreeMap::new(),
+            listed: None,
             frozen: Frozen::None,
             status: None,
             due: AT_ONCE,
@@ -173,10 +185,10 @@ impl State {
             self.caught_up = true;
             return false;
         };
-        let (secret, deleted, mut removed, frozen) = self
+        let (secret, deleted, mut removed, listed, frozen) = self
             .entries
             .remove(&key)
-            .map(|it| (it.secret, it.deleted, it.removed, it.frozen))
+            .map(|it| (it.secret, it.deleted, it.removed, it.listed, it.frozen))
             .unwrap_or_default();
         let deleted = deleted.map(|time| time.min(now));
         let objects = self.index.concerning(&key);
@@ -186,6 +198,12 @@ impl State {
         };
         let mut inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
         inventory.deletions.extend(deleted.map(|time| (ObjectKey::clone(&key), time)));
+        if let Some(time) =
+            listed.zip(self.oldest).and_then(|(it, oldest)| it.removal(&inventory.users(&key), oldest))
+        {
+            let known = removed.entry(undated::KEY.to_owned()).or_default();
+            *known = time.max(*known);
+        }
         removed.retain(|_, time| {
             *time = now.min(*time);
             inventory.users(&key).iter().any(|pod| pod.created <= *time)
@@ -205,7 +223,16 @@ impl State {
             self.schedule.insert((due, key.clone()));
             self.entries.insert(
                 key,
-                Entry { secret, deleted, removed, frozen, status: Some(Box::new(status)), due, rested },
+                Entry {
+                    secret,
+                    deleted,
+                    removed,
+                    listed,
+                    frozen,
+                    status: Some(Box::new(status)),
+                    due,
+                    rested,
+                },
             );
         }
         true

@@ -75,7 +75,9 @@ impl Cluster {
 }
 
 fn named(namespace: &str, name: &str, mut object: Json) -> Json {
-    for (field, value) in [("namespace", namespace), ("name", name), ("uid", name), ("resourceVersion", "1")]
+    let version = object["metadata"]["resourceVersion"].as_str().unwrap_or("1").to_owned();
+    for (field, value) in
+        [("namespace", namespace), ("name", name), ("uid", name), ("resourceVersion", &version)]
     {
         object["metadata"][field] = value.into();
     }
@@ -513,4 +515,33 @@ fn an_immutable_target_that_lacks_the_stores_values_is_outdated() {
     kept["spec"]["target"]["template"]["data"]["a"] = "{{ randAlphaNum 32 }}".into();
     cluster.put(&EXTERNAL_SECRETS, "db", kept);
     assert_eq!(cluster.series(NOW, "secret_sync_problem"), [""; 0]);
+}
+
+#[test]
+fn a_new_monitor_finds_the_pods_that_a_removal_has_followed() {
+    let at = |revision: u64, mut object: Json| {
+        object["metadata"]["resourceVersion"] = revision.to_string().into();
+        object
+    };
+    let importing = || pod(json!({"name": "c", "envFrom": [{"secretRef": {"name": "db"}}]}), json!([]));
+    for (case, own, other, user, expected) in [
+        ("a removal", 30, 10, importing(), &["ns db stale=1"][..]),
+        ("a migration of all Secrets", 30, 31, importing(), &[]),
+        ("no write", 15, 10, importing(), &[]),
+        ("a named key", 30, 10, with_variable("db", "a"), &[]),
+    ] {
+        let mut cluster = Cluster::new(Settings::default());
+        cluster.state = State::new("", [SECRETS.plural].into_iter());
+        cluster.put_secret("ns", "db", at(own, secret(0)));
+        cluster.put_secret("ns", "other", at(other, secret(0)));
+        cluster.state.set_phase(SECRETS.plural, Phase::Watching);
+        for revision in [20, 40] {
+            cluster.put(&PODS, "p", at(revision, user.clone()));
+            assert_eq!(cluster.series(NOW, "secret_consumers"), expected, "{case}");
+        }
+        let mut successor = at(50, user);
+        successor["metadata"]["creationTimestamp"] = time(NOW).into();
+        cluster.put(&PODS, "p", successor);
+        assert_eq!(cluster.series(NOW, "secret_consumers"), [""; 0], "{case}");
+    }
 }

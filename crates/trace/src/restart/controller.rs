@@ -87,6 +87,10 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
+    pub(crate) fn is_parked(&self) -> bool {
+        self.obstacle == Some(Obstacle::Paused) && self.wanted == 0
+    }
+
     /// Only the uses of `inputs` are kept.
     pub(crate) fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
         let (metadata, spec, status) = (&object.metadata, &object.spec, &object.status);

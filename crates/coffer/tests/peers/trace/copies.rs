@@ -528,6 +528,10 @@ fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
         json!({"spec": {"restartPolicy": "Never", "containers": variable(&["db-v1"], "a")["containers"]}});
     ns.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "backup"},
         "spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": pod}}}}));
+    let labels = json!({"app": "parked"});
+    ns.apply(&json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "parked"},
+        "spec": {"paused": true, "replicas": 0, "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": variable(&["db-v2"], "a")}}}));
     let revisions =
         [("app", 1, "failed"), ("app", 2, "superseded"), ("app", 3, "deployed"), ("new", 1, "failed")];
     for (name, version, status) in revisions {
@@ -540,6 +544,8 @@ fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
     let line = format!("db-v2 --old-value-file {}", file.path().display());
     let waiting = ns.wait(&line, "CronJob/backup may hold an old value");
     ns.kubectl("delete cronjob backup");
+    waiting.shows("Deployment/parked may hold an old value");
+    ns.kubectl("rollout resume deployment parked");
     for revision in ["app.v3", "new.v1"] {
         waiting.shows(&format!("Secret/{revision} may hold an old value"));
         ns.kubectl(&format!("delete secret {revision}"));
@@ -715,12 +721,12 @@ fn with_a_file_that_hides_the_value(hub: &Namespace<'_>) {
     write(hub, "hidden", "hidden-001", json!({}));
     write(hub, "hidden", "hidden-002", json!({}));
     write(hub, "beside", "1", json!({}));
-    let right = file_with("hidden-001");
+    let (right, data) = (file_with("hidden-001"), file_with("map[a:aGlkZGVuLTAwMQ==]"));
+    assert_eq!(hub.run(&format!("trace --value-file {}", data.path().display())).code, 2);
     for (names, text, is_found) in [
         ("hidden", "hidden-001\n", true),
         ("beside hidden", "hidden-001\n", true),
         ("hidden", "hidden-001%\n", true),
-        ("hidden", "map[a:aGlkZGVuLTAwMQ==]", false),
         ("beside hidden", "DATABASE_CRED=hidden-001\nUSER=app\n", false),
     ] {
         let file = file_with(text);

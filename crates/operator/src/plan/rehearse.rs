@@ -9,6 +9,7 @@ use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_resolver::fetch::{EntryPath, ReadStores, Unmatched};
+use coffer_resolver::managed::Owned;
 use coffer_resolver::mixed::MixedKeys;
 use coffer_resolver::render::{TemplateSources, check_syntax};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -356,11 +357,10 @@ impl Case<'_> {
         {
             return Err(unknown(risk));
         }
+        let foreign = self.foreign_keys();
         let Some(existing) = self.existing.as_ref().filter(|_| !out_of_date) else {
-            return Ok(finding(
-                Verdict::WouldChange,
-                "its generator may run, because the target is missing or out of date",
-            ));
+            let detail = "its generator may run, because the target is missing or out of date";
+            return Ok(Finding { keys: foreign, ..finding(Verdict::WouldChange, detail) });
         };
         if self.object.status.ready() == "False" {
             return Err(unknown("its last refresh failed, and a plan does not run its generator"));
@@ -371,19 +371,32 @@ impl Case<'_> {
                     "the store's values are rendered together with a generator's, which a plan does not run",
                 ));
             }
-            return Ok(finding(
-                Verdict::Unchanged,
-                "not compared: it is rendered from a generator at each refresh",
+            return Ok(compared(
+                foreign,
+                "its own keys are not compared: they are rendered from a generator at each refresh",
             ));
         };
         let mixed = MixedKeys::of(self.object, self.spec, secret, &self.data, !self.absent.is_empty());
         let mut keys = difference::between(existing, &self.wanted().await?);
         keys.retain(|key| self.data.contains_key(key) && mixed.is_stored(key));
-        keys.extend(mixed.dropped);
+        keys.extend(mixed.dropped.into_iter().chain(foreign));
         if keys.is_empty() && !mixed.uncertain.is_empty() {
             return Err(unknown("a key may be either generated, or changed or lost in the store"));
         }
         Ok(compared(keys, "generated keys are not compared: they change at each refresh"))
+    }
+
+    /// The keys that a refresh drops, because its provenance and managed fields show that someone else added them.
+    fn foreign_keys(&self) -> BTreeSet<String> {
+        let Some(secret) = self.secret.as_ref().filter(|_| !self.spec.target.creation.keeps_foreign_keys())
+        else {
+            return BTreeSet::new();
+        };
+        let mut own = Owned::of(self.object, secret).data;
+        own.extend(Provenance::of(secret, self.object).iter().flat_map(|it| it.keys().to_vec()));
+        let is_foreign =
+            |key: &&String| !own.is_empty() && !own.contains(*key) && !self.data.contains_key(*key);
+        secret.data.keys().filter(is_foreign).cloned().collect()
     }
 
     async fn compare(&self) -> Result<Finding, Finding> {

@@ -152,3 +152,27 @@ async fn an_expired_credential_is_not_unchanged() {
     let report = run().await;
     assert!(!report.is_unchanged() && report.items[0].detail.contains("expired"));
 }
+
+#[tokio::test]
+async fn a_key_that_was_added_beside_generated_ones_would_be_dropped() {
+    for policy in ["Owner", "Orphan", "CreateOrMerge"] {
+        for template in [json!(null), json!({"data": {"url": "x:{{ .password }}"}})] {
+            let world = setting();
+            let target = json!({"creationPolicy": policy, "template": template});
+            world.api.put(ES, "ns", "es", with(generated("Password", "p", "1h"), "target", target));
+            world.start("operator", |_| {}).await.end().await;
+            let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+            assert!(run().await.is_unchanged());
+            world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["added"] = "eA==".into());
+            let entry = run().await.items.remove(0);
+            if policy == "CreateOrMerge" {
+                assert!(entry.keys.is_empty());
+            } else {
+                assert_eq!(
+                    (entry.verdict, entry.keys),
+                    (plan::Verdict::WouldChange, vec!["added".to_owned()])
+                );
+            }
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ledger::Location;
+use super::ledger::{Location, Record};
 use super::sync::Item;
 
 /// `items` by the request that writes them, if the store `joins` properties. Beside an entry for the whole secret,
@@ -21,6 +21,19 @@ pub(super) fn batches<'i, 's>(items: &'i [Item<'s>], joins: bool) -> Vec<Vec<&'i
         }
     }
     batches
+}
+
+/// `records` by their remote secret if they are properties. Each of the others stays alone.
+pub(super) fn by_secret<'r>(records: impl IntoIterator<Item = &'r Record>) -> Vec<Vec<&'r Record>> {
+    let (mut groups, mut positions) = (Vec::<Vec<_>>::new(), BTreeMap::new());
+    for record in records {
+        let (part, next) = (record.location.as_ref().filter(|at| !at.address.part.is_empty()), groups.len());
+        match groups.get_mut(part.map_or(next, |at| *positions.entry(at.whole()).or_insert(next))) {
+            Some(group) => group.push(record),
+            None => groups.push(vec![record]),
+        }
+    }
+    groups
 }
 
 /// The remote secrets for which a source lacks a property, with the name of that source.

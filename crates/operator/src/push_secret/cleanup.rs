@@ -1,20 +1,26 @@
 //! Deletes the values of stale records, where there is proof.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::contract::{Leftover, SourceSecret};
 use coffer_runtime::events::Severity;
 use serde_json::json;
 
+use super::batch::by_secret;
 use super::ledger::{Location, Record};
-use super::ownership::Reason;
+use super::ownership::{Proof, Reason};
+use super::remote::Remote;
 use super::review::{self, Review, Verdict};
 use super::sync::{Attempt, summary};
 
 const EDITED: &str = "the PushSecret was edited meanwhile";
 pub(super) const LEFT: &str = "LeftInStore";
 const HANDED_OVER: &str = "HandedOver";
+
+/// The records to drop although their values stay, each with the reason and text of its event.
+type Left<'r> = Vec<(&'r Record, (&'static str, String))>;
 
 /// The result of one cleanup. It does not cover what an earlier, completed one left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,8 +91,9 @@ impl Attempt<'_> {
             _ => Reason::Versions,
         };
         let stale = survey.ledger.records().filter(|record| record.stale && is_deleting(&record.store));
-        let held: Vec<Record> =
-            stale.filter(|record| reason != Reason::Versions || survey.is_moved(record)).cloned().collect();
+        let is_held =
+            |all: &Vec<&Record>| reason != Reason::Versions || all.iter().any(|it| survey.is_moved(it));
+        let held: Vec<Record> = by_secret(stale).into_iter().filter(is_held).flatten().cloned().collect();
         if held.is_empty() {
             return Ok(());
         }
@@ -113,19 +120,18 @@ impl Attempt<'_> {
         let (mut errors, mut left) = (Vec::new(), Vec::new());
         // A record that needs the history of its secret must outlast the others there, or a retry would destroy that.
         let (last, first): (Vec<_>, Vec<_>) = stale.iter().partition(|record| review.needs_history(record));
+        let mut groups = by_secret(first.into_iter().chain(last));
+        groups.sort_by_key(|group| group.iter().any(|record| review.needs_history(record)));
         let mut failed: Vec<&Location> = Vec::new();
-        for record in first.into_iter().chain(last) {
-            let (location, needs_history) = (record.location.as_ref(), review.needs_history(record));
+        for group in groups {
+            let location = group[0].location.as_ref();
+            let needs_history = group.iter().any(|record| review.needs_history(record));
             if needs_history && location.is_some_and(|at| failed.iter().any(|it| it.shares_history(at))) {
                 continue;
             }
-            match self.retract_one(&review, record).await {
-                Ok(None) => {}
-                Ok(Some(event)) => left.push((record, event)),
-                Err(error) => {
-                    failed.extend(location.filter(|_| !needs_history));
-                    errors.push(format!("{}: {error}", record.describe()));
-                }
+            if let Err((record, error)) = self.retract_together(&review, &group, &mut left).await {
+                failed.extend(location.filter(|_| !needs_history));
+                errors.push(format!("{}: {error}", record.describe()));
             }
         }
         // Records of values that stay are dropped last, so that a retry still knows about them.
@@ -167,70 +173,121 @@ impl Attempt<'_> {
         self.controller.event(&self.survey.object.meta, Severity::Warning, LEFT, &message);
     }
 
-    /// Returns the reason and text of an event if the value stays and its record is to be dropped.
-    async fn retract_one(
+    /// Decides on all `records` of one remote secret before it deletes any, so that no reader gets only some.
+    async fn retract_together<'r>(
         &mut self,
         review: &Review<'_>,
-        record: &Record,
-    ) -> Result<Option<(&'static str, String)>, String> {
-        let meta = &self.survey.object.meta;
-        let routes = self.survey.routes(record).await;
-        let (mut _guard, mut contested) = (None, false);
-        if let (Some(location), Ok([remote, ..])) = (&record.location, routes.as_deref()) {
-            _guard = Some(self.controller.locks.acquire(remote.lock_name(location)).await);
-            // A claim ends after its record has reached the cache, so claims must be read first.
-            contested = self.claimant.is_contested(location);
+        records: &[&'r Record],
+        left: &mut Left<'r>,
+    ) -> Result<(), (&'r Record, String)> {
+        let (mut guard, mut due, mut remotes) = (None, Vec::new(), Vec::new());
+        for &record in records {
+            let (routes, mut contested) = (self.survey.routes(record).await, false);
+            if let (Some(location), Ok([remote, ..])) = (&record.location, routes.as_deref()) {
+                if guard.is_none() {
+                    guard = Some(self.controller.locks.acquire(remote.lock_name(location)).await);
+                }
+                // A claim ends after its record has reached the cache, so claims must be read first.
+                contested = self.claimant.is_contested(location);
+            }
+            let failed = |error| (record, error);
+            let verdict = review.verdict(&self.survey, record, &routes).await.map_err(failed)?;
+            if let Some(proof) = self.follow(verdict, record, contested, left).await.map_err(failed)? {
+                due.push((record, proof));
+                remotes = routes.map_err(failed)?;
+            }
         }
-        match review.verdict(&self.survey, record, &routes).await? {
-            Verdict::Forget => {}
+        let proofs = Vec::from_iter(due.iter().map(|(_, proof)| proof));
+        if review::stay_together(&proofs, &remotes).await.map_err(|error| (records[0], error))? {
+            due.iter().for_each(|(record, _)| self.keep(record, Leftover::Irrecoverable, left));
+            return Ok(());
+        }
+        let joins = remotes.first().is_some_and(|remote| remote.joins_properties());
+        for request in due.chunks(if joins { due.len() } else { 1 }) {
+            let proofs = Vec::from_iter(request.iter().map(|(_, proof)| proof));
+            let leftover =
+                self.send_deletion(&proofs, &remotes).await.map_err(|error| (request[0].0, error))?;
+            for (record, _) in request {
+                if let Some(leftover) = leftover {
+                    self.keep(record, leftover, left);
+                } else {
+                    let meta = &self.survey.object.meta;
+                    tracing::info!(push_secret = %meta.key(), value = record.describe(), "deleted a pushed value");
+                    self.survey.ledger.remove(record);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Holds or gives up a `record` whose value the store does not delete.
+    fn keep<'r>(&self, record: &'r Record, leftover: Leftover, left: &mut Left<'r>) {
+        if leftover == Leftover::Irrecoverable && self.survey.can_hold(record) {
+            self.report_held(record, leftover);
+        } else {
+            left.push((record, (LEFT, leftover.to_string())));
+        }
+    }
+
+    /// Tries `routes` until one responds.
+    async fn send_deletion(
+        &mut self,
+        proofs: &[&Proof],
+        routes: &[Arc<Remote>],
+    ) -> Result<Option<Leftover>, String> {
+        let had_retracted = std::mem::replace(&mut self.retracted, true);
+        let mut errors = Vec::new();
+        for remote in routes {
+            let retracted = tokio::select! {
+                biased;
+                () = self.edited() => return Err(EDITED.to_owned()),
+                retracted = remote.retract(proofs) => retracted,
+            };
+            match retracted {
+                Ok(leftover) => {
+                    if leftover == Some(Leftover::Irrecoverable) {
+                        self.retracted = had_retracted || !errors.is_empty();
+                    }
+                    return Ok(leftover);
+                }
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        summary(errors).map(|()| None)
+    }
+
+    /// Carries out any `verdict` but a deletion, whose proof it returns.
+    async fn follow<'r>(
+        &mut self,
+        verdict: Verdict,
+        record: &'r Record,
+        contested: bool,
+        left: &mut Left<'r>,
+    ) -> Result<Option<Proof>, String> {
+        let meta = &self.survey.object.meta;
+        match verdict {
+            Verdict::Forget => self.survey.ledger.remove(record),
             Verdict::Leave(reason) => {
                 if reason.is_undoable() {
                     self.survey.ledger.shelve(record, self.survey.view.clock.now());
                 }
-                return Ok(Some((LEFT, reason.to_string())));
+                left.push((record, (LEFT, reason.to_string())));
             }
             Verdict::Shared(want) => {
                 self.leave_generated(std::slice::from_ref(record)).await?;
                 let passed = self.journal.hand_over(record, &want).await;
                 passed
                     .map_err(|error| format!("could not pass its receipt to another PushSecret: {error}"))?;
-                return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
+                left.push((record, (HANDED_OVER, want.describe(&meta.namespace))));
             }
-            Verdict::Hold(reason) => {
-                self.report_held(record, reason);
-                return Ok(None);
+            Verdict::Hold(reason) => self.report_held(record, reason),
+            Verdict::Keep => {}
+            Verdict::Delete(_) if self.may_orphan => {
+                left.push((record, (LEFT, Reason::MayOrphan.to_string())))
             }
-            Verdict::Keep => return Ok(None),
-            Verdict::Delete(_) if self.may_orphan => return Ok(Some((LEFT, Reason::MayOrphan.to_string()))),
             Verdict::Delete(_) if contested => return Err("another PushSecret is writing to it".to_owned()),
-            Verdict::Delete(proof) => {
-                let had_retracted = std::mem::replace(&mut self.retracted, true);
-                let mut errors = Vec::new();
-                for remote in routes? {
-                    let retracted = tokio::select! {
-                        biased;
-                        () = self.edited() => return Err(EDITED.to_owned()),
-                        retracted = remote.retract(&proof) => retracted,
-                    };
-                    match retracted {
-                        Ok(Some(left @ Leftover::Irrecoverable)) if self.survey.can_hold(record) => {
-                            self.retracted = had_retracted || !errors.is_empty();
-                            self.report_held(record, left);
-                            return Ok(None);
-                        }
-                        Ok(Some(left)) => return Ok(Some((LEFT, left.to_string()))),
-                        Ok(None) => {
-                            errors.clear();
-                            break;
-                        }
-                        Err(error) => errors.push(error.to_string()),
-                    }
-                }
-                summary(errors)?;
-                tracing::info!(push_secret = %meta.key(), value = record.describe(), "deleted a pushed value");
-            }
+            Verdict::Delete(proof) => return Ok(Some(*proof)),
         }
-        self.survey.ledger.remove(record);
         Ok(None)
     }
 }

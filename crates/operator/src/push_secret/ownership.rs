@@ -44,6 +44,7 @@
 //! | It was written once, its entry was removed, and no push could write it again | hold |
 //! | It has no version, and cannot be decoded or differs from a source that is unchanged since the last push | leave |
 //! | Its key is now pushed to another address, and the store would destroy earlier versions | hold |
+//! | It is one of several properties to delete, and the last of them would be held for that reason | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |

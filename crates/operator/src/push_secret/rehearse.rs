@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use coffer_model::eso::push_secret::{Spec, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{Found, SourceSecret};
+use coffer_providers::contract::{Found, Leftover, SourceSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::informer::Informer;
 use tokio_util::sync::CancellationToken;
 
-use super::batch::Incomplete;
+use super::batch::{Incomplete, by_secret};
 use super::entries::Write;
 use super::generated::Outlook;
 use super::ledger::{Key, Record};
@@ -352,16 +352,24 @@ impl Rehearsal<'_> {
             Ok(review) => review,
             Err(error) => return stale.iter().for_each(|record| self.add(Action::Unknown, record, &error)),
         };
-        for record in stale {
+        for records in by_secret(stale) {
+            self.retract_together(&review, &records).await;
+        }
+    }
+
+    async fn retract_together(&mut self, review: &Review<'_>, records: &[&Record]) {
+        let (mut due, mut remotes) = (Vec::new(), Vec::new());
+        for &record in records {
             let routes = self.survey.routes(record).await;
             let (action, detail) = match review.verdict(&self.survey, record, &routes).await {
                 Ok(Verdict::Forget) => continue,
                 // A receipt needs no read, but only one shows that the store responds.
                 Ok(Verdict::Delete(proof)) => match review.find(record, &routes).await {
-                    Ok(_) if proof.keeps_history() => {
-                        (Action::Delete, "unless that would destroy earlier versions".to_owned())
+                    Ok(_) => {
+                        due.push((record, *proof));
+                        remotes = routes.unwrap_or_default();
+                        continue;
                     }
-                    Ok(_) => (Action::Delete, String::new()),
                     Err(error) => (Action::Unknown, error),
                 },
                 Ok(Verdict::Leave(reason) | Verdict::Hold(reason)) => (Action::Leave, reason.to_string()),
@@ -372,6 +380,18 @@ impl Rehearsal<'_> {
                 Err(error) => (Action::Unknown, error),
             };
             self.add(action, record, &detail);
+        }
+        let proofs = Vec::from_iter(due.iter().map(|(_, proof)| proof));
+        let stay = review::stay_together(&proofs, &remotes).await;
+        for (record, proof) in &due {
+            match &stay {
+                Ok(true) => self.add(Action::Leave, record, &Leftover::Irrecoverable),
+                Ok(false) if proof.keeps_history() => {
+                    self.add(Action::Delete, record, "unless that would destroy earlier versions");
+                }
+                Ok(false) => self.add(Action::Delete, record, ""),
+                Err(error) => self.add(Action::Unknown, record, error),
+            }
         }
     }
 

@@ -153,7 +153,7 @@ impl Remote {
         Ok(self.qualify(receipt.address))
     }
 
-    /// Whether [`Self::deliver_all`] can take several writes.
+    /// Whether [`Self::deliver_all`] and [`Self::retract`] change several properties in one request.
     pub(super) fn joins_properties(&self) -> bool {
         self.writer.joins_properties()
     }
@@ -262,15 +262,36 @@ impl Remote {
         format!("could not write remote ref {key} to target secretstore {}: {error}", self.name)
     }
 
-    pub(super) async fn retract(&self, proof: &Proof) -> Result<Option<Leftover>, RemoteError> {
+    /// Deletes one value, or properties of one remote secret.
+    pub(super) async fn retract(&self, proofs: &[&Proof]) -> Result<Option<Leftover>, RemoteError> {
         self.check()?;
-        let mut address = proof.location().address.clone();
-        if address.backend == self.identity {
-            address.backend.clear();
+        let receipt = |proof: &&Proof| {
+            let mut address = proof.location().address.clone();
+            if address.backend == self.identity {
+                address.backend.clear();
+            }
+            let mut receipt = Receipt::new(address, destination(proof.entry()));
+            receipt.moved = proof.keeps_history();
+            receipt
+        };
+        Ok(self.count(match &Vec::from_iter(proofs.iter().map(receipt))[..] {
+            [only] => self.writer.retract(only).await,
+            all => self.writer.retract_properties(all).await,
+        })?)
+    }
+
+    /// Whether the last of several properties of one remote secret would stay, to keep its earlier versions.
+    pub(super) async fn keeps_last_of(&self, proofs: &[&Proof]) -> Result<bool, RemoteError> {
+        let [first, _, ..] = proofs else { return Ok(false) };
+        if !first.keeps_history() {
+            return Ok(false);
         }
-        let mut receipt = Receipt::new(address, destination(proof.entry()));
-        receipt.moved = proof.keeps_history();
-        Ok(self.count(self.writer.retract(&receipt).await)?)
+        self.check()?;
+        let key = &first.entry().route.remote_ref.remote_key;
+        let properties =
+            Vec::from_iter(proofs.iter().map(|it| it.entry().route.remote_ref.property.as_str()));
+        let kept = until(&self.stop, self.writer.keeps_last_of(key, &properties)).await?;
+        self.count(kept).map_err(RemoteError::Read)
     }
 
     /// Equal for all stores that may lead to the remote secret at `location`.

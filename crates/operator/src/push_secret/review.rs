@@ -322,6 +322,18 @@ impl<'a> Review<'a> {
     }
 }
 
+/// Whether all of `proofs` stay because the last would, according to the first of `routes` that responds.
+pub(super) async fn stay_together(proofs: &[&Proof], routes: &[Arc<Remote>]) -> Result<bool, String> {
+    let mut stay = Ok(false);
+    for remote in routes {
+        stay = remote.keeps_last_of(proofs).await;
+        if stay.is_ok() {
+            break;
+        }
+    }
+    Ok(stay?)
+}
+
 /// Runs `prediction` within `budget`. A real push would exceed the same limits, but need not wait as long.
 async fn predict<T>(
     budget: &Budget,

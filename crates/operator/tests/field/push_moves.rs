@@ -4,7 +4,6 @@ use serde_json::json;
 
 use crate::push_world::{Pushing, entries, push_secret};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
-use crate::writable::{Fault, Verb};
 
 #[tokio::test]
 async fn a_mistyped_remote_key_destroys_no_history() {
@@ -39,26 +38,18 @@ async fn the_history_of_a_moved_value_does_not_keep_its_store() {
 
 #[tokio::test]
 async fn a_removed_property_does_not_destroy_the_history_of_a_moved_one() {
-    for (mistyped, left) in
-        [("a>typo#a", "main/k#a=1 main/typo#a=1"), ("b>typo#b", "main/k#b=2 main/typo#b=2")]
-    {
-        for mut failures in [0, 1] {
-            let test = Pushing::new();
-            test.store("s", json!({"history": true}));
-            test.start().await;
-            test.apply("p", push_secret(&["a>k#a", "b>k#b"])).await;
-            test.backends.fail(move |call| match call.verb == Verb::Delete && 0 < failures {
-                true => {
-                    failures -= 1;
-                    Fault::Rejected
-                }
-                false => Fault::None,
-            });
-            test.edit("p", "data", entries(&[mistyped])).await;
-            test.world.pass(seconds(8000)).await;
-            assert_eq!(test.backends.shown(), left);
-            assert_eq!(test.finalize("p").await, "");
-        }
+    for (mistyped, left) in [
+        ("a>typo#a", "main/k#a=1 main/k#b=2 main/typo#a=1"),
+        ("b>typo#b", "main/k#a=1 main/k#b=2 main/typo#b=2"),
+    ] {
+        let test = Pushing::new();
+        test.store("s", json!({"history": true}));
+        test.start().await;
+        test.apply("p", push_secret(&["a>k#a", "b>k#b"])).await;
+        test.edit("p", "data", entries(&[mistyped])).await;
+        test.world.pass(seconds(8000)).await;
+        assert_eq!(test.backends.shown(), left);
+        assert_eq!(test.finalize("p").await, "");
     }
 }
 

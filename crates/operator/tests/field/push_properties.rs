@@ -3,8 +3,8 @@
 use coffer_operator::plan;
 use serde_json::json;
 
-use crate::push_world::{Pushing, entries, push_secret};
-use crate::world::{SECRETS, encode, seconds, with};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret};
+use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
 async fn source(pushing: &Pushing, keys: &[&str], value: &str) {
@@ -87,4 +87,62 @@ async fn a_property_that_is_added_beside_an_older_one_is_reported() {
         assert!(pushing.backends.shown().ends_with(&format!("main/tls#a=1 main/tls#b={renewed}")));
         assert_eq!(pushing.world.events("p").contains("may not match"), renewed == "3");
     }
+}
+
+#[tokio::test]
+async fn no_property_is_removed_from_a_secret_whose_last_one_would_stay() {
+    for (joins, is_moved) in [(false, false), (false, true), (true, false), (true, true)] {
+        let pushing = Pushing::new();
+        pushing.store("s", json!({"joins": joins, "history": true}));
+        let (_, operator) = pushing.start().await;
+        pushing.apply("p", push_secret(&["a>db#a", "b>db#b"])).await;
+        operator.abort();
+        if is_moved {
+            pushing.edit("p", "data", entries(&["a>new#a", "b>new#b"])).await;
+        } else {
+            pushing.world.api.delete_object(SECRETS, "ns", "source");
+        }
+        let plan = plan::run(pushing.config("plan"), pushing.world.options.clone()).await.unwrap();
+        pushing.start().await;
+        pushing.world.pass(seconds(8000)).await;
+        let shown = pushing.backends.shown();
+        assert!(shown.starts_with("main/db#a=1 main/db#b=2"), "{shown}");
+        assert!(2 <= pushing.world.events("p").matches("for now: its earlier versions").count());
+        let left = plan.push_secrets[0].push.iter().filter(|it| it.action == plan::Action::Leave);
+        assert_eq!(Vec::from_iter(left.map(|it| &it.entry)), ["db/a", "db/b"]);
+        assert_eq!(pushing.finalize("p").await, "");
+    }
+}
+
+#[tokio::test]
+async fn the_properties_of_one_secret_are_removed_in_one_request() {
+    let pushing = Pushing::new();
+    let deletions = || pushing.backends.take().into_iter().filter(|verb| *verb == Verb::Delete).count();
+    pushing.store("s", json!({"joins": true, "history": true}));
+    pushing.backends.set("main/shared", "x", "theirs");
+    pushing.start().await;
+    pushing.apply("p", push_secret(&["a>shared#a", "b>shared#b"])).await;
+    pushing.edit("p", "data", entries(&["a>db#a", "b>db#b"])).await;
+    assert_eq!(pushing.backends.shown(), "main/db#a=1 main/db#b=2 main/shared#x=theirs");
+    assert_eq!(deletions(), 1);
+    assert_eq!(pushing.finalize("p").await, "main/shared#x=theirs");
+    assert_eq!(deletions(), 1);
+}
+
+#[tokio::test]
+async fn a_property_that_stays_beside_a_moved_one_does_not_keep_its_store() {
+    let pushing = Pushing::new();
+    pushing.store("s", json!({"history": true}));
+    pushing.store("t", json!({"backend": "other"}));
+    pushing.start().await;
+    pushing.apply("p", with(push_secret(&["a>db#a", "b>db#b"]), "refreshInterval", json!("0s"))).await;
+    pushing.world.api.edit(PUSHES, "ns", "p", |object| {
+        object["spec"]["secretStoreRefs"] = json!([{"name": "t"}]);
+        object["spec"]["data"] = entries(&["a>db#a"]);
+    });
+    pushing.world.settle().await;
+    pushing.world.api.delete_object(STORES, "ns", "s");
+    pushing.world.pass(seconds(60)).await;
+    assert!(pushing.world.api.get(STORES, "ns", "s").is_none());
+    assert_eq!(pushing.finalize("p").await, "main/db#a=1 main/db#b=2");
 }

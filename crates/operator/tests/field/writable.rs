@@ -400,6 +400,20 @@ impl SecretWriter for Writer {
         self.call(Verb::Delete, to, delete).await.map(|()| None)
     }
 
+    async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>, ProviderError> {
+        let is_retracted = |key: &String| receipts.iter().any(|it| it.destination.remote.property == *key);
+        let delete = |object: &mut Object| object.fields.retain(|key, _| !is_retracted(key));
+        self.call(Verb::Delete, &receipts[0].destination, delete).await.map(|()| None)
+    }
+
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool, ProviderError> {
+        let whole = Destination::new(PushRef { key: key.to_owned(), property: String::new() }, "", None);
+        let is_all = |object: &mut Object| {
+            !object.fields.is_empty() && object.fields.keys().all(|key| properties.contains(&key.as_str()))
+        };
+        Ok(self.spec["history"] == true && self.call(Verb::Read, &whole, is_all).await?)
+    }
+
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>, ProviderError> {
         let to = &receipt.destination;
         assert_eq!(self.address_of(to).await?, receipt.address);

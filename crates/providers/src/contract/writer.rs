@@ -86,7 +86,8 @@ pub trait SecretWriter: Send + Sync {
         Ok(Receipt::new(address, destination))
     }
 
-    /// Whether [`Self::push_properties`] is one write, so that no reader sees only some of the properties.
+    /// Whether [`Self::push_properties`] and [`Self::retract_properties`] are one write each, so that no reader sees
+    /// only some of the properties.
     fn joins_properties(&self) -> bool {
         false
     }
@@ -104,6 +105,22 @@ pub trait SecretWriter: Send + Sync {
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_at(&receipt.destination).await
+    }
+
+    /// Retracts several properties of one remote secret. Their addresses must differ only in the part.
+    async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>> {
+        for receipt in receipts {
+            if let Some(left) = self.retract(receipt).await? {
+                return Ok(Some(left));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether retracting several moved `properties` of the secret at `key` would end in
+    /// [`Leftover::Irrecoverable`], so that none of them should be removed. It writes nothing.
+    async fn keeps_last_of(&self, _key: &str, _properties: &[&str]) -> Result<bool> {
+        Ok(false)
     }
 }
 

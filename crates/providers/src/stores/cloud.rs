@@ -174,6 +174,23 @@ pub(super) fn without_property(current: Option<&SecretBytes>, path: &str) -> Res
     sjson::remove(current.and_then(|current| utf8(current).ok()).unwrap_or_default(), path)
 }
 
+/// Whether removing `properties` from `current` one by one writes a version, and then leaves nothing.
+pub(super) fn empties_in_steps(
+    current: Option<&SecretBytes>,
+    properties: &[&str],
+    without: impl Fn(Option<&SecretBytes>, &str) -> Result<Rest>,
+) -> Result<bool> {
+    let mut written: Option<SecretBytes> = None;
+    for property in properties {
+        match without(written.as_ref().or(current), property)? {
+            Rest::Unchanged => {}
+            Rest::Document(rest) => written = Some(rest.into()),
+            Rest::Nothing => return Ok(written.is_some()),
+        }
+    }
+    Ok(false)
+}
+
 /// Rejects a `find` that has neither a name nor tags.
 pub(super) fn require_criteria(find: &Find) -> Result<()> {
     if find.name.is_none() && find.tags.is_empty() { Err(config("unexpected find operator")) } else { Ok(()) }

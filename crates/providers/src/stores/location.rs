@@ -60,6 +60,17 @@ impl KnownId {
     }
 }
 
+/// The properties of `receipts`. Fails if the entry of one now resolves to another address.
+pub(super) async fn confirmed_properties<'r>(
+    writer: &impl SecretWriter,
+    receipts: &'r [Receipt],
+) -> Result<Vec<&'r str>> {
+    for receipt in receipts {
+        receipt.confirm(&writer.address_of(&receipt.destination).await?)?;
+    }
+    Ok(receipts.iter().map(|receipt| receipt.destination.remote.property.as_str()).collect())
+}
+
 /// [`SecretWriter::retract`] for a store that looks an object up to resolve its address. The entry of a deleted
 /// object resolves to where a push would create it, which is no reason to fail if `is_reachable` accepts the
 /// recorded backend, given the current address.

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_providers::contract::{
-    Clients, Find, Found, Leftover, ProviderError, Push, RemoteRef, SourceSecret,
+    Clients, Find, Found, Leftover, ProviderError, Push, Receipt, RemoteRef, SourceSecret,
 };
 use coffer_providers::registry;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver};
@@ -264,6 +264,12 @@ async fn a_property_keeps_the_type_of_an_existing_secret(remote: &Remote, client
     let pair = ["tls.crt", "tls.key"].map(|property| Entry::new(clients, "new-pair", property));
     pair[0].writer.push_properties(&pair.each_ref().map(|it| it.push(&tls))).await.unwrap();
     assert_eq!(remote.get("new-pair")["type"], "kubernetes.io/tls");
+    let mut receipts = Vec::new();
+    for entry in &pair {
+        receipts.push(Receipt::new(entry.address().await.unwrap(), entry.destination.clone()));
+    }
+    assert_eq!(pair[0].writer.retract_properties(&receipts).await, Ok(None));
+    assert_eq!(pair[0].writer.exists(&push_ref("new-pair", "")).await, Ok(false));
 }
 
 async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {

@@ -24,6 +24,7 @@ impl Suite<'_> {
             self.a_version_shows_a_later_write(&clients).await;
             self.a_move_destroys_no_earlier_version(&clients).await;
             self.a_property_is_retracted_alone(&clients).await;
+            self.moved_properties_stay_or_go_together(&clients).await;
             self.a_foreign_property_is_kept(&clients).await;
         }
         assert_eq!(self.subject.stored("existing").as_deref(), Some(VALUE));
@@ -170,6 +171,22 @@ impl Suite<'_> {
         assert!(is_intact(second.inspect(OURS).await), "a retraction keeps other properties");
         second.writer.retract(&receipts[1]).await.unwrap();
         assert_eq!(second.inspect(OURS).await, Ok(Found::Absent));
+    }
+
+    async fn moved_properties_stay_or_go_together(&self, clients: &Clients) {
+        let name = self.new_name();
+        let entries = PROPERTIES.map(|property| self.property(clients, &name, property));
+        let (writer, key) = (&entries[0].writer, &entries[0].destination.remote.key);
+        let mut receipts = [entries[0].deliver(OURS).await.unwrap(), entries[1].deliver(OURS).await.unwrap()];
+        if receipts[0].address.overlaps(&receipts[1].address) {
+            return;
+        }
+        receipts.iter_mut().for_each(|receipt| receipt.moved = true);
+        assert_eq!(writer.keeps_last_of(key, &[PROPERTIES[0], "absent"]).await, Ok(false));
+        let stays = writer.keeps_last_of(key, &PROPERTIES).await.unwrap();
+        assert_eq!(writer.retract_properties(&receipts).await, Ok(stays.then_some(Leftover::Irrecoverable)));
+        assert_eq!(entries[0].inspect(OURS).await != Ok(Found::Absent), stays && writer.joins_properties());
+        assert_eq!(entries[1].inspect(OURS).await != Ok(Found::Absent), stays);
     }
 
     async fn a_foreign_property_is_kept(&self, clients: &Clients) {

@@ -511,6 +511,14 @@ impl SecretWriter for InvalidatingWriter {
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>, ProviderError> {
         self.write(self.writer.retract(receipt)).await
     }
+
+    async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>, ProviderError> {
+        self.write(self.writer.retract_properties(receipts)).await
+    }
+
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool, ProviderError> {
+        self.writer.keeps_last_of(key, properties).await
+    }
 }
 
 /// Waits until no other login writes. Providers lock their read-modify-write cycles per client, which does not

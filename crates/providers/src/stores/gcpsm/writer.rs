@@ -76,6 +76,14 @@ impl SecretWriter for Client {
         self.delete_value(&destination.remote, false).await
     }
 
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool> {
+        if !self.secret(key).await?.is_some_and(|secret| cloud::is_managed(&tags_of(&secret["labels"]))) {
+            return Ok(false);
+        }
+        let current = self.access(key, "latest", false).await?.map(|current| current.content);
+        cloud::empties_in_steps(current.as_deref(), properties, cloud::without_property)
+    }
+
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_value(&receipt.destination.remote, receipt.moved).await

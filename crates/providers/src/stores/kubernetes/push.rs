@@ -12,10 +12,10 @@ use super::client::{Client, secret_path, secrets_path};
 use super::secret::{Secret, Strings};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Result, SecretWriter, SecretsClient,
-    config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
+    SecretsClient, config,
 };
-use crate::stores::location::{backend, server};
+use crate::stores::location::{backend, confirmed_properties, server};
 
 /// The names under which a pod reaches its own API server. Addresses use the first.
 const IN_CLUSTER: [&str; 4] = [
@@ -97,16 +97,16 @@ impl SecretWriter for Client {
     /// It cannot report a leftover, so it also deletes from a Secret that something else manages.
     async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
         let Some(secret) = self.get(&self.namespace, key).await? else { return Ok(()) };
-        self.remove(&self.namespace, secret, property).await
+        self.remove(&self.namespace, secret, &[property]).await
     }
 
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
-        let (PushRef { key, property }, (_, namespace)) = (&destination.remote, &self.resolve(destination)?);
-        let Some(secret) = self.get(namespace, key).await? else { return Ok(None) };
-        if secret.is_controlled() && (property.is_empty() || secret.data.contains_key(property)) {
-            return Ok(Some(Leftover::Controlled));
-        }
-        self.remove(namespace, secret, property).await.map(|()| None)
+        self.delete_values(destination, &[&destination.remote.property]).await
+    }
+
+    async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>> {
+        let Some(first) = receipts.first() else { return Ok(None) };
+        self.delete_values(&first.destination, &confirmed_properties(self, receipts).await?).await
     }
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
@@ -152,9 +152,27 @@ impl Client {
         Ok((options, namespace))
     }
 
-    async fn remove(&self, namespace: &str, mut secret: Secret, property: &str) -> Result<()> {
-        if !property.is_empty() {
-            if secret.data.remove(property).is_none() {
+    /// Deletes `properties` from the Secret at `destination`. An empty one is the whole Secret.
+    async fn delete_values(
+        &self,
+        destination: &Destination,
+        properties: &[&str],
+    ) -> Result<Option<Leftover>> {
+        let (_, namespace) = &self.resolve(destination)?;
+        let Some(secret) = self.get(namespace, &destination.remote.key).await? else { return Ok(None) };
+        if secret.is_controlled()
+            && properties.iter().any(|it| it.is_empty() || secret.data.contains_key(*it))
+        {
+            return Ok(Some(Leftover::Controlled));
+        }
+        self.remove(namespace, secret, properties).await.map(|()| None)
+    }
+
+    async fn remove(&self, namespace: &str, mut secret: Secret, properties: &[&str]) -> Result<()> {
+        if !properties.contains(&"") {
+            let before = secret.data.len();
+            secret.data.retain(|name, _| !properties.contains(&name.as_str()));
+            if secret.data.len() == before {
                 return Ok(());
             }
             if !secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some() {

@@ -107,6 +107,11 @@ impl SecretWriter for Api {
         self.delete_value(remote, false).await.map(drop)
     }
 
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool> {
+        let Some((members, _)) = self.current(key).await? else { return Ok(false) };
+        Ok(1 < members.len() && members.keys().all(|name| properties.contains(&name.as_str())))
+    }
+
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_value(&receipt.destination.remote, receipt.moved).await

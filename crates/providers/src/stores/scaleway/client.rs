@@ -13,8 +13,8 @@ use crate::contract::{
 };
 use crate::sjson::Rest;
 use crate::stores::cloud::{
-    inspect_property, members, name_pattern, or, property_part, property_value, with_property,
-    without_property,
+    empties_in_steps, inspect_property, members, name_pattern, or, property_part, property_value,
+    with_property, without_property,
 };
 use crate::stores::location::{backend, is_gone};
 use crate::{json, property};
@@ -160,6 +160,11 @@ impl SecretWriter for Api {
             return Ok(Found::Absent);
         };
         inspect_property(push, self.latest(&secret.id).await?.1.as_ref(), push.bytes())
+    }
+
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool> {
+        let Some(Secret { id, .. }) = self.locate(&Name::parse(key)?).await? else { return Ok(false) };
+        empties_in_steps(self.latest(&id).await?.1.as_ref(), properties, without_property)
     }
 
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {

@@ -14,7 +14,7 @@ use crate::contract::{
     SecretWriter, SecretsClient as _, config,
 };
 use crate::stores::cloud;
-use crate::stores::location::backend;
+use crate::stores::location::{backend, confirmed_properties};
 use crate::{go_json, json};
 
 /// Holds the ownership marker. KV v1 has no metadata, so there it is a field of the secret.
@@ -104,12 +104,25 @@ impl SecretWriter for Client {
     }
 
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
-        self.delete_value(&destination.remote, false).await
+        self.delete_values(&destination.remote.key, &[&destination.remote.property], false).await
     }
 
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
-        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
-        self.delete_value(&receipt.destination.remote, receipt.moved).await
+        self.retract_properties(std::slice::from_ref(receipt)).await
+    }
+
+    async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>> {
+        let Some(first) = receipts.first() else { return Ok(None) };
+        let (properties, moved) =
+            (confirmed_properties(self, receipts).await?, receipts.iter().any(|it| it.moved));
+        self.delete_values(&first.destination.remote.key, &properties, moved).await
+    }
+
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool> {
+        let current = self.current(key).await?;
+        let is_all =
+            |fields: &Fields| !fields.is_empty() && fields.keys().all(|it| properties.contains(&it.as_str()));
+        Ok(current.managed && 1 < current.version && current.fields.as_ref().is_some_and(is_all))
     }
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
@@ -149,19 +162,21 @@ impl SecretWriter for Client {
 }
 
 impl Client {
-    async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
-        let PushRef { key, property } = remote;
+    /// An empty property is the whole secret.
+    async fn delete_values(&self, key: &str, properties: &[&str], moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
         if !current.managed {
             return Ok(current.is_foreign().then_some(Leftover::Unmarked));
         }
-        let pushed = if property.is_empty() { Pushed::Whole } else { Pushed::Properties };
+        let pushed = if properties.contains(&"") { Pushed::Whole } else { Pushed::Properties };
         if pushed == Pushed::Properties {
             let Some(mut fields) = current.fields.clone() else {
                 return Ok((current.version > 0).then_some(Leftover::History));
             };
-            if fields.remove(property).is_none() {
+            let before = fields.len();
+            fields.retain(|name, _| !properties.contains(&name.as_str()));
+            if fields.len() == before {
                 return Ok(None);
             }
             if !fields.is_empty() {

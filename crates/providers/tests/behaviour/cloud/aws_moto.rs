@@ -118,6 +118,12 @@ impl Aws {
             assert_eq!(entry.writer.retract(&receipt).await, Ok(expected), "{name}");
             assert_eq!(read(&clients, name, "").await.is_ok(), expected.is_some(), "{name}");
         }
+        let pair = ["a", "b"].map(|property| Entry::new(&clients, "forced/pair", property));
+        for entry in &pair {
+            entry.deliver(b"v").await.unwrap();
+        }
+        assert_eq!(pair[0].writer.keeps_last_of("forced/pair", &["a", "b"]).await, Ok(true));
+        assert_eq!(pair[0].writer.keeps_last_of("forced/pair", &["a", "c"]).await, Ok(false));
     }
 
     async fn pushed_secrets_follow_their_metadata(&self) {

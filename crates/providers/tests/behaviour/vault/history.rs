@@ -1,6 +1,6 @@
 //! Which deletions destroy the versions of a KV v2 secret.
 
-use coffer_providers::contract::Leftover;
+use coffer_providers::contract::{Leftover, Receipt};
 use coffer_sim::mocks::Response;
 use serde_json::{Value as Json, json};
 
@@ -150,5 +150,42 @@ async fn properties_that_are_pushed_together_make_one_version() {
             (&stored["data"], &stored["metadata"]["version"]),
             (&data("ab", version), &json!(version))
         );
+    }
+}
+
+#[tokio::test]
+async fn properties_that_are_retracted_together_make_at_most_one_version() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("retracted", 2);
+    let clients = world.open("vault", &server.spec(&world, "retracted", 2)).await.unwrap();
+    for (key, moved, versions, retracted, rest, version) in [
+        ("new", true, 1, 3, Json::Null, Json::Null),
+        ("rotated", true, 2, 3, data("abc", 2), json!(2)),
+        ("removed", false, 2, 3, Json::Null, Json::Null),
+        ("shared", true, 2, 2, data("c", 2), json!(3)),
+    ] {
+        let entries = ["a", "b", "c"].map(|property| Entry::new(&clients, key, property));
+        let writer = &entries[0].writer;
+        for value in 1..=versions {
+            let secret = source(value.to_string().as_bytes());
+            writer.push_properties(&entries.each_ref().map(|it| it.push(&secret))).await.unwrap();
+        }
+        let mut receipts = Vec::new();
+        for entry in &entries[..retracted] {
+            let mut receipt = Receipt::new(entry.address().await.unwrap(), entry.destination.clone());
+            receipt.moved = moved;
+            receipts.push(receipt);
+        }
+        let left = (key == "rotated").then_some(Leftover::Irrecoverable);
+        if moved {
+            assert_eq!(
+                writer.keeps_last_of(key, &["a", "b", "c"][..retracted]).await,
+                Ok(left.is_some()),
+                "{key}"
+            );
+        }
+        assert_eq!(writer.retract_properties(&receipts).await, Ok(left), "{key}");
+        assert_eq!(server.get(&format!("retracted/data/{key}"))["data"], rest, "{key}");
+        assert_eq!(server.get(&format!("retracted/metadata/{key}"))["current_version"], version, "{key}");
     }
 }

@@ -102,6 +102,21 @@ impl SecretWriter for SecretsManager {
         self.delete_value(&destination.remote, false).await
     }
 
+    async fn keeps_last_of(&self, key: &str, properties: &[&str]) -> Result<bool> {
+        if !self.deletion.force_delete_without_recovery {
+            return Ok(false);
+        }
+        let name = self.names.of(key);
+        let is_deletable =
+            |it: Json| it["DeletedDate"].is_null() && cloud::is_managed(&tags::decode(&it["Tags"]));
+        if !self.describe(&name).await?.is_some_and(is_deletable) {
+            return Ok(false);
+        }
+        let input = json!({"SecretId": name, "VersionStage": "AWSCURRENT"});
+        let Some(current) = self.api.look_up("GetSecretValue", &input).await? else { return Ok(false) };
+        cloud::empties_in_steps(Some(&payload(&current)?), properties, cloud::without_property)
+    }
+
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_value(&receipt.destination.remote, receipt.moved).await

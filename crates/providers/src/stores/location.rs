@@ -62,7 +62,7 @@ impl KnownId {
 
 /// The properties of `receipts`. Fails if the entry of one now resolves to another address.
 pub(super) async fn confirmed_properties<'r>(
-    writer: &impl SecretWriter,
+    writer: &dyn SecretWriter,
     receipts: &'r [Receipt],
 ) -> Result<Vec<&'r str>> {
     for receipt in receipts {

@@ -86,6 +86,8 @@ pub(super) struct Record {
     pub(super) replica: bool,
     /// Whether an ExternalSecret has written the source from this address.
     pub(super) read_back: ReadBack,
+    /// The UID of the ExternalSecret that owned the source at the last push.
+    pub(super) source_owner: Option<String>,
     /// Present if the source is a generator.
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
@@ -121,6 +123,7 @@ impl Record {
             stale: false,
             replica: false,
             read_back: ReadBack::No,
+            source_owner: None,
             origin: None,
             input: None,
             version: None,
@@ -190,6 +193,8 @@ struct Stored {
     read_back: bool,
     #[serde(default, rename = "readBackUnknown", skip_serializing_if = "BTreeSet::is_empty")]
     read_back_unknown: BTreeSet<String>,
+    #[serde(default, rename = "sourceOwner", skip_serializing_if = "Option::is_none")]
+    source_owner: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -216,6 +221,7 @@ impl Stored {
             replica: record.replica,
             read_back: record.read_back == ReadBack::Yes,
             read_back_unknown: record.read_back.unknown_except(&[]),
+            source_owner: record.source_owner.clone(),
             origin: record.origin.clone(),
             input: record.input.clone(),
             version: record.version.clone(),
@@ -235,6 +241,7 @@ impl Stored {
             replica,
             read_back,
             read_back_unknown,
+            source_owner,
             origin,
             input,
             version,
@@ -253,6 +260,7 @@ impl Stored {
             stale,
             replica,
             read_back,
+            source_owner,
             origin,
             input,
             version,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{DataTo, Entry, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, ProviderError, SourceSecret};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::FutureExt as _;
@@ -209,7 +210,8 @@ impl<'a> Review<'a> {
             return Ok(Verdict::Leave(Reason::Predates));
         }
         let read = self.read.contains(&record.key()).then_some(Reason::ReadBack);
-        if let Some(reason) = reason_to_hold(survey, record).or(read) {
+        let renamed = || is_renamed(survey, record).then_some(Reason::Renamed);
+        if let Some(reason) = reason_to_hold(survey, record).or(read).or_else(renamed) {
             return Ok(hold(survey, record, reason));
         }
         if self.originals.contains(&record.key()) {
@@ -371,6 +373,14 @@ fn is_routed(survey: &Survey<'_>, routes: &Routes) -> bool {
 fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
     let deselected = survey.is_deselected(record).then_some(Reason::Deselected);
     may_be_only_copy(survey, record).then_some(Reason::OnlyCopy).or(deselected)
+}
+
+/// Whether the source of `record` is missing because its ExternalSecret writes the values under another name.
+fn is_renamed(survey: &Survey<'_>, record: &Record) -> bool {
+    let (Some(uid), Some(source)) = (&record.source_owner, record.source()) else { return false };
+    let moved = |it: &ExternalSecret| it.uid == *uid && !it.deleting && it.target().name != source;
+    let (all, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
+    is_source_missing(survey, record) && !all.select(namespace, |_, it| moved(it).then_some(())).is_empty()
 }
 
 /// Whether `record` was written once, and its entry has moved to an address that had another value.

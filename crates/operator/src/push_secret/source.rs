@@ -10,6 +10,7 @@ use coffer_model::eso::template::Template;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
+use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::render::{TemplateSources, render_template};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::informer;
@@ -31,6 +32,8 @@ pub(super) type Versions = HashMap<String, Version>;
 pub(super) struct Version {
     pub(super) resource_version: String,
     pub(super) tokens: Tokens,
+    /// The UID of the ExternalSecret that owns it.
+    pub(super) owner: Option<String>,
 }
 
 pub(super) enum Found {
@@ -142,7 +145,9 @@ async fn generate(
 /// Counts a source against the budget, and notes its version.
 async fn hold(mut secret: Secret, versions: &mut Versions) -> Result<SourceSecret, String> {
     let resource_version = secret.metadata.resource_version.take().unwrap_or_default();
-    let version = Version { resource_version, tokens: Tokens::of(&secret) };
+    let mut owners = secret.metadata.owner_references.iter().flatten();
+    let owner = owners.find(|it| it.kind == EXTERNAL_SECRETS.kind).map(|it| it.uid.clone());
+    let version = Version { resource_version, tokens: Tokens::of(&secret), owner };
     let source = convert(secret);
     versions.insert(source.name.clone(), version);
     let texts = source.labels.iter().chain(&source.annotations).map(|(key, value)| key.len() + value.len());

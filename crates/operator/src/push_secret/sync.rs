@@ -507,6 +507,7 @@ impl<'a> Attempt<'a> {
         record.origin.iter_mut().for_each(|origin| (origin.due, origin.expires) = (due, expires));
         let tokens = self.survey.versions.get(&source.name).map(|read| read.tokens.clone());
         record.tokens.clone_from(&tokens);
+        record.source_owner = self.survey.versions.get(&source.name).and_then(|read| read.owner.clone());
         self.admit(&record)?;
         write.check_key()?;
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;

@@ -312,7 +312,8 @@ async fn a_missing_source_does_not_delete_the_value_that_it_was_read_from() {
         test.world.pass(seconds(HOUR)).await;
         test.expect_message("p", "source secret deleted; some provider secrets were not deleted");
         test.expect_event("p", "an ExternalSecret reads or has read the value");
-        assert_eq!(test.backends.shown(), "main/k#a=1");
+        let left = if is_reader_deleted { "main/k#a=1" } else { "main/copy=1 main/k#a=1" };
+        assert_eq!(test.backends.shown(), left);
     }
 }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::push_world::{Pushing, entries, push_secret};
-use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::world::{ES, SECRETS, STORES, encode, external_secret, seconds, with};
 
 #[tokio::test]
 async fn a_mistyped_remote_key_destroys_no_history() {
@@ -83,5 +83,30 @@ async fn a_source_that_is_created_again_keeps_its_history() {
         api.delete_object(SECRETS, "ns", "source");
         test.world.pass(seconds(4000)).await;
         assert_eq!(test.finalize("p").await, "", "{object}");
+    }
+}
+
+#[tokio::test]
+async fn a_value_stays_while_the_owner_of_its_source_has_another_target() {
+    for is_renamed in [true, false] {
+        let test = Pushing::new();
+        let api = &test.world.api;
+        api.put(STORES, "ns", "t", json!({"spec": {"provider": {"readable": {"backend": "origin"}}}}));
+        test.backends.set("origin/k", "", "1");
+        api.put(ES, "ns", "es", with(external_secret("t", "1h", &["a=k"]), "target", json!({"name": "old"})));
+        test.start().await;
+        test.apply("p", with(push_secret(&["a>copy"]), "selector", json!({"secret": {"name": "old"}}))).await;
+        assert!(test.backends.shown().contains("main/copy="));
+        if is_renamed {
+            api.edit(ES, "ns", "es", |object| object["spec"]["target"]["name"] = "new".into());
+        } else {
+            test.remove("/apis/external-secrets.io/v1/namespaces/ns/externalsecrets/es").await;
+            api.collect_garbage();
+        }
+        test.world.pass(seconds(8000)).await;
+        assert!(api.get(SECRETS, "ns", "old").is_none());
+        assert_eq!(test.backends.shown().contains("main/copy="), is_renamed);
+        assert_eq!(test.world.events("p").contains("now has another target"), is_renamed);
+        assert_eq!(test.finalize("p").await, "origin/k=1");
     }
 }

@@ -1,6 +1,7 @@
 //! The credentials inside a longer text, such as a URL, a connection string or a configuration file. Pure.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +16,9 @@ const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
 /// The words that precede a password in `.netrc` and `redis.conf`.
 const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
+const KEY_MARKER: &[u8] = b"PRIVATE KEY-----";
+/// The widths at which PEM, OpenSSH and MIME wrap base64.
+const KEY_LINE: RangeInclusive<usize> = 64..=76;
 const QUOTES: [u8; 2] = *b"\"'";
 /// How a shell's single quotes are interrupted for a single quote.
 pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
@@ -58,7 +62,21 @@ pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
         memmem::find_iter(text, name)
             .filter_map(move |at| Some((Clue::Directive(name), directive(text, at, name)?)))
     });
-    logins.take(MAX_EACH).chain(named).chain(directives.take(MAX_EACH)).collect()
+    let headers = memmem::find_iter(text, b"Basic ").filter_map(|at| {
+        let password = basic_password(&until(&text[at + 6..], b" \t\r\n\"',;\\").to_vec().into())?;
+        Some((Clue::Name("Basic".to_owned()), password))
+    });
+    let keys = memmem::find_iter(text, KEY_MARKER).filter_map(|at| key_line(&text[at + KEY_MARKER.len()..]));
+    let keys = keys.map(|line| (Clue::Name("PEM".to_owned()), line.to_vec().into()));
+    let encoded = headers.take(MAX_EACH).chain(keys.take(MAX_EACH));
+    logins.take(MAX_EACH).chain(named).chain(directives.take(MAX_EACH)).chain(encoded).collect()
+}
+
+/// The last full line of the private key that `text` starts with. A copy has it whatever became of the line ends, and
+/// the first lines are the same in many keys.
+fn key_line(text: &[u8]) -> Option<&[u8]> {
+    let lines = until(text, b"-").split(u8::is_ascii_whitespace);
+    lines.max_by_key(|line| line.len()).filter(|line| KEY_LINE.contains(&line.len()))
 }
 
 /// The password of `USER:PASSWORD` in base64.
@@ -174,6 +192,7 @@ mod tests {
             ("password=it's", "it's"),
             ("machine h password\tone\tlogin u", "one"),
             ("requirepass  one", "one"),
+            ("Basic dTpvbmU=", "one"),
             ("password='open", "'open"),
             ("[default]\naws_secret_access_key = one\n", "one"),
             ("db:\n  host: h\n  password: one # comment\n  apiKey: 'two'", "one two"),

@@ -31,8 +31,15 @@ fn pieces(text: &[u8]) -> BTreeSet<&[u8]> {
 
 /// Each word, whole and in pieces, without a name that it starts with. Base64 ends in `=`, but is no name.
 fn values(text: &[u8]) -> BTreeSet<&[u8]> {
+    let is_base64 = |word: &[u8]| {
+        let has = |class: fn(&u8) -> bool| word.iter().any(class);
+        word.ends_with(b"=")
+            && word.len().is_multiple_of(4)
+            && has(u8::is_ascii_lowercase)
+            && (has(u8::is_ascii_uppercase) || has(u8::is_ascii_digit))
+    };
     let assigned = words(text).map(|word| match word.iter().position(|byte| WEAK.contains(byte)) {
-        Some(at) if word[at] == b':' || word[at] == b'=' && word[at..].iter().any(|it| *it != b'=') => {
+        Some(at) if word[at] == b':' || word[at] == b'=' && !(is_base64(word) && word.len() <= at + 2) => {
             &word[at + 1..]
         }
         _ => word,
@@ -66,7 +73,8 @@ mod tests {
             ("\"a\" \"one\"\n\"b\" \"same\"", "\"a\" \"two\"\n\"b\" \"same\"", &["one"]),
             ("PW=o;ne", "PW=two", &["ne", "o", "o;ne"]),
             ("PW=one", "two", &[]),
-            ("seed: b25l==", "seed: dHdv==", &["b25l", "b25l=="]),
+            ("seed: b25lcw==", "seed: dHdvcw==", &["b25lcw", "b25lcw=="]),
+            ("A=a\nSMTP_PW=\nDB_PASS=\"one\"", "A=a\nSMTP_PW=x\nDB_PASS=two", &["one"]),
             ("one@host", "two@host", &["one", "one@host"]),
             ("A=a\nB=b\nLEVEL=info", "A=a\nB=b", &["info"]),
             ("postgres://app:one@db.example:5432/app", "postgres", &[]),

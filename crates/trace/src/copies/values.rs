@@ -564,6 +564,26 @@ mod tests {
     }
 
     #[test]
+    fn a_private_key_is_found_whatever_became_of_its_line_ends() {
+        let pem = |own: &str, end: &str| {
+            let lines = [
+                "-----BEGIN PRIVATE KEY-----",
+                &"A".repeat(64),
+                &own.repeat(32),
+                "e==",
+                "-----END PRIVATE KEY-----",
+            ];
+            lines.join(end)
+        };
+        let search = ValueSearch::new(Value::from_file(pem("b1", "\n").as_bytes()).unwrap());
+        let needles = search.needles(&Subject::absent(), &ReferenceTable::built_in());
+        for end in ["\n\n  ", " ", ""] {
+            assert!(needles.finds_old(pem("b1", end).as_bytes()), "{end:?}");
+            assert!(!needles.finds_old(pem("c2", end).as_bytes()), "{end:?}");
+        }
+    }
+
+    #[test]
     fn a_pasted_line_stands_for_its_value() {
         for file in [
             "STRIPE_KEY=pasted-001",

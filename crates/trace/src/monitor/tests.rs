@@ -532,7 +532,7 @@ fn a_new_monitor_finds_the_pods_that_a_removal_has_followed() {
     ] {
         let mut cluster = Cluster::new(Settings::default());
         cluster.state = State::new("", [SECRETS.plural].into_iter());
-        cluster.put_secret("ns", "db", at(own, secret(0)));
+        cluster.put_secret("ns", "db", at(own, secret(99)));
         cluster.put_secret("ns", "other", at(other, secret(0)));
         cluster.state.set_phase(SECRETS.plural, Phase::Watching);
         for revision in [20, 40] {

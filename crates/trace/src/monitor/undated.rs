@@ -25,13 +25,10 @@ impl Listed {
     /// A migration to another encryption key is such a write, but to every Secret. So a pod counts only if it is
     /// newer than the `oldest` revision of any Secret.
     pub(super) fn removal(self, users: &[&Pod], oldest: u64) -> Option<i64> {
+        let started = |pod: &Pod| pod.steady_since().unwrap_or_default().max(pod.created);
         let precedes = |pod: &&&Pod| {
-            self.written < pod.created && pod.revision.is_some_and(|it| oldest < it && it < self.revision)
+            self.written <= started(pod) && pod.revision.is_some_and(|it| oldest < it && it < self.revision)
         };
-        users
-            .iter()
-            .filter(precedes)
-            .map(|pod| pod.steady_since().unwrap_or_default().max(pod.created) + 1)
-            .max()
+        users.iter().filter(precedes).map(|pod| started(pod) + 1).max()
     }
 }

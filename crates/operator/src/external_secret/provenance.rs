@@ -412,11 +412,7 @@ impl Provenance {
 
     /// Whether an edit that caused no refresh may need values of a token that [`super::early::narrow`] left out.
     pub(super) fn may_lack_values(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
-        self.rotates
-            && !spec.is_periodic()
-            && spec.target.template.is_some()
-            && self.inputs.is_some()
-            && self.inputs != inputs(owner, spec)
+        self.rotates && !spec.is_periodic() && self.inputs.is_some() && self.inputs != inputs(owner, spec)
     }
 
     /// Whether an ExternalSecret with the same spec wrote it, as after a restore from a backup.

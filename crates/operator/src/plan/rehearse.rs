@@ -393,9 +393,16 @@ impl Case<'_> {
             return BTreeSet::new();
         };
         let mut own = Owned::of(self.object, secret).data;
-        own.extend(Provenance::of(secret, self.object).iter().flat_map(|it| it.keys().to_vec()));
-        let is_foreign =
-            |key: &&String| !own.is_empty() && !own.contains(*key) && !self.data.contains_key(*key);
+        let record = Provenance::of(secret, self.object);
+        own.extend(record.iter().flat_map(|it| it.keys().to_vec()));
+        // A write of an equal value takes no ownership of its key.
+        let template = self.spec.target.template.as_ref().filter(|_| record.is_none());
+        let is_foreign = |key: &&String| {
+            !own.is_empty()
+                && !own.contains(*key)
+                && !self.data.contains_key(*key)
+                && !template.is_some_and(|it| it.may_render(key))
+        };
         secret.data.keys().filter(is_foreign).cloned().collect()
     }
 

@@ -23,12 +23,14 @@ pub(super) fn batches<'i, 's>(items: &'i [Item<'s>], joins: bool) -> Vec<Vec<&'i
     batches
 }
 
-/// `records` by their remote secret if they are properties. Each of the others stays alone.
+/// `records` by their store and remote secret if they are properties. Each of the others stays alone.
 pub(super) fn by_secret<'r>(records: impl IntoIterator<Item = &'r Record>) -> Vec<Vec<&'r Record>> {
     let (mut groups, mut positions) = (Vec::<Vec<_>>::new(), BTreeMap::new());
     for record in records {
         let (part, next) = (record.location.as_ref().filter(|at| !at.address.part.is_empty()), groups.len());
-        match groups.get_mut(part.map_or(next, |at| *positions.entry(at.whole()).or_insert(next))) {
+        match groups
+            .get_mut(part.map_or(next, |at| *positions.entry((&record.store, at.whole())).or_insert(next)))
+        {
             Some(group) => group.push(record),
             None => groups.push(vec![record]),
         }

@@ -378,7 +378,9 @@ fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
 /// Whether the source of `record` is missing because its ExternalSecret writes the values under another name.
 fn is_renamed(survey: &Survey<'_>, record: &Record) -> bool {
     let (Some(uid), Some(source)) = (&record.source_owner, record.source()) else { return false };
-    let moved = |it: &ExternalSecret| it.uid == *uid && !it.deleting && it.target().name != source;
+    // A label selector can have followed it.
+    let is_lost = |name: String| name != source && !survey.versions.contains_key(&name);
+    let moved = |it: &ExternalSecret| it.uid == *uid && !it.deleting && is_lost(it.target().name);
     let (all, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
     is_source_missing(survey, record) && !all.select(namespace, |_, it| moved(it).then_some(())).is_empty()
 }

@@ -176,3 +176,21 @@ async fn a_key_that_was_added_beside_generated_ones_would_be_dropped() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_constant_of_a_template_is_not_foreign_although_another_manager_has_it() {
+    let world = setting();
+    let target = json!({"template": {"data": {"url": "x:{{ .password }}"}}});
+    world.api.put(ES, "ns", "es", with(generated("Password", "p", "1h"), "target", target));
+    world.start("operator", |_| {}).await.end().await;
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        secret["data"]["user"] = "eA==".into();
+        secret["metadata"]["annotations"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| !key.starts_with("coffer.dev/"));
+    });
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["template"]["data"]["user"] = "x".into());
+    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].keys, [""; 0]);
+}

@@ -231,6 +231,17 @@ async fn the_data_of_a_secret_that_an_external_secret_owns_is_not_changed(
     unchanged.deliver(b"v").await.unwrap();
     assert_eq!(remote.get("owned")["metadata"]["labels"], json!({"a": "1"}));
 
+    let whole = |value: &'static [u8]| async {
+        let mut entry = Entry::new(clients, "merged", "");
+        entry.destination.secret_key.clear();
+        entry.deliver(value).await.map(drop)
+    };
+    whole(b"v").await.unwrap();
+    let (manager, patch) = ("externalsecrets.external-secrets.io/o", json!({"data": {"z": "eg=="}}));
+    remote.kubectl(&format!("patch secret merged --type=merge --field-manager={manager} -p {patch}"));
+    let error = whole(b"w").await.unwrap_err();
+    assert!(error.to_string().contains("an ExternalSecret has written key z"), "{error}");
+
     for (name, api_version, kind, controller) in [
         ("not-controller", "external-secrets.io/v1", "ExternalSecret", false),
         ("other-kind", "external-secrets.io/v1alpha1", "PushSecret", true),

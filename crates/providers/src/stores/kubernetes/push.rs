@@ -86,6 +86,11 @@ impl SecretWriter for Client {
                     push.remote.key
                 )))
             }
+            Some(ref current) if let Some(key) = current.synced_key_lost_in(&secret) => Err(config(format!(
+                "an ExternalSecret has written key {key} of Secret {namespace}/{}, which this push would drop; push \
+                 single properties, or remove that ExternalSecret and the key",
+                push.remote.key
+            ))),
             Some(_) => self.update(namespace, &secret).await,
             None => {
                 let request = self.api.request(Method::POST, &secrets_path(namespace)?).json(&json!(secret));

@@ -74,6 +74,17 @@ impl Secret {
         })
     }
 
+    /// A key that an ExternalSecret has written and that `next` lacks.
+    pub(super) fn synced_key_lost_in(&self, next: &Self) -> Option<&String> {
+        let is_synced = |key: &str| {
+            self.metadata_list("managedFields").iter().any(|entry| {
+                entry["manager"].as_str().is_some_and(|it| it.starts_with(EXTERNAL_SECRET_MANAGER))
+                    && entry["fieldsV1"]["f:data"].get(format!("f:{key}")).is_some()
+            })
+        };
+        self.data.keys().find(|key| !next.data.contains_key(*key) && is_synced(key))
+    }
+
     fn controller(&self) -> Option<&Json> {
         self.metadata_list("ownerReferences").iter().find(|owner| owner["controller"] == true)
     }

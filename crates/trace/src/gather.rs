@@ -413,7 +413,7 @@ impl Tracer<'_> {
                 containers::search(client, options, &scan.drift, &scope, needles, &stale).boxed().await;
             in_containers = found.stale;
             if needles.has_given_value() {
-                holders.extend(scan.stranded(inventory, &key.namespace));
+                holders.extend(scan.stranded(inventory, key));
                 holders.extend(unchecked::parked(inventory, &facts.referrers));
             }
             holders.extend(

@@ -17,8 +17,8 @@ const MAX_NAME_BYTES: usize = 64;
 /// The words that precede a password in `.netrc` and `redis.conf`.
 const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
 const KEY_MARKER: &[u8] = b"PRIVATE KEY-----";
-/// The widths at which PEM, OpenSSH and MIME wrap base64.
-const KEY_LINE: RangeInclusive<usize> = 64..=76;
+/// The widths at which PEM, OpenSSH and MIME wrap base64, also after an escaped line end.
+const KEY_LINE: RangeInclusive<usize> = 64..=77;
 const QUOTES: [u8; 2] = *b"\"'";
 /// How a shell's single quotes are interrupted for a single quote.
 pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
@@ -66,7 +66,9 @@ pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
         let password = basic_password(&until(&text[at + 6..], b" \t\r\n\"',;\\").to_vec().into())?;
         Some((Clue::Name("Basic".to_owned()), password))
     });
-    let keys = memmem::find_iter(text, KEY_MARKER).filter_map(|at| key_line(&text[at + KEY_MARKER.len()..]));
+    let begins = |at: &usize| memmem::find(&text[at.saturating_sub(16)..*at], b"BEGIN").is_some();
+    let keys = memmem::find_iter(text, KEY_MARKER).filter(begins);
+    let keys = keys.filter_map(|at| key_line(&text[at + KEY_MARKER.len()..]));
     let keys = keys.map(|line| (Clue::Name("PEM".to_owned()), line.to_vec().into()));
     let encoded = headers.take(MAX_EACH).chain(keys.take(MAX_EACH));
     logins.take(MAX_EACH).chain(named).chain(directives.take(MAX_EACH)).chain(encoded).collect()
@@ -75,8 +77,13 @@ pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
 /// The last full line of the private key that `text` starts with. A copy has it whatever became of the line ends, and
 /// the first lines are the same in many keys.
 fn key_line(text: &[u8]) -> Option<&[u8]> {
-    let lines = until(text, b"-").split(u8::is_ascii_whitespace);
-    lines.max_by_key(|line| line.len()).filter(|line| KEY_LINE.contains(&line.len()))
+    let lines = until(text, b"-").split(|byte| byte.is_ascii_whitespace() || *byte == b'\\');
+    // The rest of an escaped line end precedes it.
+    lines
+        .filter(|line| KEY_LINE.contains(&line.len()))
+        .filter_map(|line| line.last_chunk::<64>())
+        .next_back()
+        .map(|it| &it[..])
 }
 
 /// The password of `USER:PASSWORD` in base64.

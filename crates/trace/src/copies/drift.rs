@@ -7,13 +7,14 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use coffer_runtime::api::ObjectKey;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::ledger::{Cache, Content, Entry, Ledger, Name, Nodes};
 use crate::consumers::pod::{Pod, Run};
 use crate::consumers::timing::START_MARGIN;
 use crate::consumers::uses::{OtherKeys, Use};
 use crate::gather::Subject;
-use crate::secret::Secret;
+use crate::secret::{Secret, Timeline};
 use crate::{InputKind, Options, Search, SearchResult, UseKind, judge};
 
 /// Every pod mounts this ConfigMap, which has only the cluster's certificate.
@@ -133,10 +134,12 @@ impl Drift {
         self.ledger.entries.get(name)?.content.as_ref()
     }
 
-    /// Whether the list has shown that a Secret does not exist.
-    pub(super) fn lacks(&self, secret: &ObjectKey) -> bool {
-        self.has_listed(InputKind::Secret, &secret.namespace)
-            && self.content(&(InputKind::Secret, secret.clone())).is_none()
+    /// A Secret with only the names of its keys, or none if it does not exist. `None` if it could not be listed.
+    pub(super) fn shape(&self, secret: &ObjectKey) -> Option<Option<Timeline>> {
+        let content = self.content(&(InputKind::Secret, secret.clone()));
+        let data = content.map(|it| it.keys.keys().map(|key| (key.clone(), Vec::new().into())).collect());
+        let shape = data.map(|data| Timeline::new(&Secret::of(ObjectMeta::default(), data), &[]));
+        self.has_listed(InputKind::Secret, &secret.namespace).then_some(shape)
     }
 
     /// The files that `usage` has if its node serves an immutable predecessor.

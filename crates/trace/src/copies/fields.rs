@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coffer_providers::contract::SecretMap;
 use memchr::memmem;
 
 /// What ends a field even if that has punctuation.
@@ -31,18 +32,15 @@ fn pieces(text: &[u8]) -> BTreeSet<&[u8]> {
 
 /// Each word, whole and in pieces, without a name that it starts with. Base64 ends in `=`, but is no name.
 fn values(text: &[u8]) -> BTreeSet<&[u8]> {
-    let is_base64 = |word: &[u8]| {
-        let has = |class: fn(&u8) -> bool| word.iter().any(class);
-        word.ends_with(b"=")
-            && word.len().is_multiple_of(4)
-            && has(u8::is_ascii_lowercase)
-            && (has(u8::is_ascii_uppercase) || has(u8::is_ascii_digit))
+    let is_name = |name: &[u8]| {
+        name.iter().all(|it| it.is_ascii_alphabetic() || *it == b'_')
+            || name.contains(&b'_') && !name.iter().any(u8::is_ascii_lowercase)
     };
-    let assigned = words(text).map(|word| match word.iter().position(|byte| WEAK.contains(byte)) {
-        Some(at) if word[at] == b':' || word[at] == b'=' && !(is_base64(word) && word.len() <= at + 2) => {
-            &word[at + 1..]
-        }
-        _ => word,
+    let assigned = words(text).map(|word| {
+        let Some(at) = word.iter().position(|byte| WEAK.contains(byte)) else { return word };
+        let (name, rest) = (&word[..at], &word[at + 1..]);
+        let is_padded = rest.iter().all(|it| *it == b'=') && !(rest.is_empty() && is_name(name));
+        if word[at] == b':' || word[at] == b'=' && !is_padded { rest } else { word }
     });
     assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, WEAK).chain([it])).collect()
 }
@@ -62,9 +60,33 @@ pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
     values(old).into_iter().filter(|value| !kept.contains(value)).collect()
 }
 
+/// The values that `old` assigns to the keys of `current`, as a `.env` file or an object does, and that those lack.
+pub(super) fn assigned<'a>(old: &'a [u8], current: &SecretMap) -> Vec<&'a [u8]> {
+    let pairs = split(old, b"\n{},").filter_map(|line| {
+        let (name, value) = line.split_at(line.iter().position(|byte| b"=:".contains(byte))?);
+        let name = str::from_utf8(split(name, STRONG).last()?).ok()?;
+        let value = match value[1..].trim_ascii() {
+            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => inner,
+            other => other,
+        };
+        Some((current.get(name)?, value))
+    });
+    pairs.filter(|(now, value)| memmem::find(now.expose(), value).is_none()).map(|(_, value)| value).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_can_name_the_keys_of_the_secret() {
+        let current = SecretMap::from_iter(
+            [("USER", "app"), ("PW", "two")].map(|(key, it)| (key.into(), it.to_owned().into())),
+        );
+        for old in ["USER=app\nexport PW='one'\nOTHER=x", r#"{"data":{"USER":"app","PW":"one"}}"#] {
+            assert_eq!(assigned(old.as_bytes(), &current), [b"one"], "{old}");
+        }
+    }
 
     #[test]
     fn only_the_changed_fields_of_a_related_text_are_returned() {
@@ -75,6 +97,8 @@ mod tests {
             ("PW=one", "two", &[]),
             ("seed: b25lcw==", "seed: dHdvcw==", &["b25lcw", "b25lcw=="]),
             ("A=a\nSMTP_PW=\nDB_PASS=\"one\"", "A=a\nSMTP_PW=x\nDB_PASS=two", &["one"]),
+            ("seed: JBSW====", "seed: PXPJ====", &["JBSW", "JBSW===="]),
+            ("seed: s3cret=", "seed: other", &["s3cret", "s3cret="]),
             ("one@host", "two@host", &["one", "one@host"]),
             ("A=a\nB=b\nLEVEL=info", "A=a\nB=b", &["info"]),
             ("postgres://app:one@db.example:5432/app", "postgres", &[]),

@@ -251,21 +251,26 @@ impl Scan {
         })
     }
 
-    /// The objects of `namespace` that need an absent Secret. That may have had the value, as after a change of names.
-    pub(crate) fn stranded(&self, inventory: &Inventory, namespace: &str) -> Vec<Match> {
+    /// The objects beside the `traced` Secret that need an absent Secret or key. That may have had the value, as after
+    /// a change of names.
+    pub(crate) fn stranded(&self, inventory: &Inventory, traced: &ObjectKey) -> Vec<Match> {
         let mut found = Vec::new();
-        for key in inventory.expected().iter().filter(|it| it.namespace == namespace && self.drift.lacks(it))
+        for key in inventory.expected().iter().filter(|it| it.namespace == traced.namespace && *it != traced)
         {
-            let needs = |it: &Referrer<'_>| {
-                it.missing.is_some()
-                    && matches!(it.usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_))
-            };
-            found.extend(inventory.references(key, None).into_iter().filter(needs).map(|it| Match {
-                object: it.object.clone(),
-                usage: format!("it needs the absent Secret {}, which may have had the value", key.name),
-                confidence: Confidence::Possible,
-                holds: true,
-            }));
+            let Some(shape) = self.drift.shape(key) else { continue };
+            for Referrer { object, usage, missing, .. } in inventory.references(key, shape.as_ref()) {
+                let counts =
+                    matches!(usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_));
+                found.extend(missing.filter(|_| counts).map(|missing| Match {
+                    object: object.clone(),
+                    usage: format!(
+                        "of Secret {}, it is missing {missing}, which may have had the value",
+                        key.name
+                    ),
+                    confidence: Confidence::Possible,
+                    holds: true,
+                }));
+            }
         }
         found
     }

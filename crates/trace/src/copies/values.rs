@@ -139,16 +139,20 @@ impl Needle {
         }
     }
 
-    /// A line without the name that it is assigned to, and without the `%` with which zsh marks a missing line end.
+    /// The only line besides comments, without the name that it is assigned to, and without the `%` with which zsh marks a missing line end.
     fn pasted(&self) -> Vec<Self> {
-        let line = self.0.expose();
+        let mut lines = self
+            .0
+            .expose()
+            .split(|byte| *byte == b'\n')
+            .filter(|it| !it.is_empty() && !it.starts_with(b"# "));
+        let (Some(line), None) = (lines.next(), lines.next()) else { return Vec::new() };
         let unmarked = line.strip_suffix(b"%").unwrap_or(line);
         let statement = unmarked.strip_prefix(b"export ").unwrap_or(unmarked);
         let name =
             statement.iter().take_while(|it| it.is_ascii_alphanumeric() || b"_.-".contains(it)).count();
         let texts = [unmarked].into_iter().chain(statement[name..].strip_prefix(b"="));
-        let values =
-            texts.filter(|it| *it != line && !line.contains(&b'\n')).filter_map(|it| Self::new(it).ok());
+        let values = texts.filter(|it| *it != self.0.expose()).filter_map(|it| Self::new(it).ok());
         values.filter_map(|it| it.unquoted().map_or(Ok(it.clone()), Self::new).ok()).collect()
     }
 
@@ -394,7 +398,11 @@ impl ValueSearch {
         let forms = self.given.iter().flat_map(|it| &it.value.0);
         // A file can have its password under a name that is not recognized.
         let replaced = forms.clone().flat_map(|form| fields::replaced(form.0.expose(), &texts));
-        let mut replaced = replaced.filter_map(|field| Needle::new(field).ok());
+        let named = subject.secret.iter().flat_map(|secret| {
+            forms.clone().flat_map(|form| fields::assigned(form.0.expose(), &secret.data))
+        });
+        let mut replaced =
+            Vec::from_iter(named).into_iter().chain(replaced).filter_map(|field| Needle::new(field).ok());
         let given = forms.cloned().chain(replaced.by_ref().take(MAX_LINES)).map(|form| (None, form));
         needles.old = old.chain(given).collect();
         needles.omits_fields = replaced.next().is_some();
@@ -575,11 +583,14 @@ mod tests {
             ];
             lines.join(end)
         };
-        let search = ValueSearch::new(Value::from_file(pem("b1", "\n").as_bytes()).unwrap());
-        let needles = search.needles(&Subject::absent(), &ReferenceTable::built_in());
-        for end in ["\n\n  ", " ", ""] {
-            assert!(needles.finds_old(pem("b1", end).as_bytes()), "{end:?}");
-            assert!(!needles.finds_old(pem("c2", end).as_bytes()), "{end:?}");
+        let fingerprint = "f0".repeat(32);
+        for file in [format!("{}\nfingerprint: {fingerprint}", pem("b1", "\n")), pem("b1", "\\n")] {
+            let search = ValueSearch::new(Value::from_file(file.as_bytes()).unwrap());
+            let needles = search.needles(&Subject::absent(), &ReferenceTable::built_in());
+            for end in ["\n\n  ", " ", ""] {
+                assert!(needles.finds_old(pem("b1", end).as_bytes()), "{end:?}");
+                assert!(!needles.finds_old((pem("c2", end) + &fingerprint).as_bytes()), "{end:?}");
+            }
         }
     }
 
@@ -590,6 +601,7 @@ mod tests {
             "export PW='pasted-001'\n",
             "pasted-001%",
             "a.b=pasted-001%",
+            "# the old one\npasted-001",
             "cGFzdGVkLTAwMQ==%",
         ] {
             assert!(forms(file.as_bytes()).unwrap().contains(&value("pasted-001")), "{file}");

@@ -543,6 +543,8 @@ fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
     let file = file_with("revoked-001");
     let line = format!("db-v2 --old-value-file {}", file.path().display());
     let waiting = ns.wait(&line, "CronJob/backup may hold an old value");
+    ns.kubectl("create secret generic db-v1 --from-literal=b=x");
+    waiting.shows("of Secret db-v1, it is missing key a");
     ns.kubectl("delete cronjob backup");
     waiting.shows("Deployment/parked may hold an old value");
     ns.kubectl("rollout resume deployment parked");

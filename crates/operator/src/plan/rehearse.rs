@@ -401,7 +401,7 @@ impl Case<'_> {
             !own.is_empty()
                 && !own.contains(*key)
                 && !self.data.contains_key(*key)
-                && !template.is_some_and(|it| it.may_render(key))
+                && !template.is_some_and(|it| it.data.contains_key(*key))
         };
         secret.data.keys().filter(is_foreign).cloned().collect()
     }

@@ -237,6 +237,8 @@ pub(super) enum Reason {
          PushSecret to remove it"
     )]
     Renamed,
+    #[error("an ExternalSecret still writes its missing source; delete that or this PushSecret to remove it")]
+    Awaited,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]

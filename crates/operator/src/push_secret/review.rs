@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{DataTo, Entry, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, ProviderError, SourceSecret};
-use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::FutureExt as _;
@@ -19,6 +19,7 @@ use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::survey::Survey;
 use super::{PushSecret, circle, guards};
+use crate::external_secret::machine::{self, Ending};
 
 pub(super) enum Verdict {
     /// The record stands for nothing, or another one has replaced it.
@@ -211,7 +212,8 @@ impl<'a> Review<'a> {
         }
         let read = self.read.contains(&record.key()).then_some(Reason::ReadBack);
         let renamed = || is_renamed(survey, record).then_some(Reason::Renamed);
-        if let Some(reason) = reason_to_hold(survey, record).or(read).or_else(renamed) {
+        let awaited = || is_awaited(survey, record).then_some(Reason::Awaited);
+        if let Some(reason) = reason_to_hold(survey, record).or(read).or_else(renamed).or_else(awaited) {
             return Ok(hold(survey, record, reason));
         }
         if self.originals.contains(&record.key()) {
@@ -373,6 +375,21 @@ fn is_routed(survey: &Survey<'_>, routes: &Routes) -> bool {
 fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
     let deselected = survey.is_deselected(record).then_some(Reason::Deselected);
     may_be_only_copy(survey, record).then_some(Reason::OnlyCopy).or(deselected)
+}
+
+/// Whether the source of `record` is missing although an ExternalSecret still writes it, and has not deleted it itself.
+fn is_awaited(survey: &Survey<'_>, record: &Record) -> bool {
+    let Some(source) = record.source() else { return false };
+    let creates = |spec: &Spec| !matches!(spec.target.creation, CreationPolicy::Merge | CreationPolicy::None);
+    let writes = |it: &ExternalSecret| {
+        !it.deleting
+            && it.is_bound()
+            && it.target().name == source
+            && it.spec.as_deref().ok().is_none_or(creates)
+            && !machine::says(&it.status, Ending::Deleted)
+    };
+    let (all, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
+    is_source_missing(survey, record) && !all.select(namespace, |_, it| writes(it).then_some(())).is_empty()
 }
 
 /// Whether the source of `record` is missing because its ExternalSecret writes the values under another name.

@@ -110,3 +110,32 @@ async fn a_value_stays_while_the_owner_of_its_source_has_another_target() {
         assert_eq!(test.finalize("p").await, "origin/k=1");
     }
 }
+
+#[tokio::test]
+async fn a_value_stays_while_an_external_secret_still_writes_its_missing_source() {
+    // Nothing restores an `Orphan`, the second cannot read its store, and the third deletes the Secret itself.
+    for (target, stays) in [
+        (json!({"name": "old", "creationPolicy": "Orphan"}), true),
+        (json!({"name": "old"}), true),
+        (json!({"name": "old", "deletionPolicy": "Delete"}), false),
+    ] {
+        let test = Pushing::new();
+        let api = &test.world.api;
+        api.put(STORES, "ns", "t", json!({"spec": {"provider": {"readable": {"backend": "main"}}}}));
+        test.start().await;
+        test.apply("origin", push_secret(&["a>k"])).await;
+        api.put(ES, "ns", "es", with(external_secret("t", "1h", &["a=k"]), "target", target.clone()));
+        test.world.pass(seconds(10)).await;
+        test.apply("p", with(push_secret(&["a>copy"]), "selector", json!({"secret": {"name": "old"}}))).await;
+        assert!(test.backends.shown().contains("main/copy="));
+        assert!(!test.finalize("origin").await.contains("main/k"));
+        test.world.pass(seconds(10)).await;
+        if stays {
+            api.delete_object(SECRETS, "ns", "old");
+        }
+        test.world.pass(seconds(8000)).await;
+        assert!(api.get(SECRETS, "ns", "old").is_none());
+        assert_eq!(test.backends.shown().contains("main/copy="), stays, "{target}");
+        assert_eq!(test.finalize("p").await, "");
+    }
+}

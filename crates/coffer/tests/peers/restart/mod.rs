@@ -87,28 +87,30 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("argo", command::an_argo_rollout_is_restarted_through_its_own_field),
 ];
 
-/// The scenarios share one server and run at once, each in its own namespace.
+/// With more at once, a step on two cores can outlast a scenario's deadline.
+const AT_ONCE: usize = 36;
+
+/// The scenarios share one server, each in its own namespace.
 #[test]
 fn restarts_cause_no_outage_under_upstreams_controllers() {
-    let cluster = Cluster::start();
-    let failed = std::thread::scope(|scope| {
-        let threads = Vec::from_iter(SCENARIOS.iter().map(|(name, scenario)| {
+    let (cluster, next) = (Cluster::start(), std::sync::atomic::AtomicUsize::new(0));
+    let fails = |(name, scenario): &&(&'static str, Scenario)| {
+        let run = || {
             let namespace = Namespace::create(&cluster, name);
-            let run = move || {
-                scenario(&namespace);
-                namespace.assert_no_value_is_stored_elsewhere();
-            };
-            (
-                name,
-                std::thread::Builder::new()
-                    .name((*name).to_owned())
-                    .spawn_scoped(scope, run)
-                    .expect("a thread"),
-            )
-        }));
-        Vec::from_iter(
-            threads.into_iter().filter_map(|(name, thread)| thread.join().is_err().then_some(name)),
-        )
+            scenario(&namespace);
+            namespace.assert_no_value_is_stored_elsewhere();
+        };
+        let thread = std::thread::Builder::new().name((*name).to_owned());
+        std::thread::scope(|scope| thread.spawn_scoped(scope, run).expect("a thread").join().is_err())
+    };
+    let work = || {
+        let taken =
+            std::iter::from_fn(|| SCENARIOS.get(next.fetch_add(1, std::sync::atomic::Ordering::Relaxed)));
+        Vec::from_iter(taken.filter(fails).map(|(name, _)| *name))
+    };
+    let failed = std::thread::scope(|scope| {
+        let workers = Vec::from_iter((0..AT_ONCE).map(|_| scope.spawn(work)));
+        Vec::from_iter(workers.into_iter().flat_map(|worker| worker.join().expect("a worker")))
     });
     assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
 }

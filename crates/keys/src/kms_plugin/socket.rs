@@ -42,7 +42,7 @@ pub enum SocketError {
 pub struct Socket {
     path: PathBuf,
     /// Held as long as the socket: a plugin that ends in any way lets go of it.
-    _lock: File,
+    lock: File,
 }
 
 impl Socket {
@@ -99,7 +99,7 @@ impl Socket {
         });
         // Left over only when something failed, and cleared by the next start.
         let _ = std::fs::remove_dir_all(&private);
-        Ok((bound?, Self { path: path.to_owned(), _lock: lock }))
+        Ok((bound?, Self { path: path.to_owned(), lock }))
     }
 }
 
@@ -127,6 +127,8 @@ impl Drop for Socket {
     fn drop(&mut self) {
         // The lock's file stays: removing it would let two others lock two files of one name.
         let _ = std::fs::remove_file(&self.path);
+        // A child that another thread is starting shares the file until it runs its program.
+        let _ = self.lock.unlock();
     }
 }
 
@@ -150,6 +152,16 @@ mod tests {
         let left: Vec<_> =
             std::fs::read_dir(path.parent().expect("a parent")).expect("a directory").collect();
         assert_eq!(left.len(), 1, "the lock alone: {left:?}");
+    }
+
+    #[tokio::test]
+    async fn a_dropped_socket_is_free_although_a_child_still_shares_its_lock() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("kms.sock");
+        let bound = Socket::bind(&path).expect("can be bound");
+        let _inherited = bound.1.lock.try_clone().expect("a copy");
+        drop(bound);
+        Socket::bind(&path).expect("it is free again");
     }
 
     #[tokio::test]

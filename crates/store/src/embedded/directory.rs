@@ -43,7 +43,14 @@ pub(crate) struct Directory {
 /// process ends, even by a kill.
 #[derive(Debug)]
 pub struct Lock {
-    _file: File,
+    file: File,
+}
+
+impl Drop for Lock {
+    /// Closing is not enough: a child that another thread is starting shares the file until it runs its program.
+    fn drop(&mut self) {
+        let _closed_anyway = self.file.unlock();
+    }
 }
 
 impl Lock {
@@ -57,7 +64,7 @@ impl Lock {
         file.try_lock().map_err(|error| not_locked(directory, &file, error))?;
         // Only for the other process's error text, so failing to write it is no error.
         let _ignored = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
-        Ok(Self { _file: file })
+        Ok(Self { file })
     }
 
     /// Keeps servers out without writing anything. `None` for a copy that has no lock file.
@@ -69,7 +76,7 @@ impl Lock {
             Err(source) => return Err(OpenError::Io { path, source }),
         };
         file.try_lock_shared().map_err(|error| not_locked(directory, &file, error))?;
-        Ok(Some(Self { _file: file }))
+        Ok(Some(Self { file }))
     }
 }
 
@@ -215,4 +222,19 @@ fn narrow(path: &Path, mode: u32) -> Result<(), OpenError> {
     }
     fs::set_permissions(path, fs::Permissions::from_mode(present & mode))
         .map_err(|source| OpenError::io(path, source))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_child_still_shares_its_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = Lock::take(directory.path()).unwrap();
+        let _inherited = lock.file.try_clone().unwrap();
+        assert!(matches!(Lock::take(directory.path()), Err(OpenError::Locked { .. })));
+        drop(lock);
+        Lock::take(directory.path()).unwrap();
+    }
 }

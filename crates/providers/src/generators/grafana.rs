@@ -208,7 +208,9 @@ impl Api {
         match (response.status, message(&response).as_deref()) {
             (200, Some(message)) if message.contains("deleted") => Ok(()),
             (404, Some("service account token not found" | "service account not found")) => Ok(()),
-            (_, message) => Err(response.error(message.unwrap_or_default()).context("error deleting token")),
+            (_, message) => Err(response.error(message.unwrap_or_default()).context(
+                "error deleting token; expected a message that it was deleted, or that it or its account was not found",
+            )),
         }
     }
 

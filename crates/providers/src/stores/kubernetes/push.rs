@@ -88,7 +88,8 @@ impl SecretWriter for Client {
             }
             Some(ref current) if let Some(key) = current.synced_key_lost_in(&secret) => Err(config(format!(
                 "an ExternalSecret has written key {key} of Secret {namespace}/{}, which this push would drop; push \
-                 single properties, or remove that ExternalSecret and the key",
+                 single properties if it has creationPolicy Merge or CreateOrMerge, or remove that ExternalSecret and \
+                 the key",
                 push.remote.key
             ))),
             Some(_) => self.update(namespace, &secret).await,

@@ -26,6 +26,8 @@ pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
 /// Present if a search has found no copy of the credential just before its Secret was deleted, and nothing delayed that.
 pub(crate) const UNCOPIED: &str = "coffer.dev/uncopied";
+/// Since when no destination has the credential, if other ExternalSecrets may have read it from one.
+pub(crate) const WITHDRAWN: &str = "coffer.dev/withdrawn";
 /// The [`Term`] of a lease, which the operator renews.
 pub(crate) const TERM: &str = "coffer.dev/term";
 /// The API server shortens a `generateName` to this length too.
@@ -88,6 +90,7 @@ pub(crate) struct State {
     pub(crate) issued: Option<Timestamp>,
     pub(crate) confirmed: bool,
     pub(crate) left: bool,
+    pub(crate) withdrawn: Option<Timestamp>,
     pub(crate) deleting: bool,
     pub(crate) holder: Option<Holder>,
     pub(crate) deadline: Option<Timestamp>,
@@ -117,6 +120,7 @@ impl State {
             needs_search: is_traced && !has(UNCOPIED),
             is_copy: credentials::is_copy(metadata),
             left: has(LEFT),
+            withdrawn: metadata.annotations.as_ref().and_then(|all| all.get(WITHDRAWN)?.parse().ok()),
             deleting: metadata.deletion_timestamp.is_some(),
             owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
             issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),

@@ -1,6 +1,7 @@
 //! Generators: resolving a `generatorRef`, running it, and cleaning up what it issued.
 
 mod entries;
+pub(crate) mod readers;
 mod run;
 pub(crate) mod state;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::Read;
 use coffer_providers::registry;
-use coffer_resolver::spec::{ExternalSecret, Source, Spec};
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_resolver::stores::Store;
 use coffer_types::time::Timestamp;
 
@@ -27,17 +27,8 @@ pub(super) fn reads(
     changes: &[Change],
     stores: &dyn Fn(&StoreKey) -> Option<Arc<Store>>,
 ) -> bool {
-    let Ok(spec) = &object.spec else { return false };
-    let namespace = &object.key.namespace;
-    let data = spec.data.iter().map(|entry| (entry.store.as_deref(), Read::Key(&entry.remote.remote.key)));
-    let data_from = spec.data_from.iter().filter_map(|entry| match &entry.source {
-        Source::Extract(remote) => Some((entry.store.as_ref(), Read::Key(&remote.remote.key))),
-        Source::Find(find) => Some((entry.store.as_ref(), Read::Find(find))),
-        _ => None,
-    });
-    data.chain(data_from).any(|(own, read)| {
-        let store = own.or(spec.store.as_ref()).and_then(|store| stores(&store.key(namespace)));
-        store.is_some_and(|store| is_changed(read, &store, namespace, changes))
+    object.reads().any(|(store, read)| {
+        stores(&store).is_some_and(|store| is_changed(read, &store, &object.key.namespace, changes))
     })
 }
 

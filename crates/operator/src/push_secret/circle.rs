@@ -1,6 +1,5 @@
 //! Keeps a push from undoing a change in the store that an ExternalSecret is about to bring to the source.
-//! Otherwise that one would read the old value back, and nothing would show the loss. It also finds the
-//! values from which an ExternalSecret could restore a missing source.
+//! Otherwise that one would read the old value back, and nothing would show the loss.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Found, RemoteKey, RemoteRef, SourceSecret};
 use coffer_providers::strategies::compile_name;
-use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source, Spec};
+use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source};
 use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
@@ -20,7 +19,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Write;
-use super::ledger::{Key, Location, Record};
+use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
@@ -62,7 +61,6 @@ impl ReadBack {
 /// An ExternalSecret that has written a source, or may write one.
 pub(super) struct Writer {
     object: Arc<ExternalSecret>,
-    spec: Arc<Spec>,
     /// The pattern of each entry of `dataFrom` that finds by name.
     patterns: Vec<Option<Regex>>,
 }
@@ -72,27 +70,31 @@ impl Writer {
         let writes = |it: &ExternalSecret| !it.deleting && it.targets_secret(secret) && it.is_bound();
         let all =
             view.caches.external_secrets.select(&secret.namespace, |_, it| writes(it).then(|| it.clone()));
-        all.into_iter().filter_map(Self::new).map(Arc::new).collect()
+        all.into_iter().map(Self::new).map(Arc::new).collect()
     }
 
     /// All ExternalSecrets of `namespace` that are not being deleted.
-    fn living(view: &View, namespace: &str) -> Vec<Arc<Self>> {
+    pub(super) fn living(view: &View, namespace: &str) -> Vec<Arc<Self>> {
         let all = view.caches.external_secrets.select(namespace, |_, it| (!it.deleting).then(|| it.clone()));
-        all.into_iter().filter_map(Self::new).map(Arc::new).collect()
+        all.into_iter().map(Self::new).map(Arc::new).collect()
     }
 
-    fn new(object: Arc<ExternalSecret>) -> Option<Self> {
-        let spec = object.spec.clone().ok()?;
-        let patterns = spec.data_from.iter().map(|from| match &from.source {
+    fn new(object: Arc<ExternalSecret>) -> Self {
+        let patterns = object.spec.iter().flat_map(|spec| &spec.data_from).map(|from| match &from.source {
             Source::Find(find) => compile_name(find.name.as_ref()?).ok(),
             _ => None,
         });
-        Some(Self { patterns: patterns.collect(), object, spec })
+        Self { patterns: patterns.collect(), object }
+    }
+
+    pub(super) fn object(&self) -> &ExternalSecret {
+        &self.object
     }
 
     fn refreshes(&self) -> bool {
-        (self.spec.is_periodic() || self.spec.refresh == RefreshPolicy::OnChange)
-            && !self.spec.target.immutable
+        self.object.spec.as_ref().is_ok_and(|spec| {
+            (spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange) && !spec.target.immutable
+        })
     }
 
     fn was_notified(&self, wait: &Wait) -> bool {
@@ -157,7 +159,9 @@ pub(super) async fn obstacle(
     let wait = wait.unwrap_or(Wait { since: now.as_second(), version });
     // One request is enough for a wait, and the next attempt repeats one that has failed.
     let is_outdated = |reader: &&Arc<Writer>| {
-        !is_unchanged && may_refresh(&reader.spec, now) && !reader.was_notified(&wait)
+        !is_unchanged
+            && reader.object.spec.as_ref().is_ok_and(|spec| may_refresh(spec, now))
+            && !reader.was_notified(&wait)
     };
     let outdated = readers.iter().filter(is_outdated).map(|reader| reader.object.clone()).collect();
     let mut pending = readers.iter().find(|reader| !reader.has_refreshed(&wait));
@@ -218,57 +222,8 @@ pub(super) async fn read_back(
     ReadBack::unless_unknown(unknown)
 }
 
-/// Those of `records` whose value an ExternalSecret of the namespace may read, or may have written to their source.
-pub(super) async fn needed(survey: &mut Survey<'_>, records: &[&Record]) -> BTreeSet<Key> {
-    let mut needed = BTreeSet::new();
-    if records.is_empty() {
-        return needed;
-    }
-    let living = Writer::living(survey.view, &survey.object.meta.namespace);
-    for record in records {
-        let writers = record.source().map(|name| survey.writers_of(name)).unwrap_or_default();
-        let was_read =
-            record.read_back == ReadBack::Yes || !record.read_back.unknown_except(&writers).is_empty();
-        if let Some(at) = &record.location
-            && (was_read || is_read(survey, &living, &record.entry, at).await != ReadBack::No)
-        {
-            needed.insert(record.key());
-        }
-    }
-    needed
-}
-
-/// Those of `records` whose value may be the original, of which the source is only a copy: an ExternalSecret reads it
-/// that targets the source, or that may have written the source from it.
-pub(super) async fn originals(survey: &mut Survey<'_>, records: &[Record]) -> BTreeSet<Key> {
-    let mut originals = BTreeSet::new();
-    if records.is_empty() {
-        return originals;
-    }
-    let namespace = &survey.object.meta.namespace;
-    let living = Writer::living(survey.view, namespace);
-    for record in records {
-        let is_source = |name: &String| match &record.input {
-            Some(input) => input.secret == *name,
-            None => survey.versions.contains_key(name) || survey.object.source_name() == Some(name),
-        };
-        let counts = |writer: &&Arc<Writer>| {
-            let target = writer.object.target();
-            record.read_back != ReadBack::No
-                || writer.object.targets_secret(&target) && is_source(&target.name)
-        };
-        let writers: Vec<_> = living.iter().filter(counts).cloned().collect();
-        if let Some(at) = &record.location
-            && is_read(survey, &writers, &record.entry, at).await != ReadBack::No
-        {
-            originals.insert(record.key());
-        }
-    }
-    originals
-}
-
 /// Whether one of `writers` reads any version of the value at `location`.
-async fn is_read(
+pub(super) async fn is_read(
     survey: &mut Survey<'_>,
     writers: &[Arc<Writer>],
     entry: &Entry,
@@ -276,6 +231,10 @@ async fn is_read(
 ) -> ReadBack {
     let mut unknown = BTreeSet::new();
     for writer in writers {
+        // An invalid spec does not show what it has read, and will read again once it is corrected.
+        if writer.object.spec.is_err() && writer.object.status.refresh_time.is_some() {
+            unknown.insert(writer.object.uid.clone());
+        }
         for read in reads(writer, entry, |_| true) {
             match leads_to(survey, &read, entry, location).await {
                 Some(true) => return ReadBack::Yes,
@@ -307,11 +266,8 @@ fn message(location: &Location, writer: &ExternalSecret) -> String {
 }
 
 /// The entries of a writer whose key and property resemble those of `entry`. Two stores may differ by a prefix.
-fn reads(
-    Writer { object, spec, patterns }: &Writer,
-    entry: &Entry,
-    counts: fn(&RemoteKey) -> bool,
-) -> Vec<Read> {
+fn reads(Writer { object, patterns }: &Writer, entry: &Entry, counts: fn(&RemoteKey) -> bool) -> Vec<Read> {
+    let Ok(spec) = &object.spec else { return Vec::new() };
     let (secret_key, to) = (entry.route.secret_key.as_str(), &entry.route.remote_ref);
     let resembles = |RemoteRef { remote, property }: &RemoteRef| {
         (remote.key.ends_with(&to.remote_key) || to.remote_key.ends_with(&remote.key))

@@ -13,15 +13,14 @@ use serde_json::json;
 use super::controller::FINALIZER;
 use super::ledger::Record;
 use super::ownership::Standing;
+use super::remote::destination;
 use super::review::is_rival;
 use super::{PUSH_SECRETS, PushSecret};
+use crate::generator::readers::{Place, READ_DELAY};
 use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State};
 use crate::object::kept;
 use crate::shared::FIELD_MANAGER;
 use crate::view::View;
-
-/// The seconds that a push may take from its recorded start until it has read its source.
-const READ_DELAY: i64 = 60;
 
 /// The revocable credentials that a remote value may contain. Times are in seconds since 1970.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -77,6 +76,22 @@ impl Copies {
     pub(crate) fn holder(&self, secret: &str, name: &str, state: &State) -> Option<&str> {
         let holds = |it: &&PushSecret| records(it, secret).any(|record| may_have(it, record, name, state));
         self.0.iter().find(holds).map(|object| object.meta.name.as_str())
+    }
+
+    /// Where the Secret `secret` is pushed to, or without one, the values that the PushSecret `issuer` generates.
+    pub(crate) fn places(&self, view: &View, secret: Option<&str>, issuer: &str) -> Vec<Place> {
+        let mut places = Vec::new();
+        for object in &self.0 {
+            let pushed: Vec<&Record> = match secret {
+                Some(secret) => records(object, secret).collect(),
+                None => object.ledger.records().filter(|_| object.meta.uid == issuer).collect(),
+            };
+            places.extend(pushed.into_iter().filter_map(|record| {
+                let store = view.store(&object.store_key(&record.store))?;
+                Some(Place::pushed(view, store, &destination(&record.entry)))
+            }));
+        }
+        places
     }
 
     /// Whether another PushSecret than `object` wants the address of `record`, and keeps the credential `name` valid.

@@ -7,6 +7,7 @@ mod cleanup;
 mod conflict;
 pub(crate) mod controller;
 mod copies;
+mod dependents;
 mod draws;
 mod entries;
 mod follow;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
+use coffer_model::eso::store::StoreKey;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::Resource;
 use coffer_types::go::duration;
@@ -102,6 +104,12 @@ impl PushSecret {
         let is_random = Box::pin(view.resolver.reads_random_text(&self.meta.namespace, template)).await?;
         (is_random != self.origin.is_some())
             .then(|| Self { origin: is_random.then(|| origin.clone()), ..self.clone() })
+    }
+
+    /// The store that a record calls `id`.
+    fn store_key(&self, id: &str) -> StoreKey {
+        let (kind, name) = id.split_once('/').unwrap_or_default();
+        StoreKey::new(kind == "ClusterSecretStore", &self.meta.namespace, name)
     }
 
     fn adopts(&self) -> bool {

@@ -36,7 +36,7 @@
 //! | It may be the source Secret | leave |
 //! | It existed before the first write, and the adopt annotation is not set | leave |
 //! | Its source Secret is no longer selected, but is not known to be deleted | hold |
-//! | Its source Secret is missing, and the ExternalSecret that owned that has another target | hold |
+//! | Its source Secret is missing, and the ExternalSecret that wrote that still creates it or has another target | hold |
 //! | Its source Secret or key is missing, and an ExternalSecret reads it or had written that Secret from it | hold |
 //! | An ExternalSecret reads it that targets its source, or that may have written the source from it | leave |
 //! | The provider requires its marker, and that is gone | leave |

@@ -350,7 +350,7 @@ fn reference(entry: &Entry, version: String) -> RemoteRef {
     RemoteRef { remote, property: to.property.clone() }
 }
 
-fn destination(entry: &Entry) -> Destination {
+pub(super) fn destination(entry: &Entry) -> Destination {
     let to = &entry.route.remote_ref;
     let remote = PushRef { key: to.remote_key.clone(), property: to.property.clone() };
     Destination::new(remote, &entry.route.secret_key, entry.metadata.clone())

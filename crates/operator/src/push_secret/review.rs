@@ -1,12 +1,11 @@
 //! Gathers the evidence about stale records: what other PushSecrets want, and what the store has. It writes nothing.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_model::eso::push_secret::{DataTo, Entry, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, ProviderError, SourceSecret};
-use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::FutureExt as _;
@@ -18,8 +17,7 @@ use super::remote::{Remote, RemoteError};
 use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::survey::Survey;
-use super::{PushSecret, circle, guards};
-use crate::external_secret::machine::{self, Ending};
+use super::{PushSecret, dependents, guards};
 
 pub(super) enum Verdict {
     /// The record stands for nothing, or another one has replaced it.
@@ -63,10 +61,8 @@ pub(super) struct Review<'a> {
     seeds: Seeds,
     /// The addresses whose earlier versions are still needed. Computed in advance, because deletions drop records.
     with_history: BTreeSet<Location>,
-    /// The records without a source or source key whose value an ExternalSecret needs.
-    read: BTreeSet<Key>,
-    /// The records whose value the ExternalSecret of their source reads.
-    originals: BTreeSet<Key>,
+    /// The records that an ExternalSecret depends on.
+    dependents: BTreeMap<Key, Reason>,
     /// Accounts for the memory of `bundles`.
     _budget: Budget,
 }
@@ -117,24 +113,8 @@ impl<'a> Review<'a> {
         let needed =
             stale.iter().filter(|record| survey.is_moved(record) || lacks_source(survey, sources, record));
         let with_history = needed.filter_map(|record| record.location.clone()).collect();
-        // Unlike `lacks_source`, this outlasts an edit, which may have nothing to do with the key.
-        let is_orphan = |record: &&Record| {
-            is_source_missing(survey, record) || !survey.is_ending && !has_key(sources, record)
-        };
-        let orphans: Vec<&Record> = stale.iter().filter(is_orphan).collect();
-        let read = Box::pin(circle::needed(survey, &orphans)).await;
-        let originals = Box::pin(circle::originals(survey, stale)).await;
-        Ok(Self {
-            cache,
-            sources,
-            unrecorded,
-            bundles,
-            seeds,
-            with_history,
-            read,
-            originals,
-            _budget: budget,
-        })
+        let dependents = Box::pin(dependents::reasons(survey, sources, stale)).await;
+        Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, dependents, _budget: budget })
     }
 
     /// Whether `record` is the reason why its remote secret has to keep its earlier versions.
@@ -210,14 +190,10 @@ impl<'a> Review<'a> {
         if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
-        let read = self.read.contains(&record.key()).then_some(Reason::ReadBack);
-        let renamed = || is_renamed(survey, record).then_some(Reason::Renamed);
-        let awaited = || is_awaited(survey, record).then_some(Reason::Awaited);
-        if let Some(reason) = reason_to_hold(survey, record).or(read).or_else(renamed).or_else(awaited) {
-            return Ok(hold(survey, record, reason));
-        }
-        if self.originals.contains(&record.key()) {
-            return Ok(Verdict::Leave(Reason::Original));
+        match reason_to_hold(survey, record).or_else(|| self.dependents.get(&record.key()).copied()) {
+            Some(Reason::Original) => return Ok(Verdict::Leave(Reason::Original)),
+            Some(reason) => return Ok(hold(survey, record, reason)),
+            None => {}
         }
         let moved = if record.standing == Standing::Intended { Reason::MayNotExist } else { Reason::Moved };
         let Some(remote) = routes.as_ref().map_err(String::clone)?.first() else {
@@ -354,13 +330,13 @@ fn lacks_source(survey: &Survey<'_>, sources: &[SourceSecret], record: &Record) 
 }
 
 /// Whether `record` may be stale only because its source Secret is missing.
-fn is_source_missing(survey: &Survey<'_>, record: &Record) -> bool {
+pub(super) fn is_source_missing(survey: &Survey<'_>, record: &Record) -> bool {
     let is_unread = record.input.as_ref().is_none_or(|it| !survey.versions.contains_key(&it.secret));
     !survey.is_ending && (!survey.is_pushing || survey.object.selects_by_label() && is_unread)
 }
 
 /// Whether a source has a value for the entry of `record`.
-fn has_key(sources: &[SourceSecret], record: &Record) -> bool {
+pub(super) fn has_key(sources: &[SourceSecret], record: &Record) -> bool {
     let mut writes = sources.iter().flat_map(|source| Write::new(&record.entry, &source.data));
     writes.any(|write| write.check_key().is_ok())
 }
@@ -375,31 +351,6 @@ fn is_routed(survey: &Survey<'_>, routes: &Routes) -> bool {
 fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
     let deselected = survey.is_deselected(record).then_some(Reason::Deselected);
     may_be_only_copy(survey, record).then_some(Reason::OnlyCopy).or(deselected)
-}
-
-/// Whether the source of `record` is missing although an ExternalSecret still writes it, and has not deleted it itself.
-fn is_awaited(survey: &Survey<'_>, record: &Record) -> bool {
-    let Some(source) = record.source() else { return false };
-    let creates = |spec: &Spec| !matches!(spec.target.creation, CreationPolicy::Merge | CreationPolicy::None);
-    let writes = |it: &ExternalSecret| {
-        !it.deleting
-            && it.is_bound()
-            && it.target().name == source
-            && it.spec.as_deref().ok().is_none_or(creates)
-            && !machine::says(&it.status, Ending::Deleted)
-    };
-    let (all, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
-    is_source_missing(survey, record) && !all.select(namespace, |_, it| writes(it).then_some(())).is_empty()
-}
-
-/// Whether the source of `record` is missing because its ExternalSecret writes the values under another name.
-fn is_renamed(survey: &Survey<'_>, record: &Record) -> bool {
-    let (Some(uid), Some(source)) = (&record.source_owner, record.source()) else { return false };
-    // A label selector can have followed it.
-    let is_lost = |name: String| name != source && !survey.versions.contains_key(&name);
-    let moved = |it: &ExternalSecret| it.uid == *uid && !it.deleting && is_lost(it.target().name);
-    let (all, namespace) = (&survey.view.caches.external_secrets, &survey.object.meta.namespace);
-    is_source_missing(survey, record) && !all.select(namespace, |_, it| moved(it).then_some(())).is_empty()
 }
 
 /// Whether `record` was written once, and its entry has moved to an address that had another value.

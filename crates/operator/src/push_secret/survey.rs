@@ -336,8 +336,7 @@ impl<'a> Survey<'a> {
     }
 
     pub(super) fn key_of(&self, store_id: &str) -> StoreKey {
-        let (kind, name) = store_id.split_once('/').unwrap_or_default();
-        StoreKey::new(kind == "ClusterSecretStore", &self.object.meta.namespace, name)
+        self.object.store_key(store_id)
     }
 
     pub(super) fn is_other_class(&self, store_id: &str) -> bool {

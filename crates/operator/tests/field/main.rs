@@ -43,6 +43,7 @@ mod push_seeds;
 mod push_sources;
 mod push_undo;
 mod push_world;
+mod readers;
 mod refresh;
 mod remote;
 mod resolver;

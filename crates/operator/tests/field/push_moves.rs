@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::push_world::{Pushing, entries, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret};
 use crate::world::{ES, SECRETS, STORES, encode, external_secret, seconds, with};
 
 #[tokio::test]
@@ -138,4 +138,66 @@ async fn a_value_stays_while_an_external_secret_still_writes_its_missing_source(
         assert_eq!(test.backends.shown().contains("main/copy="), stays, "{target}");
         assert_eq!(test.finalize("p").await, "");
     }
+}
+
+/// `es` writes the Secret `old` from `main/k`, and `p` pushes that to `main/copy`.
+async fn copied() -> Pushing {
+    let test = Pushing::new();
+    let api = &test.world.api;
+    api.put(STORES, "ns", "t", json!({"spec": {"provider": {"readable": {"backend": "main"}}}}));
+    test.backends.set("main/k", "a", "1");
+    api.put(ES, "ns", "es", with(external_secret("t", "1h", &["a=k#a"]), "target", json!({"name": "old"})));
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>copy"]), "selector", json!({"secret": {"name": "old"}}))).await;
+    assert_eq!(test.backends.shown(), "main/copy=1 main/k#a=1");
+    test
+}
+
+#[tokio::test]
+async fn a_value_stays_while_its_source_cannot_be_written_again() {
+    for case in ["a rename is undone", "the spec is invalid", "the record names no source"] {
+        let test = copied().await;
+        let api = &test.world.api;
+        let set = |field: &str, value: &str| {
+            api.edit(ES, "ns", "es", |es| es["spec"]["target"][field] = value.into())
+        };
+        if case == "a rename is undone" {
+            set("name", "new");
+            test.world.pass(seconds(4000)).await;
+        }
+        test.backends.objects.lock().remove("main/k");
+        test.world.pass(seconds(10)).await;
+        match case {
+            "a rename is undone" => set("name", "old"),
+            "the spec is invalid" => set("creationPolicy", "Mistyped"),
+            _ => api.edit(PUSHES, "ns", "p", |object| {
+                let entry = &mut object["status"]["syncedPushSecrets"]["SecretStore/s"]["copy"];
+                entry["metadata"]["coffer.dev/receipts"][0].as_object_mut().unwrap().remove("input").unwrap();
+            }),
+        }
+        if api.get(SECRETS, "ns", "old").is_some() {
+            api.delete_object(SECRETS, "ns", "old");
+        }
+        test.world.pass(seconds(8000)).await;
+        assert!(api.get(SECRETS, "ns", "old").is_none(), "{case}");
+        assert_eq!(test.backends.shown(), "main/copy=1", "{case}");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_external_secret_may_still_read_a_value() {
+    let test = Pushing::new();
+    let api = &test.world.api;
+    api.put(STORES, "ns", "t", json!({"spec": {"provider": {"readable": {"backend": "main"}}}}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    api.put(ES, "ns", "es", external_secret("t", "1h", &["a=k"]));
+    test.world.pass(seconds(10)).await;
+    api.edit(ES, "ns", "es", |es| es["spec"]["target"]["creationPolicy"] = "Mistyped".into());
+    api.delete_object(SECRETS, "ns", "source");
+    test.world.pass(seconds(8000)).await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+    api.delete_object(ES, "ns", "es");
+    test.world.pass(seconds(8000)).await;
+    assert_eq!(test.backends.shown(), "");
 }

@@ -14,7 +14,7 @@ use coffer_model::eso::store::StoreKey;
 use coffer_model::eso::template::Template;
 use coffer_model::eso::{self, API_VERSION, SyncWindows};
 use coffer_model::{Object, hash};
-use coffer_providers::contract::{Find, RemoteRef};
+use coffer_providers::contract::{Find, Read, RemoteRef};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Reference;
 use coffer_template::Engine;
@@ -386,6 +386,21 @@ impl ExternalSecret {
         keys.sort();
         keys.dedup();
         keys
+    }
+
+    /// What each entry reads from which store.
+    pub fn reads(&self) -> impl Iterator<Item = (StoreKey, Read<'_>)> {
+        self.spec.iter().flat_map(move |spec| {
+            let data = spec.data.iter().map(|it| (it.store.as_deref(), Read::Key(&it.remote.remote.key)));
+            let data_from = spec.data_from.iter().filter_map(|entry| match &entry.source {
+                Source::Extract(remote) => Some((entry.store.as_ref(), Read::Key(&remote.remote.key))),
+                Source::Find(find) => Some((entry.store.as_ref(), Read::Find(find))),
+                _ => None,
+            });
+            data.chain(data_from).filter_map(move |(own, read)| {
+                Some((own.or(spec.store.as_ref())?.key(&self.key.namespace), read))
+            })
+        })
     }
 }
 

@@ -2,9 +2,11 @@
 //!
 //! | delivery | the new credential | older ones |
 //! |---|---|---|
-//! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a PushSecret has copied |
+//! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a PushSecret or another ExternalSecret has copied |
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
+
+mod retire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +26,6 @@ use tokio_util::sync::CancellationToken;
 use super::Resolved;
 use crate::expiry::{self, Share};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
-use crate::push_secret::Copies;
 use crate::schedule;
 use crate::shared::{FIELD_MANAGER, Shared};
 
@@ -388,79 +389,6 @@ impl Run {
     /// Notes that the credential of the GeneratorState `name` was delivered.
     pub(crate) async fn confirm(&self, name: &str) -> Result<(), ApiError> {
         self.patch(name, &json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await
-    }
-
-    async fn confirm_and_retire(&self) -> Result<(), ApiError> {
-        let mut retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
-        for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
-            self.confirm(name).await?;
-        }
-        if retired.iter().any(|(state, ..)| self.secret_of(state).is_some()) {
-            let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
-            retired.retain(|(state, name, _)| {
-                self.secret_of(state).and_then(|it| copies.holder(it, name, state)).is_none()
-            });
-        }
-        let deadline = self.shared.clock.now().checked_add(self.shared.settings.generator_gc_grace_period);
-        let mut patch = generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX));
-        for (_, name, version) in retired {
-            patch["metadata"]["resourceVersion"] = version.into();
-            match self.patch(&name, &patch).await {
-                Err(error) if !error.is_conflict() => return Err(error),
-                // A state that changed since it was cached waits for the next delivery.
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// The Secret that the credential of `state` was delivered to.
-    fn secret_of<'a>(&'a self, state: &'a State) -> Option<&'a str> {
-        match state.holder.as_ref().unwrap_or(&self.holder) {
-            Holder::Secret(name) => Some(name),
-            _ => None,
-        }
-    }
-
-    /// The states of `key` before the last confirmed one that is old enough, with their names and versions. Pods may
-    /// still use the others. A state whose holder is another object that still exists has no successor there, and stays.
-    fn retired(&self, key: &str) -> Vec<(Arc<State>, String, String)> {
-        let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
-        let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
-        let owner_key = generator_state::owner_key(&self.owner, key);
-        let is_replaced = |holder: &Holder| match holder {
-            _ if *holder == self.holder => true,
-            Holder::Secret(name) => caches.secrets.get(&ObjectKey::new(namespace, name)).is_none(),
-            _ => false,
-        };
-        let keys = caches.generator_states.select(namespace, |key, state| {
-            let is_inherited =
-                self.replaces_all && state.deleting && state.holder.as_ref() == Some(&self.holder);
-            // An earlier PushSecret of this name may have left its credential at any address.
-            let is_own = state.owner_key == owner_key
-                && (self.holder != Holder::Stores
-                    || state.owner.as_ref().is_some_and(|(_, uid)| *uid == self.owner.uid));
-            ((is_own || is_inherited) && Some(key.name.as_str()) != own).then(|| key.clone())
-        });
-        let earlier =
-            keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
-        let mut earlier: Vec<_> = earlier.map(|((version, state), name)| (state, name, version)).collect();
-        earlier.retain(|(state, ..)| {
-            // Only a rotation retires a lease.
-            state.deadline.is_none()
-                && !state.left
-                && state.term.is_none()
-                && state.holder.as_ref().is_none_or(is_replaced)
-        });
-        let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
-        // Credentials that expire follow each other faster than the interval, and would pile up.
-        let in_use = self.undelivered.issued.get(key).and_then(|it| Some(expiry::span(it.at, it.due()?)));
-        let spared = in_use.map_or(self.spared, |in_use| in_use.min(self.spared));
-        let wait = spared.saturating_sub(self.shared.settings.generator_gc_grace_period);
-        let is_old = |issued: &Timestamp| wait <= expiry::span(*issued, self.shared.clock.now());
-        let last = confirmed.filter_map(|(state, ..)| state.issued).filter(is_old).max();
-        earlier.retain(|(state, ..)| state.issued < last);
-        earlier
     }
 
     async fn discard_all(&mut self) {

@@ -1,0 +1,125 @@
+//! Which older credentials a complete delivery retires.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::events::Severity;
+use coffer_types::time::{Timestamp, rfc3339};
+use serde_json::json;
+
+use super::{Issued, Run};
+use crate::expiry;
+use crate::generator::readers::{Lag, Place, Readers};
+use crate::generator_state::{self, Holder, State, WITHDRAWN};
+use crate::push_secret::Copies;
+
+impl Run {
+    pub(super) async fn confirm_and_retire(&self) -> Result<(), ApiError> {
+        let retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
+        for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
+            self.confirm(name).await?;
+        }
+        if retired.is_empty() {
+            return Ok(());
+        }
+        let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
+        let now = self.shared.clock.now();
+        let deadline =
+            now.checked_add(self.shared.settings.generator_gc_grace_period).unwrap_or(Timestamp::MAX);
+        let mut readers = BTreeMap::new();
+        for (state, name, version) in &retired {
+            let secret = self.secret_of(state);
+            if secret.is_some_and(|secret| copies.holder(secret, name, state).is_some()) {
+                continue;
+            }
+            let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret));
+            let mut patch = match readers.lag(state) {
+                Lag::None => generator_state::deadline_patch(deadline),
+                Lag::Undated => json!({"metadata": {"annotations": {WITHDRAWN: rfc3339(now)}}}),
+                Lag::Behind(reader) => {
+                    self.report_lag(name, reader);
+                    continue;
+                }
+            };
+            patch["metadata"]["resourceVersion"] = version.as_str().into();
+            match self.patch(name, &patch).await {
+                Err(error) if !error.is_conflict() => return Err(error),
+                // A state that changed since it was cached waits for the next delivery.
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The readers of `secret` and its pushed copies, or without one, of what the owner pushes.
+    fn readers(&self, copies: &Copies, secret: Option<&str>) -> Readers {
+        let mut places = copies.places(&self.shared, secret, &self.owner.uid);
+        places.extend(secret.map(|name| Place::Secret(ObjectKey::new(&self.owner.namespace, name))));
+        Readers::of(&self.shared, &places, &self.owner.uid)
+    }
+
+    /// The event does not reveal names from other namespaces.
+    fn report_lag(&self, state: &str, reader: &ObjectKey) {
+        tracing::info!(namespace = self.owner.namespace, state, %reader, "a replaced credential stays valid for a reader");
+        let who = if reader.namespace == self.owner.namespace {
+            format!("ExternalSecret {}", reader.name)
+        } else {
+            "an ExternalSecret in another namespace".to_owned()
+        };
+        let message = format!(
+            "the credential of GeneratorState {state} stays valid, because {who} may have read it and has not \
+             refreshed since it was replaced"
+        );
+        self.shared.recorder.record(&self.owner, Severity::Normal, "RevocationWaits", &message);
+    }
+
+    /// The Secret that the credential of `state` was delivered to.
+    fn secret_of<'a>(&'a self, state: &'a State) -> Option<&'a str> {
+        match state.holder.as_ref().unwrap_or(&self.holder) {
+            Holder::Secret(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The states of `key` before the last confirmed one that is old enough, with their names and versions. Pods may
+    /// still use the others. A state whose holder is another object that still exists has no successor there, and stays.
+    fn retired(&self, key: &str) -> Vec<(Arc<State>, String, String)> {
+        let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
+        let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
+        let owner_key = generator_state::owner_key(&self.owner, key);
+        let is_replaced = |holder: &Holder| match holder {
+            _ if *holder == self.holder => true,
+            Holder::Secret(name) => caches.secrets.get(&ObjectKey::new(namespace, name)).is_none(),
+            _ => false,
+        };
+        let keys = caches.generator_states.select(namespace, |key, state| {
+            let is_inherited =
+                self.replaces_all && state.deleting && state.holder.as_ref() == Some(&self.holder);
+            // An earlier PushSecret of this name may have left its credential at any address.
+            let is_own = state.owner_key == owner_key
+                && (self.holder != Holder::Stores
+                    || state.owner.as_ref().is_some_and(|(_, uid)| *uid == self.owner.uid));
+            ((is_own || is_inherited) && Some(key.name.as_str()) != own).then(|| key.clone())
+        });
+        let earlier =
+            keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
+        let mut earlier: Vec<_> = earlier.map(|((version, state), name)| (state, name, version)).collect();
+        earlier.retain(|(state, ..)| {
+            // Only a rotation retires a lease.
+            state.deadline.is_none()
+                && !state.left
+                && state.term.is_none()
+                && state.holder.as_ref().is_none_or(is_replaced)
+        });
+        let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
+        // Credentials that expire follow each other faster than the interval, and would pile up.
+        let in_use = self.undelivered.issued.get(key).and_then(|it| Some(expiry::span(it.at, it.due()?)));
+        let spared = in_use.map_or(self.spared, |in_use| in_use.min(self.spared));
+        let wait = spared.saturating_sub(self.shared.settings.generator_gc_grace_period);
+        let is_old = |issued: &Timestamp| wait <= expiry::span(*issued, self.shared.clock.now());
+        let last = confirmed.filter_map(|(state, ..)| state.issued).filter(is_old).max();
+        earlier.retain(|(state, ..)| state.issued < last);
+        earlier
+    }
+}

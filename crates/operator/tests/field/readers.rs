@@ -1,0 +1,87 @@
+//! Generated tokens that other ExternalSecrets read.
+
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+
+use crate::generators::Tokens;
+use crate::push_world::{Pushing, push_secret};
+use crate::world::{ES, STORES, external_secret, generated, ready, seconds, with};
+
+const HOUR: u64 = 3600;
+
+#[derive(Debug, Clone, Copy)]
+enum Route {
+    /// The reader has a store for the issuer's namespace.
+    Api,
+    /// A PushSecret copies the issuer's Secret.
+    Pushed,
+    /// A PushSecret is the issuer.
+    Generated,
+}
+
+/// A token is issued every hour. `reader` is in another namespace, and reads token 1 from `key` of the store `r`.
+async fn world(route: Route, reader: Json) -> (Pushing, Arc<Tokens>) {
+    let mut test = Pushing::new();
+    let tokens = Tokens::install(&mut test.world);
+    test.provider("readable", json!({}));
+    let mut provider = json!({"readable": {}});
+    test.start().await;
+    let push = |selector: Json| with(push_secret(&["token>es#token"]), "selector", selector);
+    if !matches!(route, Route::Generated) {
+        test.world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+        test.world.settle().await;
+    }
+    match route {
+        Route::Api => {
+            provider = json!({"cluster": {"remoteNamespace": "ns", "versions": "newest"}});
+            test.backends.set("ns/es", "token", "1");
+        }
+        Route::Pushed => test.apply("p", push(json!({"secret": {"name": "es"}}))).await,
+        Route::Generated => {
+            test.apply("p", push(json!({"generatorRef": {"kind": "Token", "name": "t"}}))).await
+        }
+    }
+    test.backends.set("main/other", "token", "x");
+    test.backends.set("ns/other", "token", "x");
+    test.world.api.put("namespaces", "", "app", json!({}));
+    test.world.api.put(STORES, "app", "r", json!({"spec": {"provider": provider}}));
+    test.world.api.put(ES, "app", "reader", reader);
+    test.world.pass(seconds(30)).await;
+    assert_eq!(ready(&test.world.api.get(ES, "app", "reader").unwrap()), "True SecretSynced");
+    (test, tokens)
+}
+
+fn live(tokens: &Tokens) -> Vec<u64> {
+    tokens.0.lock().live.clone()
+}
+
+#[tokio::test]
+async fn a_token_stays_valid_while_a_slower_external_secret_serves_it() {
+    for route in [Route::Api, Route::Pushed, Route::Generated] {
+        let (test, tokens) = world(route, external_secret("r", "24h", &["token=es#token"])).await;
+        test.world.pass(seconds(5 * HOUR + 600)).await;
+        assert_eq!(live(&tokens), [1, 5, 6], "{route:?}");
+        let issuer = if matches!(route, Route::Generated) { "p" } else { "es" };
+        test.expect_event(issuer, "stays valid, because an ExternalSecret in another namespace");
+        test.world
+            .api
+            .edit(ES, "app", "reader", |it| it["metadata"]["annotations"]["force-sync"] = "1".into());
+        test.world.pass(seconds(3 * HOUR)).await;
+        assert_eq!(live(&tokens), [5, 6, 8, 9], "{route:?}");
+        test.world.api.delete_object(ES, "app", "reader");
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!(live(&tokens), [9, 10], "{route:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_that_keeps_up_adds_one_token_and_one_of_another_key_none() {
+    for route in [Route::Api, Route::Pushed, Route::Generated] {
+        for (entry, expected) in [("token=es#token", vec![4, 5, 6]), ("token=other#token", vec![5, 6])] {
+            let (test, tokens) = world(route, external_secret("r", "10m", &[entry])).await;
+            test.world.pass(seconds(5 * HOUR + 600)).await;
+            assert_eq!(live(&tokens), expected, "{route:?} {entry}");
+        }
+    }
+}

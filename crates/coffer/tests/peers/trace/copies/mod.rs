@@ -1,0 +1,110 @@
+//! The server and the helpers of the scenarios about copies.
+
+mod by_value;
+mod declared;
+mod waits;
+
+use super::*;
+
+/// A scenario in the namespaces `hub` and `spoke`.
+type Across = fn(&Namespace<'_>, &Namespace<'_>);
+
+/// It has a server of its own, because the other scenarios use the same values in every namespace.
+#[test]
+fn copies_are_found_and_followed_to_their_consumers() {
+    let etcd = Etcd::start();
+    let more = ["--etcd-compaction-interval=0".to_owned()];
+    let server =
+        KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
+    let hub = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "hub",
+        shares_values: false,
+        kubeconfig: server.kubeconfig().into(),
+    };
+    let spoke = Namespace { name: "spoke", ..hub.clone() };
+    for name in [hub.name, spoke.name] {
+        hub.kubectl(&format!("create namespace {name}"));
+    }
+    hub.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    drop(hub.operator("--install-crds"));
+    store(
+        &hub,
+        "hub",
+        json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
+    );
+    // First, because the pods of other scenarios block a wait that is given an old value.
+    waits::in_what_comes_back_after_a_revocation(&hub);
+    waits::with_a_file_that_hides_the_value(&hub);
+    waits::unless_the_old_value_is_given(&hub);
+    let scenarios = [by_value::CONCURRENT, declared::CONCURRENT, waits::CONCURRENT].concat();
+    std::thread::scope(|scope| {
+        for scenario in scenarios {
+            let (hub, spoke) = (&hub, &spoke);
+            scope.spawn(move || scenario(hub, spoke));
+        }
+    });
+    // Last, because they block every wait.
+    waits::deleted_before_a_wait(&hub);
+    by_value::beyond_the_limit_of_gzip(&hub, &spoke);
+}
+
+fn write(ns: &Namespace<'_>, name: &str, value: &str, annotations: Value) {
+    ns.apply(
+        &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "annotations": annotations},
+        "stringData": {"a": value}}),
+    );
+}
+
+/// Also checks that exactly a stale copy fails the trace.
+fn copies(ns: &Namespace<'_>, arguments: &str) -> Vec<String> {
+    let output = ns.run(&format!("trace {arguments} -o json"));
+    let report: Value = serde_json::from_str(&output.stdout).expect("JSON");
+    let found = rows(&report["copies"], &["namespace", "object", "kind", "verdict"]);
+    assert_eq!(output.code, i32::from(found.iter().any(|it| it.ends_with("stale"))), "{report}");
+    found
+}
+
+/// Creates an ExternalSecret that synced long ago, and its target.
+fn synced(ns: &Namespace<'_>, name: &str, store: &str, key: &str, value: &str) {
+    ns.apply(
+        &json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name},
+        "spec": {"refreshInterval": "0s", "secretStoreRef": {"kind": "ClusterSecretStore", "name": store},
+            "data": [{"secretKey": "a", "remoteRef": {"key": key, "property": "a"}}]}}),
+    );
+    let status =
+        json!({"refreshTime": "2020-01-01T00:00:00Z", "conditions": [{"type": "Ready", "status": "True"}]});
+    ns.status(&format!("externalsecret/{name}"), status);
+    write(ns, name, value, json!({}));
+}
+
+fn store(ns: &Namespace<'_>, name: &str, provider: Value) {
+    ns.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ClusterSecretStore",
+        "metadata": {"name": name}, "spec": {"provider": provider}}));
+}
+
+fn define(ns: &Namespace<'_>, group: &str, kind: &str) {
+    let plural = kind.to_lowercase() + "s";
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    ns.apply(&json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": format!("{plural}.{group}")},
+        "spec": {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
+    ns.kubectl(&format!("wait --for=condition=Established crd/{plural}.{group}"));
+}
+
+fn file_with(text: &str) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, text).expect("written");
+    file
+}
+
+/// The objects and keys in which `--value-file` finds `value`.
+fn locations(ns: &Namespace<'_>, value: &str) -> Vec<String> {
+    let file = file_with(value);
+    rows(
+        &ns.json(&format!("trace --value-file {}", file.path().display()), 1)["locations"],
+        &["object", "keys"],
+    )
+}

@@ -18,8 +18,8 @@ pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cron
 pub(crate) const EXTERNAL_SECRETS: Resource =
     Resource::namespaced(ESO, "v1", "externalsecrets", "ExternalSecret");
 pub(crate) const PUSH_SECRETS: Resource = Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret");
-pub(crate) const INGRESSES: Resource =
-    Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
+const INGRESSES: Resource = Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
+const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
@@ -34,6 +34,9 @@ pub(crate) const RESTARTABLE: &[Resource] =
 
 /// Pods and the objects whose templates start them.
 pub(crate) const PROGRAMS: [Resource; 6] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, CRON_JOBS, JOBS, PODS];
+
+/// The kinds whose annotations configure a proxy or a load balancer, and so can have a token.
+pub(crate) const ANNOTATED: [Resource; 2] = [INGRESSES, SERVICES];
 
 /// The kinds that show whether a kubelet still updates files.
 pub(crate) const HEALTH: &[Resource] = &[NODES, EVENTS];

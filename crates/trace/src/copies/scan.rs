@@ -1,4 +1,5 @@
-//! Reads every Secret, ConfigMap, pod spec and Ingress, one page at a time, and keeps the names of those that contain a value.
+//! Reads every Secret, ConfigMap, pod spec, Ingress and Service, one page at a time, and keeps the names of those that
+//! contain a value.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -97,15 +98,15 @@ pub(super) async fn each(
         searched
             .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
     }
-    // A snippet of the proxy's configuration can have a token.
-    let mut ingress = |object: Object| {
-        let data = literals(&Json::Null, &object.metadata.annotations);
-        visit(kinds::INGRESSES.kind, &named(&object.reference(kinds::INGRESSES.kind), data));
-    };
-    searched.extend(
-        list::everywhere(client, kinds::INGRESSES.plural, &kinds::INGRESSES, namespace, "", &mut ingress)
-            .await,
-    );
+    for resource in kinds::ANNOTATED {
+        let mut annotated = |object: Object| {
+            let data = literals(&Json::Null, &object.metadata.annotations);
+            visit(resource.kind, &named(&object.reference(resource.kind), data));
+        };
+        searched.extend(
+            list::everywhere(client, resource.plural, &resource, namespace, "", &mut annotated).await,
+        );
+    }
     searched
 }
 

@@ -11,6 +11,7 @@ pub(super) const CONCURRENT: &[Across] = &[
     behind_a_template,
     under_another_key_of_the_secret,
     inside_a_probe,
+    in_an_annotation_of_a_service,
     inside_a_file,
     with_a_previous_password_in_the_same_file,
     inside_templates_that_start_pods_later,
@@ -48,7 +49,10 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let leaked = format!("trace --value-file {}", file("old", OLD));
     let found = rows(&hub.json(&leaked, 1)["locations"], &["object", "keys", "workloads"]);
     assert_eq!(found, [r#"ConfigMap/settings ["file"] []"#, r#"Secret/url ["a"] ["Pod/web"]"#]);
-    hub.restricted("secrets").expect(&leaked, 4, &["Not checked: secrets in other namespaces, configmaps"]);
+    let unread = ["Not checked: secrets in other namespaces, configmaps"];
+    let user = hub.restricted("secrets");
+    user.expect(&leaked, 4, &unread);
+    assert!(user.json(&leaked, 4)["notChecked"].to_string().contains("services"));
     let restricted =
         Namespace { kubeconfig: hub.server.pki().kubeconfig(hub.name, hub.server.url()), ..hub.clone() };
     hub.kubectl("create role pods --verb=list --resource=pods");
@@ -314,4 +318,14 @@ fn in_an_ephemeral_container(_: &Namespace<'_>, spoke: &Namespace<'_>) {
     spoke.pod(json!({"name": "debugged"}), &variable(&[], "a"));
     spoke.kubectl("debug debugged --image=app --container=debug --env=P=debugged-001");
     assert_eq!(locations(spoke, "debugged-001"), [r#"Pod/debugged ["debug/P"]"#]);
+}
+
+fn in_an_annotation_of_a_service(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "balancer", "balancer-001", json!({}));
+    spoke.apply(&json!({"apiVersion": "v1", "kind": "Service",
+        "metadata": {"name": "edge", "annotations": {"example.com/check": "token: balancer-001"}},
+        "spec": {"type": "ExternalName", "externalName": "edge.test"}}));
+    write(hub, "balancer", "balancer-002", json!({}));
+    assert_eq!(copies(hub, "balancer"), ["spoke Service/edge oldValue stale"]);
+    assert_eq!(locations(hub, "balancer-001"), [r#"Service/edge ["annotations"]"#]);
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
-use super::views::unescaped;
+use super::assignment::{Assignment, QUOTES, in_quotes, until, without_blanks};
 use crate::holders::table::names_inner_credential;
 
 /// The logins and the assignments that are taken from one text.
@@ -19,9 +19,6 @@ const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
 const KEY_MARKER: &[u8] = b"PRIVATE KEY-----";
 /// The widths at which PEM, OpenSSH and MIME wrap base64, also after an escaped line end.
 const KEY_LINE: RangeInclusive<usize> = 64..=77;
-const QUOTES: [u8; 2] = *b"\"'";
-/// How a shell's single quotes are interrupted for a single quote.
-pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
 
 /// Why a part of a text is taken for a credential.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,8 +47,7 @@ impl fmt::Display for Clue {
 pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
     let starts = [0].into_iter().chain(memmem::find_iter(text, b"://").map(|at| at + 3));
     let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (Clue::Login, it));
-    let assignments = memchr::memchr2_iter(b'=', b':', text).filter_map(|at| assignment(text, at));
-    let assignments = Vec::from_iter(assignments.take(MAX_EACH));
+    let assignments = Vec::from_iter(Assignment::all(text).filter_map(credential).take(MAX_EACH));
     let registries = assignments.iter().filter(|(name, _)| name == "auth");
     let registries =
         Vec::from_iter(registries.filter_map(|(_, it)| Some(("registry".to_owned(), basic_password(it)?))));
@@ -120,14 +116,6 @@ fn is_indirect(value: &[u8]) -> bool {
     matches!(value, [b'$' | b'{', b'{' | b'(', ..]) || (value.starts_with(b"/") && is_path())
 }
 
-fn without_blanks(text: &[u8]) -> &[u8] {
-    &text[text.iter().take_while(|byte| b" \t".contains(byte)).count()..]
-}
-
-fn until<'a>(text: &'a [u8], ends: &[u8]) -> &'a [u8] {
-    text.split(|byte| ends.contains(byte)).next().unwrap_or_default()
-}
-
 /// The password of a text that starts with `USER:PASSWORD@`.
 fn login(text: &[u8]) -> Option<SecretBytes> {
     let authority = until(text, b"/ \n\"");
@@ -135,52 +123,19 @@ fn login(text: &[u8]) -> Option<SecretBytes> {
     Some(Vec::from_iter(percent_encoding::percent_decode(&login[memchr::memchr(b':', login)? + 1..])).into())
 }
 
-/// The credential that the `=` or `:` at `at` assigns.
-fn assignment(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
-    let (before, rest) = (&text[..at], &text[at + 1..]);
-    let name = before[at.saturating_sub(MAX_NAME_BYTES)..].trim_ascii_end();
-    let name = name.strip_suffix(b"\"").unwrap_or(name);
-    let name = name.rsplit(|byte| !(byte.is_ascii_alphanumeric() || b"_.-".contains(byte))).next()?;
-    let name = str::from_utf8(name).ok().filter(|name| names_inner_credential(name))?.to_owned();
-    let rest = without_blanks(rest);
-    let value = match in_quotes(rest) {
-        Some(quoted) => quoted,
-        None if text[at] == b':' => until(rest, b" \n"),
-        None => {
-            // The quote of `DSN="host=db password=WORD"` is no part of the word.
-            let line = before.rsplit(|byte| *byte == b'\n').next()?;
-            let is_open = |quote: &u8| memchr::memchr_iter(*quote, line).count() % 2 == 1;
-            until(rest, &Vec::from_iter(QUOTES.into_iter().filter(is_open).chain(*b";& \n")))
+/// The name and the value, if that is a credential.
+fn credential(assignment: Assignment<'_>) -> Option<(String, SecretBytes)> {
+    let name = assignment.name().filter(|name| names_inner_credential(name))?;
+    let (written, value) = assignment.value(|rest| {
+        if assignment.sign == b':' {
+            return until(rest, b" \n");
         }
-    };
-    let is_indirect = is_indirect(value);
-    let value = match rest {
-        [b'"', ..] => unescaped(value),
-        _ => in_single_quotes(rest).unwrap_or_else(|| value.to_vec().into()),
-    };
-    (!is_indirect).then_some((name, value))
-}
-
-/// The content of the single quotes with which `text` starts, as a shell reads them.
-pub(super) fn in_single_quotes(mut text: &[u8]) -> Option<SecretBytes> {
-    let mut parts = Vec::new();
-    loop {
-        let part = in_quotes(text).filter(|_| text[0] == b'\'')?;
-        parts.push(part);
-        let end = &text[1 + part.len()..];
-        match SHELL_QUOTES.iter().find(|it| end.starts_with(it)) {
-            // Its last byte opens the next part.
-            Some(quote) => text = &end[quote.len() - 1..],
-            None => return Some(parts.join(&b'\'').into()),
-        }
-    }
-}
-
-/// The content of the quotes with which `text` starts.
-fn in_quotes(text: &[u8]) -> Option<&[u8]> {
-    let (quote, rest) = text.split_first().filter(|(first, _)| QUOTES.contains(first))?;
-    let end = memchr::memchr_iter(*quote, rest).find(|at| !rest[..*at].ends_with(b"\\"))?;
-    Some(&rest[..end])
+        // The quote of `DSN="host=db password=WORD"` is no part of the word.
+        let line = assignment.before.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+        let is_open = |quote: &u8| memchr::memchr_iter(*quote, line).count() % 2 == 1;
+        until(rest, &Vec::from_iter(QUOTES.into_iter().filter(is_open).chain(*b";& \n")))
+    });
+    (!is_indirect(written)).then(|| (name.to_owned(), value))
 }
 
 #[cfg(test)]

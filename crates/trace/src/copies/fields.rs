@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use coffer_providers::contract::SecretMap;
 use memchr::memmem;
 
+use super::assignment::Assignment;
+
 /// What ends a field even if that has punctuation.
 const STRONG: &[u8] = b" \t\r\n\"'<>";
 /// What can end a field or be a part of a password.
@@ -36,12 +38,12 @@ fn values(text: &[u8]) -> BTreeSet<&[u8]> {
         name.iter().all(|it| it.is_ascii_alphabetic() || *it == b'_')
             || name.contains(&b'_') && !name.iter().any(u8::is_ascii_lowercase)
     };
-    let assigned = words(text).map(|word| {
-        let Some(at) = word.iter().position(|byte| WEAK.contains(byte)) else { return word };
-        let (name, rest) = (&word[..at], &word[at + 1..]);
-        let is_padded = rest.iter().all(|it| *it == b'=') && !(rest.is_empty() && is_name(name));
-        if word[at] == b':' || word[at] == b'=' && !is_padded { rest } else { word }
-    });
+    let assigns = |it: &Assignment<'_>| {
+        !it.before.iter().any(|byte| WEAK.contains(byte))
+            && (!it.may_be_padding() || it.after.is_empty() && is_name(it.before))
+    };
+    let assigned =
+        words(text).map(|word| Assignment::first(word).filter(assigns).map_or(word, |it| it.after));
     assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, WEAK).chain([it])).collect()
 }
 
@@ -63,9 +65,9 @@ pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
 /// The values that `old` assigns to the keys of `current`, as a `.env` file or an object does, and that those lack.
 pub(super) fn assigned<'a>(old: &'a [u8], current: &SecretMap) -> Vec<&'a [u8]> {
     let pairs = split(old, b"\n{},").filter_map(|line| {
-        let (name, value) = line.split_at(line.iter().position(|byte| b"=:".contains(byte))?);
-        let name = str::from_utf8(split(name, STRONG).last()?).ok()?;
-        let value = match value[1..].trim_ascii() {
+        let Assignment { before, after, .. } = Assignment::first(line)?;
+        let name = str::from_utf8(split(before, STRONG).last()?).ok()?;
+        let value = match after.trim_ascii() {
             [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => inner,
             other => other,
         };

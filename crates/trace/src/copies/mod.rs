@@ -6,6 +6,7 @@
 //! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
 //! `candidates` decides what counts, and `containers` reads them. Where no values are compared, `lag` dates the mirrors.
 
+mod assignment;
 pub(crate) mod candidates;
 pub(crate) mod containers;
 mod credentials;

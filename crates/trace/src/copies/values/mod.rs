@@ -13,7 +13,8 @@ use coffer_types::SecretBytes;
 use memchr::memmem;
 use parking_lot::Mutex;
 
-use super::credentials::{self, Clue, SHELL_QUOTES};
+use super::assignment::{Assignment, SHELL_QUOTES, in_single_quotes};
+use super::credentials::{self, Clue};
 use super::views::{Views, unescaped, unindented};
 use super::{fields, manifests};
 use crate::ReferenceTable;
@@ -118,9 +119,7 @@ impl Needle {
         if let Some(inner) = text.unquoted() {
             forms.push(Self::new(inner)?);
             forms.extend(Self::new(unescaped(inner).expose()));
-            forms.extend(
-                credentials::in_single_quotes(text.0.expose()).and_then(|it| Self::new(it.expose()).ok()),
-            );
+            forms.extend(in_single_quotes(text.0.expose()).and_then(|it| Self::new(it.expose()).ok()));
         }
         forms.extend(text.pasted());
         forms.dedup();
@@ -148,10 +147,8 @@ impl Needle {
             .filter(|it| !it.is_empty() && !it.starts_with(b"# "));
         let (Some(line), None) = (lines.next(), lines.next()) else { return Vec::new() };
         let unmarked = line.strip_suffix(b"%").unwrap_or(line);
-        let statement = unmarked.strip_prefix(b"export ").unwrap_or(unmarked);
-        let name =
-            statement.iter().take_while(|it| it.is_ascii_alphanumeric() || b"_.-".contains(it)).count();
-        let texts = [unmarked].into_iter().chain(statement[name..].strip_prefix(b"="));
+        let statement = Assignment::first(unmarked).filter(|it| it.is_statement());
+        let texts = [unmarked].into_iter().chain(statement.map(|it| it.after));
         let values = texts.filter(|it| *it != self.0.expose()).filter_map(|it| Self::new(it).ok());
         values.filter_map(|it| it.unquoted().map_or(Ok(it.clone()), Self::new).ok()).collect()
     }

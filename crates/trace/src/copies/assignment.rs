@@ -1,0 +1,115 @@
+//! `NAME=VALUE` and `NAME: VALUE`, as in `.env` files, connection strings, JSON and YAML, and their quotes. Pure.
+
+use coffer_types::SecretBytes;
+
+use super::views::unescaped;
+
+const MAX_NAME_BYTES: usize = 64;
+pub(super) const QUOTES: [u8; 2] = *b"\"'";
+/// How a shell's single quotes are interrupted for a single quote.
+pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
+
+/// A text, split at a `=` or `:`.
+#[derive(Clone, Copy)]
+pub(super) struct Assignment<'a> {
+    pub(super) before: &'a [u8],
+    pub(super) sign: u8,
+    pub(super) after: &'a [u8],
+}
+
+impl<'a> Assignment<'a> {
+    /// One for each sign.
+    pub(super) fn all(text: &'a [u8]) -> impl Iterator<Item = Self> {
+        memchr::memchr2_iter(b'=', b':', text).map(move |at| Self {
+            before: &text[..at],
+            sign: text[at],
+            after: &text[at + 1..],
+        })
+    }
+
+    pub(super) fn first(text: &'a [u8]) -> Option<Self> {
+        Self::all(text).next()
+    }
+
+    /// The word before the sign.
+    pub(super) fn name(self) -> Option<&'a str> {
+        let name = self.before[self.before.len().saturating_sub(MAX_NAME_BYTES)..].trim_ascii_end();
+        let name = name.strip_suffix(b"\"").unwrap_or(name);
+        str::from_utf8(name.rsplit(|byte| !is_in_name(byte)).next()?).ok()
+    }
+
+    /// Whether the whole text sets a shell's variable.
+    pub(super) fn is_statement(self) -> bool {
+        self.sign == b'='
+            && self.before.strip_prefix(b"export ").unwrap_or(self.before).iter().all(is_in_name)
+    }
+
+    /// Whether the sign can be the end of base64 instead.
+    pub(super) fn may_be_padding(self) -> bool {
+        self.sign == b'=' && self.after.iter().all(|byte| *byte == b'=')
+    }
+
+    /// The value as it is written, and without its escapes. Unless it has quotes, only the caller knows where it
+    /// ends: `cut` takes it from the rest of the text.
+    pub(super) fn value(self, cut: impl FnOnce(&'a [u8]) -> &'a [u8]) -> (&'a [u8], SecretBytes) {
+        let rest = without_blanks(self.after);
+        let written = in_quotes(rest).unwrap_or_else(|| cut(rest));
+        match rest {
+            [b'"', ..] => (written, unescaped(written)),
+            _ => (written, in_single_quotes(rest).unwrap_or_else(|| written.to_vec().into())),
+        }
+    }
+}
+
+fn is_in_name(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"_.-".contains(byte)
+}
+
+pub(super) fn without_blanks(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| b" \t".contains(byte)).count()..]
+}
+
+pub(super) fn until<'a>(text: &'a [u8], ends: &[u8]) -> &'a [u8] {
+    text.split(|byte| ends.contains(byte)).next().unwrap_or_default()
+}
+
+/// The content of the single quotes with which `text` starts, as a shell reads them.
+pub(super) fn in_single_quotes(mut text: &[u8]) -> Option<SecretBytes> {
+    let mut parts = Vec::new();
+    loop {
+        let part = in_quotes(text).filter(|_| text[0] == b'\'')?;
+        parts.push(part);
+        let end = &text[1 + part.len()..];
+        match SHELL_QUOTES.iter().find(|it| end.starts_with(it)) {
+            // Its last byte opens the next part.
+            Some(quote) => text = &end[quote.len() - 1..],
+            None => return Some(parts.join(&b'\'').into()),
+        }
+    }
+}
+
+/// The content of the quotes with which `text` starts.
+pub(super) fn in_quotes(text: &[u8]) -> Option<&[u8]> {
+    let (quote, rest) = text.split_first().filter(|(first, _)| QUOTES.contains(first))?;
+    let end = memchr::memchr_iter(*quote, rest).find(|at| !rest[..*at].ends_with(b"\\"))?;
+    Some(&rest[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_a_name_and_a_value() {
+        for (text, name, value, is_statement) in [
+            ("export a.b-c=x=y z", "a.b-c", "x=y", true),
+            (r"PW='it'\''s'", "PW", "it's", true),
+            (r#"{"pw" : "a\"b c"}"#, "pw", "a\"b c", false),
+            ("set PW= x", "PW", "x", false),
+        ] {
+            let found = Assignment::first(text.as_bytes()).unwrap();
+            assert_eq!((found.name(), found.is_statement()), (Some(name), is_statement), "{text}");
+            assert_eq!(found.value(|rest| until(rest, b" ")).1.expose(), value.as_bytes(), "{text}");
+        }
+    }
+}

@@ -4,7 +4,8 @@ use coffer_types::SecretBytes;
 
 use super::views::unescaped;
 
-const MAX_NAME_BYTES: usize = 64;
+/// The longest key of a Secret.
+const MAX_NAME_BYTES: usize = 253;
 pub(super) const QUOTES: [u8; 2] = *b"\"'";
 /// How a shell's single quotes are interrupted for a single quote.
 pub(super) const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
@@ -34,7 +35,7 @@ impl<'a> Assignment<'a> {
     /// The word before the sign.
     pub(super) fn name(self) -> Option<&'a str> {
         let name = self.before[self.before.len().saturating_sub(MAX_NAME_BYTES)..].trim_ascii_end();
-        let name = name.strip_suffix(b"\"").unwrap_or(name);
+        let name = QUOTES.iter().find_map(|quote| name.strip_suffix(&[*quote])).unwrap_or(name);
         str::from_utf8(name.rsplit(|byte| !is_in_name(byte)).next()?).ok()
     }
 
@@ -49,6 +50,10 @@ impl<'a> Assignment<'a> {
         self.sign == b'=' && self.after.iter().all(|byte| *byte == b'=')
     }
 
+    pub(super) fn is_quoted(self) -> bool {
+        in_quotes(without_blanks(self.after)).is_some()
+    }
+
     /// The value as it is written, and without its escapes. Unless it has quotes, only the caller knows where it
     /// ends: `cut` takes it from the rest of the text.
     pub(super) fn value(self, cut: impl FnOnce(&'a [u8]) -> &'a [u8]) -> (&'a [u8], SecretBytes) {
@@ -59,6 +64,11 @@ impl<'a> Assignment<'a> {
             _ => (written, in_single_quotes(rest).unwrap_or_else(|| written.to_vec().into())),
         }
     }
+}
+
+/// Whether `value` is replaced by another one before it is used.
+pub(super) fn is_template(value: &[u8]) -> bool {
+    matches!(value, [b'$' | b'{', b'{' | b'(', ..])
 }
 
 fn is_in_name(byte: &u8) -> bool {

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
-use super::assignment::{Assignment, QUOTES, in_quotes, until, without_blanks};
+use super::assignment::{Assignment, QUOTES, in_quotes, is_template, until, without_blanks};
 use crate::holders::table::names_inner_credential;
 
 /// The logins and the assignments that are taken from one text.
@@ -113,7 +113,7 @@ fn is_indirect(value: &[u8]) -> bool {
         value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(byte))
             && 6 * value.iter().filter(|byte| byte.is_ascii_uppercase()).count() < value.len()
     };
-    matches!(value, [b'$' | b'{', b'{' | b'(', ..]) || (value.starts_with(b"/") && is_path())
+    is_template(value) || (value.starts_with(b"/") && is_path())
 }
 
 /// The password of a text that starts with `USER:PASSWORD@`.

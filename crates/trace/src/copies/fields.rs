@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use coffer_providers::contract::SecretMap;
+use coffer_types::SecretBytes;
 use memchr::memmem;
 
-use super::assignment::Assignment;
+use super::assignment::{Assignment, is_template, until};
 
 /// What ends a field even if that has punctuation.
 const STRONG: &[u8] = b" \t\r\n\"'<>";
@@ -63,17 +66,39 @@ pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
 }
 
 /// The values that `old` assigns to the keys of `current`, as a `.env` file or an object does, and that those lack.
-pub(super) fn assigned<'a>(old: &'a [u8], current: &SecretMap) -> Vec<&'a [u8]> {
-    let pairs = split(old, b"\n{},").filter_map(|line| {
-        let Assignment { before, after, .. } = Assignment::first(line)?;
-        let name = str::from_utf8(split(before, STRONG).last()?).ok()?;
-        let value = match after.trim_ascii() {
-            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => inner,
-            other => other,
-        };
-        Some((current.get(name)?, value))
+pub(super) fn assigned<'a>(old: &'a [u8], current: &'a SecretMap) -> impl Iterator<Item = SecretBytes> + 'a {
+    Assignment::all(old).flat_map(move |it| match it.name().and_then(|name| current.get(name)) {
+        Some(now) => changed(it, now.expose()),
+        None => Vec::new(),
+    })
+}
+
+/// What the value of `assignment` can stand for, unless that is still in `now`.
+fn changed(assignment: Assignment<'_>, now: &[u8]) -> Vec<SecretBytes> {
+    let (written, value) = assignment.value(|rest| {
+        let line = until(rest, b"\n");
+        let line = line[..memmem::find(line, b" #").unwrap_or(line.len())].trim_ascii();
+        line.strip_suffix(b",").unwrap_or(line)
     });
-    pairs.filter(|(now, value)| memmem::find(now.expose(), value).is_none()).map(|(_, value)| value).collect()
+    let is_kept = |form: &SecretBytes| is_item(form.expose().trim_ascii(), now);
+    let decoded = STANDARD.decode(&value).ok().map(SecretBytes::new);
+    let mut forms = Vec::from_iter([written.to_vec().into(), value].into_iter().chain(decoded));
+    if is_template(written) || forms.iter().any(is_kept) {
+        return Vec::new();
+    }
+    // Other assignments can follow on the same line.
+    let first: SecretBytes = until(written, b",}").to_vec().into();
+    let is_followed = !assignment.is_quoted() && first.len() < written.len();
+    forms.extend(Some(first).filter(|it| is_followed && !is_kept(it)));
+    forms.dedup();
+    forms
+}
+
+/// Whether `list` is `item` or has it between separators. A new password can start with the old one.
+fn is_item(item: &[u8], list: &[u8]) -> bool {
+    let separates = |byte: Option<&u8>| byte.is_none_or(|it| it.is_ascii_whitespace() || b",;".contains(it));
+    memmem::find_iter(list, item)
+        .any(|at| separates(list[..at].last()) && separates(list.get(at + item.len())))
 }
 
 #[cfg(test)]
@@ -82,11 +107,22 @@ mod tests {
 
     #[test]
     fn a_file_can_name_the_keys_of_the_secret() {
-        let current = SecretMap::from_iter(
-            [("USER", "app"), ("PW", "two")].map(|(key, it)| (key.into(), it.to_owned().into())),
-        );
-        for old in ["USER=app\nexport PW='one'\nOTHER=x", r#"{"data":{"USER":"app","PW":"one"}}"#] {
-            assert_eq!(assigned(old.as_bytes(), &current), [b"one"], "{old}");
+        let current = [("USER", "app"), ("PW", "new-one"), ("HOSTS", "a,b"), ("CERT", "x\ny")];
+        let current = SecretMap::from_iter(current.map(|(key, it)| (key.into(), it.to_owned().into())));
+        for (old, expected) in [
+            ("USER=app\nexport PW='one'\nOTHER=x", &["one"][..]),
+            (r#"{"data":{"USER":"app","PW":"one"}}"#, &["one"]),
+            ("{'PW': 'one'}", &["one"]),
+            ("PW=\"o,n{e}\"", &["o,n{e}"]),
+            ("PW=o,ne # until May", &["o,ne", "o"]),
+            ("PW=new", &["new"]),
+            (r#"{"CERT":"x\ny","PW":"o\"ne"}"#, &[r#"o\"ne"#, "o\"ne"]),
+            ("USER: YXBw\nPW: b25l", &["b25l", "one"]),
+            ("PW=${OTHER}\nHOSTS=a", &[]),
+        ] {
+            let found = assigned(old.as_bytes(), &current)
+                .map(|it| String::from_utf8_lossy(it.expose()).into_owned());
+            assert_eq!(Vec::from_iter(found), expected, "{old}");
         }
     }
 

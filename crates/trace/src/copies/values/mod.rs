@@ -85,6 +85,15 @@ impl Value {
         self.0.iter().any(|form| form.is_in(views))
     }
 
+    /// Those that `current` has replaced. A file can have its password under a name that is not recognized.
+    fn fields<'a>(&'a self, current: &'a SecretMap) -> impl Iterator<Item = Needle> + 'a {
+        let texts = Vec::from_iter(current.values().map(SecretBytes::expose));
+        let forms = self.0.iter().map(|form| form.0.expose());
+        let named = forms.clone().flat_map(move |form| fields::assigned(form, current));
+        let replaced = forms.flat_map(move |form| fields::replaced(form, &texts));
+        named.map(|it| Needle::new(it.expose())).chain(replaced.map(Needle::new)).filter_map(Result::ok)
+    }
+
     /// Many passwords are base64 by chance, and their decoded bytes are no text.
     fn has_unnamed_fields(&self) -> bool {
         let is_text = |form: &&Needle| {
@@ -390,19 +399,12 @@ impl ValueSearch {
             needles.current.get(key) != Some(value) && !needles.is_current(key, value)
         });
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
-        let texts =
-            Vec::from_iter(subject.secret.iter().flat_map(|it| it.data.values()).map(SecretBytes::expose));
-        let forms = self.given.iter().flat_map(|it| &it.value.0);
-        // A file can have its password under a name that is not recognized.
-        let replaced = forms.clone().flat_map(|form| fields::replaced(form.0.expose(), &texts));
-        let named = subject.secret.iter().flat_map(|secret| {
-            forms.clone().flat_map(|form| fields::assigned(form.0.expose(), &secret.data))
-        });
-        let mut replaced =
-            Vec::from_iter(named).into_iter().chain(replaced).filter_map(|field| Needle::new(field).ok());
-        let given = forms.cloned().chain(replaced.by_ref().take(MAX_LINES)).map(|form| (None, form));
-        needles.old = old.chain(given).collect();
-        needles.omits_fields = replaced.next().is_some();
+        let values = || self.given.iter().map(|it| &it.value);
+        let mut fields =
+            subject.secret.iter().flat_map(|secret| values().flat_map(|it| it.fields(&secret.data)));
+        let given = values().flat_map(|it| it.0.clone()).chain(fields.by_ref().take(MAX_LINES));
+        needles.old = old.chain(given.map(|form| (None, form))).collect();
+        needles.omits_fields = fields.next().is_some();
         needles.last.clone_from(last);
         needles
     }

@@ -38,8 +38,10 @@ fn pieces(text: &[u8]) -> BTreeSet<&[u8]> {
 /// Each word, whole and in pieces, without a name that it starts with. Base64 ends in `=`, but is no name.
 fn values(text: &[u8]) -> BTreeSet<&[u8]> {
     let is_name = |name: &[u8]| {
-        name.iter().all(|it| it.is_ascii_alphabetic() || *it == b'_')
-            || name.contains(&b'_') && !name.iter().any(u8::is_ascii_lowercase)
+        let has = |class: fn(&u8) -> bool| name.iter().any(class);
+        let is_base64 = name.len() % 4 == 3 && has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
+        name.iter().all(|it| it.is_ascii_alphabetic() || *it == b'_') && !is_base64
+            || name.contains(&b'_') && !has(u8::is_ascii_lowercase)
     };
     let assigns = |it: &Assignment<'_>| {
         !it.before.iter().any(|byte| WEAK.contains(byte))
@@ -61,7 +63,13 @@ pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
     if !current.iter().any(is_version) {
         return Vec::new();
     }
-    let kept = BTreeSet::from_iter(current.iter().flat_map(|text| values(text)));
+    let mut kept = BTreeSet::from_iter(current.iter().flat_map(|text| values(text)));
+    // A name that had no value looks like base64.
+    for word in current.iter().flat_map(|text| words(text)) {
+        kept.extend(
+            Assignment::first(word).into_iter().flat_map(|it| [it.before, &word[..=it.before.len()]]),
+        );
+    }
     values(old).into_iter().filter(|value| !kept.contains(value)).collect()
 }
 
@@ -137,6 +145,8 @@ mod tests {
             ("A=a\nSMTP_PW=\nDB_PASS=\"one\"", "A=a\nSMTP_PW=x\nDB_PASS=two", &["one"]),
             ("seed: JBSW====", "seed: PXPJ====", &["JBSW", "JBSW===="]),
             ("seed: s3cret=", "seed: other", &["s3cret", "s3cret="]),
+            ("seed: QUJDREVGRwo=", "seed: other", &["QUJDREVGRwo", "QUJDREVGRwo="]),
+            ("smtp.pw=\ndb.pw=one", "smtp.pw=x\ndb.pw=two", &["one"]),
             ("one@host", "two@host", &["one", "one@host"]),
             ("A=a\nB=b\nLEVEL=info", "A=a\nB=b", &["info"]),
             ("postgres://app:one@db.example:5432/app", "postgres", &[]),

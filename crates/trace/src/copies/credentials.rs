@@ -9,6 +9,7 @@ use coffer_types::SecretBytes;
 use memchr::memmem;
 
 use super::assignment::{Assignment, QUOTES, in_quotes, is_template, until, without_blanks};
+use super::views::unescaped;
 use crate::holders::table::names_inner_credential;
 
 /// The logins and the assignments that are taken from one text.
@@ -62,24 +63,25 @@ pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
         let password = basic_password(&until(&text[at + 6..], b" \t\r\n\"',;\\").to_vec().into())?;
         Some((Clue::Name("Basic".to_owned()), password))
     });
-    let begins = |at: &usize| memmem::find(&text[at.saturating_sub(16)..*at], b"BEGIN").is_some();
+    let begins = |at: &usize| {
+        let label = &text[at.saturating_sub(MAX_NAME_BYTES)..*at];
+        memmem::rfind(label, b"END ") < memmem::rfind(label, b"BEGIN ")
+    };
     let keys = memmem::find_iter(text, KEY_MARKER).filter(begins);
     let keys = keys.filter_map(|at| key_line(&text[at + KEY_MARKER.len()..]));
-    let keys = keys.map(|line| (Clue::Name("PEM".to_owned()), line.to_vec().into()));
+    let keys = keys.map(|line| (Clue::Name("PEM".to_owned()), line));
     let encoded = headers.take(MAX_EACH).chain(keys.take(MAX_EACH));
     logins.take(MAX_EACH).chain(named).chain(directives.take(MAX_EACH)).chain(encoded).collect()
 }
 
 /// The last full line of the private key that `text` starts with. A copy has it whatever became of the line ends, and
 /// the first lines are the same in many keys.
-fn key_line(text: &[u8]) -> Option<&[u8]> {
-    let lines = until(text, b"-").split(|byte| byte.is_ascii_whitespace() || *byte == b'\\');
-    // The rest of an escaped line end precedes it.
-    lines
-        .filter(|line| KEY_LINE.contains(&line.len()))
-        .filter_map(|line| line.last_chunk::<64>())
-        .next_back()
-        .map(|it| &it[..])
+fn key_line(text: &[u8]) -> Option<SecretBytes> {
+    let body = unescaped(until(text, b"-"));
+    let lines = body.expose().split(|byte| byte.is_ascii_whitespace() || *byte == b'\\');
+    // The rest of a line end that was escaped twice precedes it.
+    let mut lines = lines.filter(|line| KEY_LINE.contains(&line.len()));
+    Some(lines.next_back()?.last_chunk::<64>()?.to_vec().into())
 }
 
 /// The password of `USER:PASSWORD` in base64.
@@ -141,6 +143,24 @@ fn credential(assignment: Assignment<'_>) -> Option<(String, SecretBytes)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_private_key_gives_its_last_full_line_whatever_its_label_and_escapes() {
+        let (first, last) = ("A".repeat(64), "b/".repeat(32));
+        for label in ["", "RSA ", "ENCRYPTED SIGSTORE "] {
+            let pem = format!(
+                "-----BEGIN {label}PRIVATE KEY-----\n{first}\n{last}\n-----END {label}PRIVATE KEY-----\n{first}"
+            );
+            for text in [pem.replace('\n', r"\n").replace('/', r"\/"), pem.replace('\n', r"\\n"), pem] {
+                let found = within(text.as_bytes());
+                assert_eq!(
+                    Vec::from_iter(found.iter().map(|(_, it)| it.expose())),
+                    [last.as_bytes()],
+                    "{text}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn credentials_are_taken_from_common_formats() {

@@ -147,13 +147,16 @@ impl Needle {
         }
     }
 
-    /// The only line besides comments, without the name that it is assigned to, and without the `%` with which zsh marks a missing line end.
+    /// Its lines that are neither empty nor comments. A password can start with `#` too.
+    fn entries(&self) -> impl Iterator<Item = &[u8]> {
+        let lines = self.0.expose().split(|byte| *byte == b'\n');
+        lines.filter(|line| !matches!(line, [] | [b'#'] | [b'#', b' ', ..]))
+    }
+
+    /// Its only entry, without the name that it is assigned to, and without the `%` with which zsh marks a missing
+    /// line end.
     fn pasted(&self) -> Vec<Self> {
-        let mut lines = self
-            .0
-            .expose()
-            .split(|byte| *byte == b'\n')
-            .filter(|it| !it.is_empty() && !it.starts_with(b"# "));
+        let mut lines = self.entries();
         let (Some(line), None) = (lines.next(), lines.next()) else { return Vec::new() };
         let unmarked = line.strip_suffix(b"%").unwrap_or(line);
         let statement = Assignment::first(unmarked).filter(|it| it.is_statement());
@@ -201,14 +204,16 @@ impl Needle {
 
     /// Its lines, if it is only a list of values.
     fn lines(&self) -> Vec<Self> {
-        let lines = Vec::from_iter(self.0.expose().split(|byte| *byte == b'\n'));
+        let lines = Vec::from_iter(self.entries());
+        if lines.len() < 2 {
+            return Vec::new();
+        }
         // Only the last line of wrapped base64 is shorter, and hexadecimal tokens decode by chance.
         let is_wrapped = [64, 76].contains(&lines[0].len())
             && lines.last().is_some_and(|last| last.len() < lines[0].len())
             && !lines[0].iter().all(u8::is_ascii_hexdigit)
             && self.decoded().is_some();
-        let is_list =
-            1 < lines.len() && !is_wrapped && !self.0.expose().iter().any(|byte| b" :".contains(byte));
+        let is_list = !is_wrapped && !lines.iter().copied().flatten().any(|byte| b" :".contains(byte));
         let is_value = |line: &&[u8]| !line.windows(2).any(|pair| pair[0] == b'=' && pair[1] != b'=');
         lines
             .into_iter()

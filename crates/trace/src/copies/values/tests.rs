@@ -57,6 +57,7 @@ fn a_pasted_line_stands_for_its_value() {
         "pasted-001%",
         "a.b=pasted-001%",
         "# the old one\npasted-001",
+        "#\n# the old ones\npasted-001\npasted-002",
         "cGFzdGVkLTAwMQ==%",
     ] {
         assert!(forms(file.as_bytes()).unwrap().contains(&value("pasted-001")), "{file}");

@@ -259,15 +259,18 @@ impl Scan {
         for key in inventory.expected().iter().filter(|it| it.namespace == traced.namespace && *it != traced)
         {
             let Some(shape) = self.drift.shape(key) else { continue };
+            let name = &key.name;
             for Referrer { object, usage, missing, .. } in inventory.references(key, shape.as_ref()) {
                 let counts =
                     matches!(usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_));
                 found.extend(missing.filter(|_| counts).map(|missing| Match {
                     object: object.clone(),
-                    usage: format!(
-                        "of Secret {}, it is missing {missing}, which may have had the value",
-                        key.name
-                    ),
+                    usage: match shape {
+                        Some(_) => format!(
+                            "it needs the absent {missing} of Secret {name}, which may have had the value"
+                        ),
+                        None => format!("it needs the absent Secret {name}, which may have had the value"),
+                    },
                     confidence: Confidence::Possible,
                     holds: true,
                 }));

@@ -69,8 +69,9 @@ pub(super) fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
     let file = file_with("revoked-001");
     let line = format!("db-v2 --old-value-file {}", file.path().display());
     let waiting = ns.wait(&line, "CronJob/backup may hold an old value");
+    waiting.shows("it needs the absent Secret db-v1");
     ns.kubectl("create secret generic db-v1 --from-literal=b=x");
-    waiting.shows("of Secret db-v1, it is missing key a");
+    waiting.shows("it needs the absent key a of Secret db-v1");
     ns.kubectl("delete cronjob backup");
     waiting.shows("Deployment/parked may hold an old value");
     ns.kubectl("rollout resume deployment parked");

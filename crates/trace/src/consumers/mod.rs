@@ -181,7 +181,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             }
             (Some(secret), Some(Run::Running(_))) => {
                 let container =
-                    verify::Container { client, clock: &*self.options.clock, pod, name: &usage.container };
+                    verify::Container { client, options: self.options, pod, name: &usage.container };
                 Some(container.compare(usage, secret, &self.keys).await)
             }
             (Some(_), Some(Run::Initialized(_))) if inferred.state != State::Current => {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use coffer_runtime::api::ApiError;
 use coffer_types::SecretBytes;
-use coffer_types::time::Clock;
 use kube::api::AttachParams;
 use kube::{Api, Client, Error};
 use serde::Deserialize;
@@ -20,7 +19,7 @@ use super::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::list;
 use crate::copies::values::Needles;
 use crate::secret::Secret;
-use crate::{Evidence, State, text};
+use crate::{Evidence, Options, State, text};
 
 /// The time for one exec.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,7 +72,7 @@ impl From<CatError> for String {
 
 pub(crate) struct Container<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) clock: &'a dyn Clock,
+    pub(crate) options: &'a Options,
     pub(crate) pod: &'a Pod,
     pub(crate) name: &'a str,
 }
@@ -155,10 +154,14 @@ impl Container<'_> {
 
     /// The content of the file at an absolute path, or `None` if there is no such file.
     async fn read(&self, path: &str) -> Result<Option<SecretBytes>, CatError> {
-        tokio::select! {
-            content = self.cat(path) => content,
-            () = self.clock.sleep(TIMEOUT) => Err(CatError::TimedOut),
+        let content = tokio::select! {
+            content = self.cat(path) => content?,
+            () = self.options.clock.sleep(TIMEOUT) => return Err(CatError::TimedOut),
+        };
+        if let Some((search, content)) = self.options.value_search.as_ref().zip(content.as_ref()) {
+            search.note(content.expose());
         }
+        Ok(content)
     }
 
     async fn cat(&self, path: &str) -> Result<Option<SecretBytes>, CatError> {

@@ -38,7 +38,7 @@ pub(crate) async fn search(
 ) -> Found {
     let (candidates, retired) = (candidates::choose(drift, scope, options), needles.retired());
     let searches = candidates.iter().map(|it| {
-        let container = Container { client, clock: &*options.clock, pod: it.pod, name: it.container };
+        let container = Container { client, options, pod: it.pod, name: it.container };
         let paths = Vec::from_iter(it.paths().into_iter().filter(|_| scope.verifies));
         read(container, paths, if it.is_traced { &retired } else { needles }).boxed()
     });

@@ -349,14 +349,34 @@ struct Seen {
 /// An old value from a file.
 struct Given {
     value: Value,
-    /// Whether any object or version of a traced Secret has had it. Only that shows that the file is right.
+    /// Those of its [`Value::fields`] that are searched for.
+    fields: Mutex<Vec<Needle>>,
+    /// Whether any object, container or version of a traced Secret has had it. Only that shows that the file is right.
     was_found: AtomicBool,
+}
+
+impl Given {
+    fn is_unfound(&self) -> bool {
+        !self.was_found.load(Ordering::Relaxed)
+    }
+
+    fn note(&self, views: &Views<'_>) {
+        if self.is_unfound()
+            && (self.value.is_in(views) || self.fields.lock().iter().any(|it| it.is_in(views)))
+        {
+            self.was_found.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl ValueSearch {
     /// `old` are values that the traced Secrets had earlier.
     pub fn new(old: Vec<Value>) -> Self {
-        let given = old.into_iter().map(|value| Given { value, was_found: AtomicBool::new(false) });
+        let given = old.into_iter().map(|value| Given {
+            value,
+            fields: Mutex::default(),
+            was_found: AtomicBool::new(false),
+        });
         Self { given: given.collect(), ..Self::default() }
     }
 
@@ -364,15 +384,45 @@ impl ValueSearch {
         !self.given.is_empty()
     }
 
+    /// Whether a person gave a value that has been found nowhere so far.
+    pub(crate) fn has_unfound_value(&self) -> bool {
+        self.given.iter().any(Given::is_unfound)
+    }
+
+    /// Notes the given values that `text` has.
+    pub(crate) fn note(&self, text: &[u8]) {
+        if self.has_unfound_value() {
+            let views = Views::new(text);
+            self.given.iter().for_each(|it| it.note(&views));
+        }
+    }
+
+    /// The fields of the given files that `current` has replaced, and whether there are too many to return all.
+    fn fields(&self, current: &SecretMap) -> (Vec<Needle>, bool) {
+        let mut all =
+            self.given.iter().flat_map(|given| given.value.fields(current).map(move |it| (given, it)));
+        let mut taken = Vec::new();
+        for (given, field) in all.by_ref().take(MAX_LINES) {
+            let mut known = given.fields.lock();
+            if !known.contains(&field) {
+                known.push(field.clone());
+            }
+            taken.push(field);
+        }
+        (taken, all.next().is_some())
+    }
+
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
-        let mut needles = Needles { given: self.given.clone(), ..Needles::default() };
+        let (fields, omits_fields) =
+            subject.secret.as_ref().map(|it| self.fields(&it.data)).unwrap_or_default();
+        let mut needles = Needles { given: self.given.clone(), omits_fields, ..Needles::default() };
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
         let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
         let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
         let versions = versions.chain(subject.secret.iter().flat_map(|it| &it.lifetimes.retained));
         for (age, data) in versions.enumerate() {
-            if needles.has_unfound_value() {
+            if self.has_unfound_value() {
                 needles.note_given(&Views::of(data));
             }
             if age == 0 && !data.is_empty() {
@@ -404,12 +454,8 @@ impl ValueSearch {
             needles.current.get(key) != Some(value) && !needles.is_current(key, value)
         });
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
-        let values = || self.given.iter().map(|it| &it.value);
-        let mut fields =
-            subject.secret.iter().flat_map(|secret| values().flat_map(|it| it.fields(&secret.data)));
-        let given = values().flat_map(|it| it.0.clone()).chain(fields.by_ref().take(MAX_LINES));
+        let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
         needles.old = old.chain(given.map(|form| (None, form))).collect();
-        needles.omits_fields = fields.next().is_some();
         needles.last.clone_from(last);
         needles
     }
@@ -478,18 +524,10 @@ impl Needles {
         !self.given.is_empty()
     }
 
-    /// Whether a person gave a value that no search has found so far.
-    pub(crate) fn has_unfound_value(&self) -> bool {
-        self.unfound().next().is_some()
-    }
-
-    fn unfound(&self) -> impl Iterator<Item = &Given> {
-        self.given.iter().filter(|it| !it.was_found.load(Ordering::Relaxed))
-    }
-
     fn note_given(&self, entries: &[(&str, Views<'_>)]) {
-        let found = self.unfound().filter(|it| entries.iter().any(|(_, views)| it.value.is_in(views)));
-        found.for_each(|it| it.was_found.store(true, Ordering::Relaxed));
+        for (_, views) in entries {
+            self.given.iter().for_each(|it| it.note(views));
+        }
     }
 
     /// Whether a person gave a text in which the value may stand anywhere.

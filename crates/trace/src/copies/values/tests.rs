@@ -4,6 +4,7 @@ use std::io::Read as _;
 
 use super::*;
 use crate::copies::views::MAX_UNPACKED;
+use crate::secret::Secret;
 
 fn value(text: &str) -> Needle {
     Needle::new(text.as_bytes()).unwrap()
@@ -77,9 +78,21 @@ fn each_given_value_has_to_be_found_once() {
     let search = ValueSearch::new(files.map(|it| Value::from_file(it.as_bytes()).unwrap()).concat());
     let needles = || search.needles(&Subject::absent(), &ReferenceTable::built_in());
     for text in ["single-001", "listed-002", "listed-001"] {
-        assert!(needles().has_unfound_value() && needles().finds_old(text.as_bytes()), "{text}");
+        assert!(search.has_unfound_value() && needles().finds_old(text.as_bytes()), "{text}");
     }
-    assert!(!needles().has_unfound_value());
+    assert!(!search.has_unfound_value());
+}
+
+#[test]
+fn a_file_is_found_through_the_value_of_a_key() {
+    let search = ValueSearch::new(Value::from_file(b"DB_PW=named-001\nLEVEL=info").unwrap());
+    let data = SecretMap::from_iter([("DB_PW".to_owned(), "named-002".to_owned().into())]);
+    let secret = Some(Secret { data, ..Secret::default() });
+    search.needles(&Subject { secret, ..Subject::absent() }, &ReferenceTable::built_in());
+    for (text, is_unfound) in [("A=named-002\0", true), ("A=named-001\0", false)] {
+        search.note(text.as_bytes());
+        assert_eq!(search.has_unfound_value(), is_unfound, "{text}");
+    }
 }
 
 #[test]

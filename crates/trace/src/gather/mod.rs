@@ -160,11 +160,18 @@ pub fn report<'a>(
         }));
         let matches = holders::search(client, namespace, table, &wanted, &values).await;
         let tracer = Tracer { client, options, inventory: &inventory, matches: &matches, scan: &scan };
-        let mut traces = Vec::new();
+        let mut gathered = Vec::new();
         for (index, (subject, copies)) in subjects.iter().zip(copies).enumerate() {
-            traces.push(tracer.trace(subject, (index, needles.get(index)), copies).boxed().await);
+            gathered.push(tracer.gather(subject, (index, needles.get(index)), copies).boxed().await);
         }
-        Ok(Traces::new(traces))
+        // A container of any of the Secrets can have a given value.
+        let has_unfound_value = options.value_search.as_ref().is_some_and(|it| it.has_unfound_value());
+        let traces = subjects.iter().zip(gathered).map(|(subject, facts)| {
+            let facts = Facts { has_unfound_value, ..facts };
+            let conclusion = Judge { subject, inventory: &inventory, options }.conclude(&facts);
+            Trace::new(subject, facts, conclusion)
+        });
+        Ok(Traces::new(traces.collect()))
     })
 }
 
@@ -354,12 +361,12 @@ struct Tracer<'a> {
 
 impl Tracer<'_> {
     /// `index` is that of the needles in the scan.
-    async fn trace(
+    async fn gather(
         &self,
         subject: &Subject,
         (index, needles): (usize, Option<&Needles>),
         copies: Vec<Followed>,
-    ) -> Trace {
+    ) -> Facts<'_> {
         let Self { client, options, inventory, matches, scan } = *self;
         let (key, secret) = (&subject.key, subject.secret.as_ref());
         let mut facts = self.delivery(subject, inventory).await;
@@ -429,7 +436,6 @@ impl Tracer<'_> {
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
-        facts.has_unfound_value = needles.is_some_and(Needles::has_unfound_value);
         facts.copies.extend(in_containers);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
@@ -437,8 +443,7 @@ impl Tracer<'_> {
         let (releases, search) = manifests::helm(client, options, key, secret).await;
         facts.copies.extend(releases);
         facts.searched.push(search);
-        let conclusion = Judge { subject, inventory, options }.conclude(&facts);
-        Trace::new(subject, facts, conclusion)
+        facts
     }
 
     /// The source, and the consumers and references that `local` has.
@@ -730,3 +735,6 @@ async fn at_rest(client: &Client, key: &ObjectKey) -> AtRest {
         Err(error) => AtRest::Unknown { why: ApiError::from(error).message },
     }
 }
+
+#[cfg(test)]
+mod tests;

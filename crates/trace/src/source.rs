@@ -27,6 +27,9 @@ use crate::recent::Outcome;
 use crate::secret::{Outline, Secret};
 use crate::{Entry, Options, Search, Source, Verdict, text};
 
+/// The reason of an ExternalSecret that has deleted its target, because the store has no values.
+const DELETED: &str = "SecretDeleted";
+
 /// An ExternalSecret.
 #[derive(Clone)]
 pub(crate) struct External {
@@ -178,6 +181,14 @@ impl External {
             }
             false => secret.edited == Some(true),
         }
+    }
+
+    /// Whether it has written its target, and will undo the edit or the deletion of that.
+    pub(crate) fn will_restore(&self, target: Option<&Outline>) -> bool {
+        let creates =
+            self.checked.spec.as_deref().is_ok_and(|it| it.target.creation != CreationPolicy::Merge);
+        !self.source.last_sync.is_empty()
+            && (self.was_edited(target) || target.is_none() && creates && self.source.reason != DELETED)
     }
 
     /// Whether an edit of its values would look like one of the keys that others write.

@@ -24,7 +24,7 @@ use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::Pod;
 use crate::holders::{Confidence, Match};
-use crate::secret::Secret;
+use crate::secret::{Outline, Secret};
 use crate::{InputKind, Options, Search, SearchResult};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -154,6 +154,8 @@ pub(crate) struct Scan {
     releases: Vec<Revision>,
     /// The number of the newest revision of each release.
     newest: HashMap<ObjectKey, u64>,
+    /// The Secrets that differ from what an operator wrote. Only before a revocation.
+    edited: HashMap<ObjectKey, Outline>,
     /// Only for a wait.
     pub(crate) drift: Drift,
     pub(crate) searched: Vec<Search>,
@@ -178,6 +180,7 @@ impl Scan {
         let (table, drift) = (&*options.reference_table, Mutex::new(Drift::default()));
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
+        let revokes = options.follow_copies && needles.iter().any(Needles::has_given_value);
         let mut visit = |kind: &str, object: &Secret| {
             // It has the earlier values on purpose, and so do the programs that accept them.
             if object.secret_type == COMPANION_TYPE {
@@ -187,6 +190,9 @@ impl Scan {
                 && options.follow_copies
             {
                 drift.lock().add_object(kind, object);
+            }
+            if revokes && kind == SECRETS.kind && object.is_edited() == Some(true) {
+                scan.edited.insert(object.key(), object.outline());
             }
             if object.secret_type == HELM_RELEASE {
                 scan.note_release(object, needles);
@@ -275,6 +281,31 @@ impl Scan {
                     holds: true,
                 }));
             }
+        }
+        found
+    }
+
+    /// The ExternalSecrets that will undo the edit or deletion of a target that is not `covered`. That may have been
+    /// the correction of a copy, whose store still has the value.
+    pub(crate) fn restorers(
+        &self,
+        inventory: &Inventory,
+        covered: impl Fn(&ObjectRef) -> bool,
+    ) -> Vec<Match> {
+        let mut found = Vec::new();
+        for (key, writers) in &inventory.externals {
+            let (edited, target) =
+                (self.edited.get(key), ObjectRef::new(SECRETS.kind, &key.namespace, &key.name));
+            if covered(&target) || edited.is_none() && !matches!(self.drift.shape(key), Some(None)) {
+                continue;
+            }
+            let event = if edited.is_some() { "edited" } else { "deleted" };
+            found.extend(writers.iter().filter(|it| it.will_restore(edited)).map(|it| Match {
+                object: it.object.clone(),
+                usage: format!("its next sync restores the {event} {target}, which may have had the value"),
+                confidence: Confidence::Possible,
+                holds: true,
+            }));
         }
         found
     }

@@ -420,6 +420,8 @@ impl Tracer<'_> {
                 containers::search(client, options, &scan.drift, &scope, needles, &stale).boxed().await;
             in_containers = found.stale;
             if needles.has_given_value() {
+                let covered = |it: &ObjectRef| *it == scope.own || followed.contains(&it) || is_ignored(it);
+                holders.extend(scan.restorers(inventory, covered));
                 holders.extend(scan.stranded(inventory, key));
                 holders.extend(unchecked::parked(inventory, &facts.referrers));
             }

@@ -307,3 +307,30 @@ fn while_a_secret_is_rotated_by_renaming(hub: &Namespace<'_>, _: &Namespace<'_>)
     }
     waiting.passes();
 }
+
+pub(super) fn behind_a_correction_that_a_sync_will_undo(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let names = "deleted edited emptied merging new quiet";
+    write(hub, "undo", "undo-002", json!({}));
+    names.split(' ').for_each(|name| synced(spoke, name, "elsewhere", name, "none"));
+    let hash = json!({"reconcile.external-secrets.io/data-hash": "0".repeat(56)});
+    write(spoke, "edited", "none", hash);
+    spoke.kubectl("delete secret deleted emptied merging new");
+    // These three have no target to restore.
+    let condition = json!({"type": "Ready", "status": "True", "reason": "SecretDeleted"});
+    spoke.status("externalsecret/emptied", json!({"conditions": [condition]}));
+    spoke.kubectl(r#"patch es merging --type=merge -p {"spec":{"target":{"creationPolicy":"Merge"}}}"#);
+    spoke.status("externalsecret/new", json!({"refreshTime": null}));
+    let file = file_with("undo-001");
+    let given = format!("--old-value-file {}", file.path().display());
+    for (flags, expected) in [
+        (given.clone(), &["ExternalSecret/deleted", "ExternalSecret/edited"][..]),
+        (format!("{given} --ignore-copy spoke:Secret/edited"), &["ExternalSecret/deleted"]),
+        ("--skip-source".to_owned(), &[]),
+    ] {
+        let report = hub.json(&format!("trace undo --wait --acknowledge *:ExternalSecret/* {flags}"), 0);
+        assert_eq!(rows(&report["uncheckedHolders"], &["object"]), expected, "{flags}");
+    }
+    let waiting = hub.wait(&format!("undo {given}"), "its next sync restores the deleted Secret/deleted");
+    spoke.kubectl(&format!("delete externalsecret {names}"));
+    waiting.passes();
+}

@@ -98,8 +98,10 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
         }
         let is_traced = is_own || scope.followed.contains(&&object);
         let mut doubts = drift.doubts(pod, usage, options);
-        // That can be said of nearly every object.
-        doubts.retain(|it| is_traced || *it != Doubt::Cached(Cache::Possible));
+        // That can be said of nearly every object. But few are immutable, and those mostly replace immutable ones.
+        let is_immutable = drift.content(&drift::name(pod, usage)).is_some_and(|it| it.is_immutable);
+        let may_be_cached = is_traced || is_immutable && scope.has_given_value;
+        doubts.retain(|it| may_be_cached || *it != Doubt::Cached(Cache::Possible));
         // An ended container cannot be read, but it had the same cache as a running one of its pod.
         let is_running = |it: &Use| matches!(pod.run(&it.container), Some(Run::Running(_)));
         if !is_running(usage)
@@ -128,6 +130,7 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
                 {
                     Sighting::Failed
                 }
+                Some(Doubt::Cached(Cache::Possible)) if !is_traced => Sighting::Failed,
                 Some(Doubt::Changed) if may_have_been_copy => Sighting::Absent,
                 Some(doubt) if counts(doubt, is_traced, scope) => Sighting::Absent,
                 _ if !scope.verifies => continue,

@@ -281,6 +281,20 @@ fn the_secret_and_its_copies_may_have_had_a_predecessor_unless_they_were_updated
 }
 
 #[test]
+fn the_containers_of_any_immutable_object_are_read_before_a_revocation() {
+    let mut cluster = Cluster::default();
+    cluster.create("far/frozen", 0)["immutable"] = true.into();
+    cluster.create("far/mutable", 0);
+    cluster.start("far/cached", 100, &[("file", "frozen")]);
+    cluster.start("far/unread", 100, &[("env", "mutable")]);
+    assert_eq!(cluster.holders(200, Sighting::Found), ["cached Cached(Possible)"]);
+    assert_eq!(cluster.holders(200, Sighting::Failed), NONE, "nothing shows that it had a predecessor");
+    assert!(cluster.attempt(200, |all| all[0].paths().contains("/frozen/a")));
+    cluster.is_plain_wait = true;
+    assert_eq!(cluster.holders(200, Sighting::Found), NONE);
+}
+
+#[test]
 fn a_deleted_immutable_object_reaches_new_pods() {
     let mut cluster = Cluster::default();
     cluster.create("copy", 0)["immutable"] = true.into();

@@ -86,6 +86,10 @@ impl Reduced {
         Self { role, mentions }
     }
 
+    pub(crate) fn pod(&self) -> Option<&Pod> {
+        if let Role::Pod(pod) = &self.role { Some(pod) } else { None }
+    }
+
     /// A copy without the mentions of other Secrets.
     pub(super) fn about(&self, secret: &ObjectKey) -> Self {
         let mentions = self.mentions.iter().filter(|mention| mention.secret == *secret);

@@ -90,11 +90,25 @@ impl Watch<'_> {
         K: kube::Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>,
         K: Clone + Debug + DeserializeOwned + Send + 'static,
     {
+        self.run_with_origin(keep, move |change: Change<'_, T>, _| changed(change), report).await;
+    }
+
+    /// Like [`Self::run`]. `changed` also learns whether the change is an event, and not the result of a list.
+    pub(crate) async fn run_with_origin<K, T>(
+        self,
+        keep: impl Fn(K) -> Option<Kept<T>>,
+        changed: impl Fn(Change<'_, T>, bool),
+        report: impl Fn(Phase, &str),
+    ) where
+        K: kube::Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>,
+        K: Clone + Debug + DeserializeOwned + Send + 'static,
+    {
         let mut config = watcher::Config::default().page_size(PAGE);
         if self.resource == EVENTS {
             config = config.fields("reason=FailedMount");
         }
         let (cache, attempts) = (Informer::default(), Attempts::new(self.clock, report));
+        let changed = |change: Change<'_, T>| changed(change, attempts.has_listed.load(Ordering::Relaxed));
         let attempt = || async {
             let events = |resource: &Resource| {
                 watcher::watcher(

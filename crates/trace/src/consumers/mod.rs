@@ -359,6 +359,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let lag = self.options.kubelet_sync_period.as_secs().saturating_mul(2);
         Read {
             pod_created: pod.created,
+            pod_birth: pod.birth,
             pod_started: pod.first_started,
             at: self.inventory.now.as_second(),
             volume_lag: Some(i64::try_from(lag).unwrap_or(i64::MAX)),

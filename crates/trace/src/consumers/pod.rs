@@ -18,6 +18,8 @@ pub(crate) struct Pod {
     pub(crate) uid: String,
     /// The revision of its last update, where the server uses numbers.
     pub(crate) revision: Option<u64>,
+    /// The revision of its creation, if that can be compared with a Secret's. Only a watch can know it.
+    pub(crate) birth: Option<u64>,
     pub(crate) node: String,
     /// Its controller, or itself.
     pub(crate) workload: ObjectRef,
@@ -89,6 +91,7 @@ impl Pod {
             name: metadata.name.clone(),
             uid: metadata.uid.clone(),
             revision: metadata.resource_version.parse().ok(),
+            birth: None,
             node: string(&object.spec["nodeName"]).to_owned(),
             deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
             workload,

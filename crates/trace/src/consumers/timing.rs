@@ -24,6 +24,8 @@ const ROUNDING: i64 = 2;
 pub(super) struct Read {
     /// Nothing is read for a pod before it exists.
     pub(super) pod_created: i64,
+    /// See [`Pod::birth`](super::pod::Pod::birth).
+    pub(super) pod_birth: Option<u64>,
     /// When the pod first ran, if that is known.
     pub(super) pod_started: Option<i64>,
     pub(super) at: i64,
@@ -36,6 +38,9 @@ pub(super) struct Read {
 impl Read {
     /// Whether it saw a write at `time`.
     fn follows(&self, time: i64, secret: &Timeline) -> bool {
+        if self.pod_birth.is_some_and(|birth| secret.version.parse().is_ok_and(|last: u64| last < birth)) {
+            return true;
+        }
         let (awaited, together) = (self.required && time == secret.created, time == self.pod_created);
         let margin = match self.volume_lag {
             _ if time < self.pod_created || (awaited && together) => 0,

@@ -1,9 +1,10 @@
 //! Keeps the verdicts of a [`listing`](crate::listing) up to date from watches, and exports them as metrics.
 //!
 //! `index` finds the objects that concern a Secret, `status` evaluates them, `state` decides when, and `metrics`
-//! exports the results. Only this file does I/O. It writes nothing, and reduces each Secret as it arrives to an
-//! outline without values.
+//! exports the results. Only this file and `births` do I/O. The monitor writes nothing, and reduces each Secret as it
+//! arrives to an outline without values.
 
+mod births;
 mod index;
 mod metrics;
 mod state;
@@ -105,7 +106,13 @@ impl Monitor {
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let objects = join_all(self.resources.iter().map(|resource| self.watch_objects(*resource)));
-            tokio::join!(self.watch_secrets(), objects, self.heartbeat(), self.evaluate());
+            tokio::join!(
+                self.watch_secrets(),
+                objects,
+                self.heartbeat(),
+                self.compare_revisions(),
+                self.evaluate()
+            );
         })
     }
 
@@ -121,9 +128,11 @@ impl Monitor {
 
     fn watch_objects(&self, resource: Resource) -> BoxFuture<'_, ()> {
         let keep = move |object| reduce(&resource, object, self.now());
-        let changed = |change: Change<'_, Reduced>| self.state.lock().replace_object(change.old, change.new);
+        let changed = |change: Change<'_, Reduced>, is_event| {
+            self.state.lock().replace_object(change.old, change.new, is_event)
+        };
         let report = move |phase, error: &str| self.report(resource.plural, phase, error);
-        Box::pin(self.watch(resource).run(keep, changed, report))
+        Box::pin(self.watch(resource).run_with_origin(keep, changed, report))
     }
 
     fn watch_secrets(&self) -> BoxFuture<'_, ()> {
@@ -163,6 +172,26 @@ impl Monitor {
                 None => self.report(DISCOVERY, Phase::Failed, "the API server does not respond"),
             }
             clock.sleep(HEARTBEAT).await;
+        }
+    }
+
+    /// Finds out after each list of pods or Secrets whether their revisions can be compared.
+    async fn compare_revisions(&self) {
+        let clock = &self.options.clock;
+        loop {
+            clock.sleep(TICK).await;
+            if !self.state.lock().needs_comparison() {
+                continue;
+            }
+            let result = tokio::select! {
+                biased;
+                result = births::are_comparable(&self.client, &self.settings.namespace) => result,
+                () = clock.sleep(HEARTBEAT) => None,
+            };
+            match result {
+                Some(result) => self.state.lock().set_comparable(result),
+                None => clock.sleep(HEARTBEAT).await,
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coffer_runtime::api::{ObjectKey, SECRETS};
 
+use super::births::Births;
 use super::index::Index;
 use super::status::Status;
 use super::undated::{self, Listed};
@@ -21,6 +22,8 @@ use crate::{InputKind, Options};
 /// that all pods share, however often they change.
 pub(super) const OBJECTS_PER_SECOND: usize = 1000;
 const AT_ONCE: i64 = i64::MIN;
+/// The watches whose revisions [`Births`] compares.
+const COMPARED: [&str; 2] = [SECRETS.plural, kinds::PODS.plural];
 
 #[derive(Default)]
 pub(super) struct State {
@@ -36,6 +39,7 @@ pub(super) struct State {
     /// Whether the evaluations have caught up since a watch last changed its phase.
     caught_up: bool,
     pub(super) index: Index,
+    pub(super) births: Births,
     mirrors: Mirrors,
     /// The Secrets that exist or are expected, and those that wait for their first evaluation.
     entries: BTreeMap<Arc<ObjectKey>, Entry>,
@@ -104,6 +108,9 @@ impl State {
 
     /// Returns whether the phase has changed.
     pub(super) fn set_phase(&mut self, watch: &'static str, phase: Phase) -> bool {
+        if COMPARED.contains(&watch) {
+            self.births.are_comparable = None;
+        }
         if self.watches.insert(watch, phase) == Some(phase) {
             return false;
         }
@@ -112,9 +119,25 @@ impl State {
         if watch == kinds::NODES.plural && phase == Phase::Watching && !self.has_nodes {
             // From now on, a pod's node can be known not to exist.
             self.has_nodes = true;
-            Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.touch(key));
+            self.touch_all();
         }
         true
+    }
+
+    pub(super) fn needs_comparison(&self) -> bool {
+        self.births.are_comparable.is_none()
+            && COMPARED.iter().all(|it| self.watches.get(it) == Some(&Phase::Watching))
+    }
+
+    pub(super) fn set_comparable(&mut self, are_comparable: bool) {
+        self.births.are_comparable = Some(are_comparable);
+        if !self.births.is_empty() {
+            self.touch_all();
+        }
+    }
+
+    fn touch_all(&mut self) {
+        Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.touch(key));
     }
 
     pub(super) fn replace_secret(&mut self, key: &ObjectKey, secret: Option<Arc<Outline>>) {
@@ -147,7 +170,17 @@ impl State {
     }
 
     /// `old` is the very `new` of the object's previous change.
-    pub(super) fn replace_object(&mut self, old: Option<Arc<Reduced>>, new: Option<Arc<Reduced>>) {
+    pub(super) fn replace_object(
+        &mut self,
+        old: Option<Arc<Reduced>>,
+        new: Option<Arc<Reduced>>,
+        is_event: bool,
+    ) {
+        self.births.replace(
+            old.as_deref().and_then(Reduced::pod),
+            new.as_deref().and_then(Reduced::pod),
+            is_event,
+        );
         self.index.replace(old, new).iter().for_each(|key| self.touch(key));
     }
 
@@ -197,6 +230,7 @@ impl State {
             _ => AT_ONCE,
         };
         let mut inventory = Inventory::of(&key, objects.into_iter(), self.has_nodes);
+        inventory.pods.iter_mut().for_each(|pod| pod.birth = self.births.of(pod));
         inventory.deletions.extend(deleted.map(|time| (ObjectKey::clone(&key), time)));
         if let Some(time) =
             listed.zip(self.oldest).and_then(|(it, oldest)| it.removal(&inventory.users(&key), oldest))

@@ -32,15 +32,19 @@ impl Cluster {
     }
 
     fn put(&mut self, resource: &Resource, name: &str, object: Json) {
+        self.receive(resource, name, object, false);
+    }
+
+    fn receive(&mut self, resource: &Resource, name: &str, object: Json, is_event: bool) {
         let object = serde_json::from_value(named("ns", name, object)).unwrap();
         let new = Arc::new(reduce(resource, object, Timestamp::UNIX_EPOCH).unwrap().object);
         let old = self.objects.insert((resource.plural, name.to_owned()), new.clone());
-        self.state.replace_object(old, Some(new));
+        self.state.replace_object(old, Some(new), is_event);
     }
 
     fn delete(&mut self, resource: &Resource, name: &str) {
         let old = self.objects.remove(&(resource.plural, name.to_owned()));
-        self.state.replace_object(old, None);
+        self.state.replace_object(old, None, true);
     }
 
     fn put_secret(&mut self, namespace: &str, name: &str, secret: Json) {
@@ -88,6 +92,11 @@ fn named(namespace: &str, name: &str, mut object: Json) -> Json {
 fn secret(changed: i64) -> Json {
     json!({"data": {"a": "b2xk"}, "metadata": {"creationTimestamp": time(0),
         "managedFields": [{"manager": "m", "time": time(changed), "fieldsV1": {"f:data": {"f:a": {}}}}]}})
+}
+
+fn at(revision: u64, mut object: Json) -> Json {
+    object["metadata"]["resourceVersion"] = revision.to_string().into();
+    object
 }
 
 fn two_keys() -> Json {
@@ -519,10 +528,6 @@ fn an_immutable_target_that_lacks_the_stores_values_is_outdated() {
 
 #[test]
 fn a_new_monitor_finds_the_pods_that_a_removal_has_followed() {
-    let at = |revision: u64, mut object: Json| {
-        object["metadata"]["resourceVersion"] = revision.to_string().into();
-        object
-    };
     let importing = || pod(json!({"name": "c", "envFrom": [{"secretRef": {"name": "db"}}]}), json!([]));
     for (case, own, other, user, expected) in [
         ("a removal", 30, 10, importing(), &["ns db stale=1"][..]),
@@ -543,5 +548,35 @@ fn a_new_monitor_finds_the_pods_that_a_removal_has_followed() {
         successor["metadata"]["creationTimestamp"] = time(NOW).into();
         cluster.put(&PODS, "p", successor);
         assert_eq!(cluster.series(NOW, "secret_consumers"), [""; 0], "{case}");
+    }
+}
+
+#[test]
+fn revisions_order_a_change_and_a_pod_of_the_same_second() {
+    // The Secret has revision 20. Each version of the pod has its revision, and whether an event brought it.
+    for (case, versions, are_comparable, expected) in [
+        ("created after it", &[(21, true), (30, true)][..], Some(true), "current"),
+        ("listed again", &[(21, true), (30, false)], Some(true), "current"),
+        ("created before it", &[(19, true), (30, true)], Some(true), "stale"),
+        ("first seen in a list", &[(21, false), (30, true)], Some(true), "stale"),
+        ("copied to a new etcd", &[(21, true), (5, false)], Some(true), "stale"),
+        ("in another etcd", &[(21, true)], Some(false), "stale"),
+        ("perhaps in another etcd", &[(21, true)], None, "stale"),
+    ] {
+        let mut cluster = Cluster::new(Settings::default());
+        // The watches are independent, so the order of arrival proves nothing.
+        cluster.put_secret("ns", "db", at(20, secret(100)));
+        for (revision, is_event) in versions {
+            cluster.receive(&PODS, "p", at(*revision, with_variable("db", "a")), *is_event);
+        }
+        cluster.evaluate(NOW);
+        are_comparable.into_iter().for_each(|it| cluster.state.set_comparable(it));
+        assert_eq!(cluster.series(NOW, "secrets"), [format!("ns {expected}=1")], "{case}");
+        cluster.put_secret("ns", "db", at(25, secret(100)));
+        assert_eq!(cluster.series(NOW, "secrets"), ["ns stale=1"], "{case}, and a second change");
+        cluster.state.set_phase(PODS.plural, Phase::Watching);
+        assert!(cluster.state.needs_comparison(), "{case}, and a new list");
+        cluster.delete(&PODS, "p");
+        assert!(cluster.state.births.is_empty(), "{case}");
     }
 }

@@ -125,6 +125,7 @@ fn the_monitors_gauges_equal_trace_through_a_rotation_and_an_outage() {
     let ns = admin(&server, &etcd);
     let monitor = Monitor::start(&ns, &[]);
     a_rotation(&ns, &monitor);
+    a_restart_in_the_second_of_the_change(&Namespace { name: "kube-system", ..ns.clone() }, &monitor);
     other_problems(&ns, &monitor);
     a_lagging_mirror(&Namespace { name: "kube-node-lease", shares_values: false, ..ns.clone() }, &monitor);
     metadata_only(&ns);
@@ -172,6 +173,30 @@ fn a_rotation(ns: &Namespace<'_>, monitor: &Monitor) {
     }
     ns.status("pod/web", container(json!({"running": {"startedAt": jiff::Timestamp::now().to_string()}})));
     monitor.await_agreement(ns, "secrets{namespace=default,verdict=current}");
+}
+
+/// Only the monitor sees the revision at which the pod was created.
+fn a_restart_in_the_second_of_the_change(ns: &Namespace<'_>, monitor: &Monitor) {
+    let verdict = |it: &str| format!("secrets{{namespace={},verdict={it}}}", ns.name);
+    let secret = |value: u32| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "stringData": {"a": value.to_string()}});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "new"}, "spec": variable(&["db"], "a")});
+    let mut value = 0;
+    ns.apply(&secret(value));
+    next_second();
+    let created = until("two writes in one second", || {
+        value += 1;
+        ns.kubectl("delete pod new --force --ignore-not-found");
+        let both = ns.apply(&json!({"apiVersion": "v1", "kind": "List", "items": [secret(value), pod]}));
+        let changed =
+            ns.kubectl("get secret db --show-managed-fields -ojsonpath={.metadata.managedFields[0].time}");
+        (both["items"][1]["metadata"]["creationTimestamp"] == changed.trim()).then_some(changed)
+    });
+    monitor.await_series(&[&verdict("unknown")]);
+    let state = json!({"running": {"startedAt": created.trim()}});
+    ns.status("pod/new", json!({"phase": "Running", "containerStatuses": [{"name": "c", "state": state}]}));
+    ns.expect("trace --all", 1, &["possibly stale"]);
+    monitor.await_series(&[&verdict("current")]);
+    ns.kubectl("delete pod/new secret/db --force");
 }
 
 /// An expired certificate in a second namespace, and an ExternalSecret whose CRD is newer than the monitor.

@@ -1,5 +1,7 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
+use std::collections::BTreeSet;
+
 use coffer_model::annotations::credentials::{self, Term};
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, StateSpec, VERSION};
@@ -26,6 +28,8 @@ pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
 /// Present if a search has found no copy of the credential just before its Secret was deleted, and nothing delayed that.
 pub(crate) const UNCOPIED: &str = "coffer.dev/uncopied";
+/// Identifies the ExternalSecrets that have read a destination while the credential was valid, with commas between them.
+pub(crate) const READERS: &str = "coffer.dev/readers";
 /// Since when no destination has the credential, if other ExternalSecrets may have read it from one.
 pub(crate) const WITHDRAWN: &str = "coffer.dev/withdrawn";
 /// The [`Term`] of a lease, which the operator renews.
@@ -90,6 +94,7 @@ pub(crate) struct State {
     pub(crate) issued: Option<Timestamp>,
     pub(crate) confirmed: bool,
     pub(crate) left: bool,
+    pub(crate) readers: BTreeSet<String>,
     pub(crate) withdrawn: Option<Timestamp>,
     pub(crate) deleting: bool,
     pub(crate) holder: Option<Holder>,
@@ -109,8 +114,9 @@ impl State {
         let (metadata, note) = (&object.metadata, Note::of(object));
         let spec: StateSpec = eso::decode_partly(&object.spec);
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
-        let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
-        let term = metadata.annotations.as_ref().and_then(|all| serde_json::from_str(all.get(TERM)?).ok());
+        let text = |key: &str| metadata.annotations.as_ref()?.get(key);
+        let has = |key: &str| text(key).is_some();
+        let term = text(TERM).and_then(|text| serde_json::from_str(text).ok());
         let is_traced = note.as_ref().is_some_and(|note| note.traced);
         let owner = metadata.owner_references.iter().flatten().next();
         Self {
@@ -120,7 +126,12 @@ impl State {
             needs_search: is_traced && !has(UNCOPIED),
             is_copy: credentials::is_copy(metadata),
             left: has(LEFT),
-            withdrawn: metadata.annotations.as_ref().and_then(|all| all.get(WITHDRAWN)?.parse().ok()),
+            readers: text(READERS)
+                .iter()
+                .flat_map(|all| all.split_terminator(','))
+                .map(str::to_owned)
+                .collect(),
+            withdrawn: text(WITHDRAWN).and_then(|time| time.parse().ok()),
             deleting: metadata.deletion_timestamp.is_some(),
             owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
             issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),

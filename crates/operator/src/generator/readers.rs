@@ -1,14 +1,17 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
 //! It sends no request, and where two places cannot be told apart, they count as one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coffer_providers::contract::{Destination, Provider, PushRef, Read};
+use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::{Store, WINDOW};
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
+use crate::external_secret::machine::{self, Ending};
 use crate::generator_state::State;
 use crate::push_secret::guards;
 use crate::view::View;
@@ -16,30 +19,46 @@ use crate::view::View;
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
 pub(crate) const READ_DELAY: i64 = 60;
 
+/// The characters of a reader's UID that are recorded. An annotation then has room for 20,000 readers.
+const ID_LENGTH: usize = 10;
+
 /// Where a credential was delivered.
 pub(crate) enum Place {
     Secret(ObjectKey),
-    Remote { store: Arc<Store>, key: String },
+    Remote {
+        store: Arc<Store>,
+        key: String,
+        /// What the server calls it, as with the store's prefix.
+        name: String,
+    },
 }
 
 impl Place {
-    /// Where a push to `destination` in `store` leads.
-    pub(crate) fn pushed(view: &View, store: Arc<Store>, destination: &Destination) -> Self {
-        match Backend::of(view, &store).and_then(|backend| backend.secret(destination)) {
-            Some(secret) => Self::Secret(secret),
-            None => Self::Remote { store, key: destination.remote.key.clone() },
+    /// Where a push to `destination` in `store` leads. `address` is the one that it has recorded.
+    pub(crate) fn pushed(
+        view: &View,
+        store: Arc<Store>,
+        destination: &Destination,
+        address: Option<&Address>,
+    ) -> Self {
+        if let Some(secret) = Backend::of(view, &store).and_then(|backend| backend.secret(destination)) {
+            return Self::Secret(secret);
         }
+        let key = destination.remote.key.clone();
+        Self::Remote { store, name: address.map_or(&key, |it| &it.object).clone(), key }
     }
 
     fn is_read(&self, view: &View, store: &Store, read: Read<'_>) -> bool {
         let Some(reader) = Backend::of(view, store) else { return false };
-        let name = match self {
-            Self::Secret(secret) => &secret.name,
-            Self::Remote { key, .. } => key,
+        let names: [&str; 2] = match self {
+            Self::Secret(secret) => [&secret.name; 2],
+            Self::Remote { key, name, .. } => [key, name],
         };
+        let last = names[0].rsplit('/').find(|part| !part.is_empty()).unwrap_or_default();
         let key = match read {
-            Read::Key(key) if resemble(key, name) => key,
-            Read::Find(find) if reader.provider.name_filter(find).admits_any(&[name]) => name,
+            // This only saves the comparison below for most entries.
+            Read::Key(key) if resemble(key, last) || resemble(key, names[0]) => key,
+            Read::Find(find) if reader.provider.name_filter(find).admits_any(&names) => names[0],
             _ => return false,
         };
         match self {
@@ -47,11 +66,14 @@ impl Place {
                 let remote = PushRef { key: key.to_owned(), property: String::new() };
                 reader.secret(&Destination::new(remote, "", None)).as_ref() == Some(secret)
             }
-            Self::Remote { store, .. } => Backend::of(view, store).is_some_and(|writer| {
-                match writer.provider.locate(writer.spec, name).zip(reader.provider.locate(reader.spec, key))
+            Self::Remote { store, key: pushed, .. } => Backend::of(view, store).is_some_and(|writer| {
+                match writer
+                    .provider
+                    .locate(writer.spec, pushed)
+                    .zip(reader.provider.locate(reader.spec, key))
                 {
                     Some((written, read)) => written == read,
-                    None => writer.server() == reader.server(),
+                    None => resemble(key, pushed) && writer.server() == reader.server(),
                 }
             }),
         }
@@ -96,32 +118,71 @@ pub(super) enum Lag<'a> {
     Behind(&'a ObjectKey),
 }
 
-/// Each reader, with the start of its last successful refresh in seconds since 1970.
-pub(super) struct Readers(Vec<(ObjectKey, i64)>);
+/// An ExternalSecret that has written its target.
+struct Reader {
+    object: Arc<ExternalSecret>,
+    /// When it began to read what its target has, in seconds since 1970.
+    read: i64,
+    /// Whether its refreshes find nothing and keep the target, so that `read` is too late.
+    is_retained: bool,
+    /// Whether its spec leads to one of the places.
+    is_declared: bool,
+}
+
+impl Reader {
+    /// The end of its UID. A collision only keeps a credential valid for longer.
+    fn id(&self) -> &str {
+        let uid = &self.object.uid;
+        uid.get(uid.len().saturating_sub(ID_LENGTH)..).unwrap_or(uid)
+    }
+}
+
+/// The ExternalSecrets of all namespaces that may be readers.
+pub(super) struct Readers(Vec<Reader>);
 
 impl Readers {
-    /// Those of `places` in all namespaces, except the ExternalSecret with the UID `issuer`.
+    /// Leaves out the ExternalSecret with the UID `issuer`.
     pub(super) fn of(view: &View, places: &[Place], issuer: &str) -> Self {
-        let all = view.caches.external_secrets.select("", |_, object| {
-            let refreshed = object.status.refresh_time.filter(|_| !object.deleting && object.uid != issuer);
-            Some((object.clone(), refreshed?.as_second()))
-        });
-        let readers = all.into_iter().filter(|(object, _)| {
-            object.reads().any(|(store, read)| {
-                view.store(&store).is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
-            })
-        });
-        Self(readers.map(|(object, refreshed)| (object.key.clone(), refreshed)).collect())
+        let all = view
+            .caches
+            .external_secrets
+            .select("", |_, it| (!it.deleting && it.uid != issuer).then(|| it.clone()));
+        let reader = |object: Arc<ExternalSecret>| {
+            let mut read = object.status.refresh_time?;
+            if object.spec.as_ref().is_ok_and(|it| it.target.immutable && it.target.manifest.is_none()) {
+                read = view.caches.secrets.get(&object.target())?.created.unwrap_or(read);
+            }
+            let is_retained = machine::says(&object.status, Ending::Retained);
+            let is_declared = !is_retained
+                && object.reads().any(|(store, read)| {
+                    view.store(&store)
+                        .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
+                });
+            Some(Reader { object, read: read.as_second(), is_retained, is_declared })
+        };
+        Self(all.into_iter().filter_map(reader).collect())
+    }
+
+    /// The declared readers and those of `known` that still exist. A credential records them, because a mistyped
+    /// edit, a deleted store or a moved push hides a reader and leaves its Secret as it is.
+    pub(super) fn ids(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
+        self.with(known).map(|reader| reader.id().to_owned()).collect()
+    }
+
+    fn with<'a>(&'a self, known: &BTreeSet<String>) -> impl Iterator<Item = &'a Reader> {
+        self.0.iter().filter(|reader| reader.is_declared || known.contains(reader.id()))
     }
 
     pub(super) fn lag(&self, state: &State) -> Lag<'_> {
         let issued = state.issued.map_or(i64::MIN, Timestamp::as_second);
-        let mut later = self.0.iter().filter(|(_, refreshed)| issued <= refreshed.saturating_add(READ_DELAY));
+        let mut later = self.with(&state.readers).filter(|it| issued <= it.read.saturating_add(READ_DELAY));
         let Some(withdrawn) = state.withdrawn else {
             return if later.next().is_some() { Lag::Undated } else { Lag::None };
         };
         // An earlier refresh may have shared a read from before the withdrawal.
         let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
-        later.find(|(_, refreshed)| *refreshed <= fresh).map_or(Lag::None, |(key, _)| Lag::Behind(key))
+        later
+            .find(|it| it.is_retained || it.read <= fresh)
+            .map_or(Lag::None, |it| Lag::Behind(&it.object.key))
     }
 }

@@ -88,7 +88,8 @@ impl Copies {
             };
             places.extend(pushed.into_iter().filter_map(|record| {
                 let store = view.store(&object.store_key(&record.store))?;
-                Some(Place::pushed(view, store, &destination(&record.entry)))
+                let address = record.location.as_ref().map(|at| &at.address);
+                Some(Place::pushed(view, store, &destination(&record.entry), address))
             }));
         }
         places

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::push_world::{Pushing, push_secret};
-use crate::world::{ES, STORES, external_secret, generated, ready, seconds, with};
+use crate::push_world::{Pushing, entries, push_secret};
+use crate::world::{ES, SECRETS, STORES, data, external_secret, generated, ready, seconds, shown, with};
 
 const HOUR: u64 = 3600;
 
@@ -84,4 +84,37 @@ async fn a_reader_that_keeps_up_adds_one_token_and_one_of_another_key_none() {
             assert_eq!(live(&tokens), expected, "{route:?} {entry}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_reader_that_no_longer_shows_what_it_has_read_keeps_its_token() {
+    for case in ["mistyped key", "invalid spec", "deleted store", "moved push"] {
+        let (test, tokens) = world(Route::Pushed, external_secret("r", "10m", &["token=es#token"])).await;
+        let api = &test.world.api;
+        test.world.pass(seconds(HOUR + 1200)).await;
+        match case {
+            "mistyped key" => {
+                api.edit(ES, "app", "reader", |it| it["spec"]["data"][0]["remoteRef"]["key"] = "typo".into())
+            }
+            "invalid spec" => {
+                api.edit(ES, "app", "reader", |it| it["spec"]["target"]["creationPolicy"] = "Typo".into())
+            }
+            "deleted store" => api.delete_object(STORES, "app", "r"),
+            _ => test.edit("p", "data", entries(&["token>moved#token"])).await,
+        }
+        test.world.pass(seconds(5 * HOUR)).await;
+        assert_eq!((held(&test).as_str(), live(&tokens)), ("token=2", vec![1, 2, 6, 7]), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn an_immutable_target_keeps_the_token_of_its_creation() {
+    let reader = with(external_secret("r", "10m", &["token=es#token"]), "target", json!({"immutable": true}));
+    let (test, tokens) = world(Route::Pushed, reader).await;
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 5, 6]));
+}
+
+fn held(test: &Pushing) -> String {
+    shown(test.world.api.get(SECRETS, "app", "reader").as_ref().map(data))
 }

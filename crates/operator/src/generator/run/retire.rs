@@ -1,55 +1,76 @@
 //! Which older credentials a complete delivery retires.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_types::time::{Timestamp, rfc3339};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::{Issued, Run};
 use crate::expiry;
 use crate::generator::readers::{Lag, Place, Readers};
-use crate::generator_state::{self, Holder, State, WITHDRAWN};
+use crate::generator_state::{self, Holder, READERS, State, WITHDRAWN};
 use crate::push_secret::Copies;
+
+/// A live credential of the owner, other than the one that was just delivered.
+struct Earlier {
+    state: Arc<State>,
+    name: String,
+    version: String,
+    /// Whether it is older than the last confirmed one that is old enough. Pods may still use the others.
+    is_due: bool,
+}
 
 impl Run {
     pub(super) async fn confirm_and_retire(&self) -> Result<(), ApiError> {
-        let retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
-        for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
+        let earlier: Vec<_> = self.superseded.iter().flat_map(|key| self.earlier(key)).collect();
+        let own: Vec<_> = self.undelivered.issued.values().filter_map(Issued::state_name).collect();
+        for name in &own {
             self.confirm(name).await?;
         }
-        if retired.is_empty() {
+        if self.is_traced || own.is_empty() && earlier.is_empty() {
             return Ok(());
         }
         let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
-        let now = self.shared.clock.now();
-        let deadline =
-            now.checked_add(self.shared.settings.generator_gc_grace_period).unwrap_or(Timestamp::MAX);
-        let mut readers = BTreeMap::new();
-        for (state, name, version) in &retired {
-            let secret = self.secret_of(state);
-            if secret.is_some_and(|secret| copies.holder(secret, name, state).is_some()) {
-                continue;
-            }
+        let present = secret_of(&self.holder);
+        let mut readers = BTreeMap::from([(present, self.readers(&copies, present))]);
+        let ids = readers[&present].ids(&BTreeSet::new());
+        for name in own.iter().filter(|_| !ids.is_empty()) {
+            self.patch(name, &with_readers(json!({}), &ids)).await?;
+        }
+        for earlier in &earlier {
+            let secret = secret_of(earlier.state.holder.as_ref().unwrap_or(&self.holder));
             let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret));
-            let mut patch = match readers.lag(state) {
-                Lag::None => generator_state::deadline_patch(deadline),
-                Lag::Undated => json!({"metadata": {"annotations": {WITHDRAWN: rfc3339(now)}}}),
-                Lag::Behind(reader) => {
-                    self.report_lag(name, reader);
-                    continue;
-                }
-            };
-            patch["metadata"]["resourceVersion"] = version.as_str().into();
-            match self.patch(name, &patch).await {
+            let is_pushed = secret.and_then(|it| copies.holder(it, &earlier.name, &earlier.state)).is_some();
+            let Some(mut patch) = self.advance(earlier, is_pushed, readers) else { continue };
+            patch["metadata"]["resourceVersion"] = earlier.version.as_str().into();
+            match self.patch(&earlier.name, &patch).await {
                 Err(error) if !error.is_conflict() => return Err(error),
                 // A state that changed since it was cached waits for the next delivery.
                 _ => {}
             }
         }
         Ok(())
+    }
+
+    /// The patch that retires `earlier`, or records what that will depend on.
+    fn advance(&self, earlier: &Earlier, is_pushed: bool, readers: &Readers) -> Option<Json> {
+        let (now, state, mut patch) = (self.shared.clock.now(), &earlier.state, None);
+        match (earlier.is_due && !is_pushed).then(|| readers.lag(state)) {
+            Some(Lag::None) => {
+                let deadline = now.checked_add(self.shared.settings.generator_gc_grace_period);
+                return Some(generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX)));
+            }
+            Some(Lag::Undated) => {
+                patch = Some(json!({"metadata": {"annotations": {WITHDRAWN: rfc3339(now)}}}))
+            }
+            Some(Lag::Behind(reader)) => self.report_lag(&earlier.name, reader),
+            None => {}
+        }
+        let ids = readers.ids(&state.readers);
+        if ids == state.readers { patch } else { Some(with_readers(patch.unwrap_or_default(), &ids)) }
     }
 
     /// The readers of `secret` and its pushed copies, or without one, of what the owner pushes.
@@ -74,17 +95,8 @@ impl Run {
         self.shared.recorder.record(&self.owner, Severity::Normal, "RevocationWaits", &message);
     }
 
-    /// The Secret that the credential of `state` was delivered to.
-    fn secret_of<'a>(&'a self, state: &'a State) -> Option<&'a str> {
-        match state.holder.as_ref().unwrap_or(&self.holder) {
-            Holder::Secret(name) => Some(name),
-            _ => None,
-        }
-    }
-
-    /// The states of `key` before the last confirmed one that is old enough, with their names and versions. Pods may
-    /// still use the others. A state whose holder is another object that still exists has no successor there, and stays.
-    fn retired(&self, key: &str) -> Vec<(Arc<State>, String, String)> {
+    /// The states of `key`. One whose holder is another object that still exists has no successor there, and stays.
+    fn earlier(&self, key: &str) -> Vec<Earlier> {
         let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
         let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
         let owner_key = generator_state::owner_key(&self.owner, key);
@@ -119,7 +131,25 @@ impl Run {
         let wait = spared.saturating_sub(self.shared.settings.generator_gc_grace_period);
         let is_old = |issued: &Timestamp| wait <= expiry::span(*issued, self.shared.clock.now());
         let last = confirmed.filter_map(|(state, ..)| state.issued).filter(is_old).max();
-        earlier.retain(|(state, ..)| state.issued < last);
-        earlier
+        let judged = |(state, name, version): (Arc<State>, _, _)| Earlier {
+            is_due: state.issued < last,
+            state,
+            name,
+            version,
+        };
+        earlier.into_iter().map(judged).collect()
     }
+}
+
+fn secret_of(holder: &Holder) -> Option<&str> {
+    match holder {
+        Holder::Secret(name) => Some(name),
+        _ => None,
+    }
+}
+
+fn with_readers(mut patch: Json, ids: &BTreeSet<String>) -> Json {
+    patch["metadata"]["annotations"][READERS] =
+        Vec::from_iter(ids.iter().map(String::as_str)).join(",").into();
+    patch
 }

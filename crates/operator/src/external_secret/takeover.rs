@@ -226,13 +226,14 @@ impl<'a> Write<'a> {
         Err(Blocked::NotAdopted { dropped, replaced })
     }
 
-    /// Names the keys whose values the first merge of `wanted` replaces, if there are any.
+    /// Names the keys of others whose values a merge of `wanted` replaces, if there are any.
     pub(crate) fn merged_over(&self, wanted: &Secret) -> Option<String> {
-        let is_first = self.spec.target.creation.keeps_foreign_keys() && self.is_takeover();
-        let replaced = self.existing.data.iter().filter(|(key, value)| {
-            is_first && !value.expose().is_empty() && wanted.data.get(*key) != Some(value)
-        });
-        let keys: Vec<String> = replaced.map(|(key, _)| key.clone()).collect();
+        if !self.spec.target.creation.keeps_foreign_keys() {
+            return None;
+        }
+        let old = &self.existing.data;
+        let mut keys = if self.is_takeover() { old.keys().cloned().collect() } else { self.foreign_keys()? };
+        keys.retain(|key| !old[key].expose().is_empty() && wanted.data.get(key) != old.get(key));
         (!keys.is_empty()).then(|| named(&keys))
     }
 

@@ -513,3 +513,17 @@ async fn an_edited_template_source_puts_no_random_value_in_place_of_a_hand_made_
     assert_eq!(world.secret("es").unwrap()["password"].len(), 24);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_later_merge_reports_the_value_of_another_writer() {
+    let world = setting();
+    world.api.track_fields();
+    world.api.put(SECRETS, "ns", "db", json!({"data": {"z": encode("theirs")}}));
+    world.api.put(ES, "ns", "es", reading(json!({"name": "db", "creationPolicy": "Merge"})));
+    let operator = world.start("operator", |_| {}).await;
+    assert!(!world.events("es").contains("values of others"));
+    world.api.edit(ES, "ns", "es", |it| it["spec"]["data"][0]["secretKey"] = "z".into());
+    world.settle().await;
+    assert!(world.events("es").contains("values of others were replaced in secret db: z"));
+    operator.end().await;
+}

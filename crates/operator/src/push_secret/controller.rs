@@ -47,6 +47,7 @@ pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 pub(super) const ERRORED: &str = "Errored";
 const EXPIRED: &str = "CredentialExpired";
+const SYNCED: &str = "PushSecret synced successfully";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
 /// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
@@ -385,8 +386,20 @@ impl Controller {
             attempt.save(json!({})).await?;
             return Ok(if has_failed { Outcome::Retry } else { Outcome::Done });
         }
-        if !has_failed && object.is_edited_in_vain() {
-            attempt.save(json!({"syncedResourceVersion": object.version()})).await?;
+        let needs_no_push = if has_failed {
+            object.is_unharmed(interval, now) && attempt.survey.is_as_recorded(spec).await
+        } else {
+            object.status.synced_resource_version != object.version() && object.has_pushed_settings()
+        };
+        if needs_no_push {
+            let mut status = json!({});
+            if has_failed {
+                self.discard_undelivered(&key).await;
+                self.followed.forget(&key);
+                status = self.report(object, (true, "Synced", SYNCED));
+            }
+            status["syncedResourceVersion"] = object.version().into();
+            attempt.save(status).await?;
             let wait = attempt.journal.current.next_push(interval, now);
             return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
@@ -516,7 +529,7 @@ impl Controller {
                 let message = match spec.update_policy {
                     UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
                     _ if attempt.skipped => KEPT,
-                    _ => "PushSecret synced successfully",
+                    _ => SYNCED,
                 };
                 let message = if matches!(finished, Finished::NoSource) {
                     self.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);

@@ -29,7 +29,7 @@ pub(super) struct Origin {
     /// A digest of the force-sync annotations, if there are any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     forced: String,
-    /// A digest of the annotations and the spec, without what affects no push.
+    /// A digest of the annotations and the spec, without what affects no value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     settings: String,
     /// Identifies the generator's run, if this PushSecret wrote the value.
@@ -201,7 +201,9 @@ fn settings(object: &Json) -> Json {
     };
     let annotations =
         without(&object["metadata"]["annotations"], "kubectl.kubernetes.io/last-applied-configuration");
-    json!([without(&object["spec"], "deletionPolicy"), annotations])
+    let mut spec = without(&object["spec"], "deletionPolicy");
+    spec.insert("refreshInterval".to_owned(), has_interval(&object["spec"]).into());
+    json!([spec, annotations])
 }
 
 /// What one push would do to the values that differ from those of its run.

@@ -9,6 +9,7 @@ pub(crate) mod controller;
 mod copies;
 mod dependents;
 mod draws;
+mod early;
 mod entries;
 mod follow;
 mod generated;
@@ -134,27 +135,6 @@ impl PushSecret {
     /// See [`Origin::check_rotation`].
     fn check_rotation(&self, is_revocable: bool) -> Result<(), GeneratedOnce> {
         self.rotation.as_ref().map_or(Ok(()), |it| it.check_rotation(self.ledger.records(), is_revocable))
-    }
-
-    /// Whether a periodic generator has pushed all of the current settings, although the object was edited since.
-    fn is_edited_in_vain(&self) -> bool {
-        let synced = &self.status.synced_resource_version;
-        // A record from a later generation is from a push that was interrupted.
-        let completed = synced.split_once('-').and_then(|(generation, _)| generation.parse::<i64>().ok());
-        let is_complete = |record: &Record| {
-            // A restore starts the generation again.
-            record.input.as_ref().zip(completed).is_some_and(|(it, completed)| {
-                it.generation <= completed || self.meta.generation < it.generation
-            })
-        };
-        let mut records = self.ledger.records().filter(|record| !record.stale).peekable();
-        !self.seeds()
-            && *synced != self.version()
-            && records.peek().is_some()
-            && self
-                .origin
-                .as_ref()
-                .is_some_and(|origin| records.all(|it| origin.has_written(it) && is_complete(it)))
     }
 
     /// Whether its pushes leave a value that someone else has replaced.

@@ -220,6 +220,14 @@ impl<'a> Survey<'a> {
         moved
     }
 
+    /// Whether `spec` selects the stores that have records, and each still leads to their addresses.
+    pub(super) async fn is_as_recorded(&mut self, spec: &Spec) -> bool {
+        let (stores, unresolved) = self.stores(spec);
+        let selected: BTreeSet<String> = stores.iter().map(|store| store_id(&store.key)).collect();
+        let recorded: BTreeSet<String> = self.records().map(|record| record.store.clone()).collect();
+        unresolved.is_empty() && selected == recorded && self.moved_stores().await.is_empty()
+    }
+
     /// Whether a current entry pushes the source key of the stale `record`, as after an edit of its remote key or store.
     pub(super) fn is_moved(&self, record: &Record) -> bool {
         let is_successor =

@@ -17,6 +17,7 @@ use super::batch::{Incomplete, batches};
 use super::cleanup::{Cleared, LEFT, deletion_failed};
 use super::controller::Controller;
 use super::copies::Tokens;
+use super::early::Turn;
 use super::entries::Write;
 use super::generated::{Origin, Outlook};
 use super::journal::Journal;
@@ -38,8 +39,6 @@ const CONFLICT: &str = "Conflict";
 const MIXED: &str = "MixedValues";
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
-
-type Stores = Vec<Arc<Store>>;
 
 pub(super) enum Finished {
     Pushed,
@@ -223,15 +222,14 @@ impl<'a> Attempt<'a> {
                 .and_then(|outlook| outlook.rules(rules, |at| blocked(shared, at)))
                 .map_err(|error| set_failed(&error))?;
         }
-        let (new, known) = self.split_new(spec, &stores).await?;
-        if new.is_some() {
+        let served = object.served(interval(spec)?, self.started);
+        if let Some(served) = &served {
             summary(unresolved.clone())?;
+            self.push_all(&stores, &secrets, rules, Turn::Lacking(served)).await?;
         }
         self.announce_replacement(rules).await?;
-        let mut pushed = self.push_all(&new.unwrap_or_default(), &secrets, rules).await;
-        if pushed.is_ok() {
-            pushed = self.push_all(&known, &secrets, rules).await;
-        }
+        let pushed =
+            self.push_all(&stores, &secrets, rules, served.as_ref().map_or(Turn::All, Turn::Others)).await;
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
@@ -261,32 +259,10 @@ impl<'a> Attempt<'a> {
             // Two addresses can name one value in ways that no writer reveals, so restore what went missing.
             let policy = if rules.adopt { rules.policy } else { UpdatePolicy::IfNotExists };
             let skipped = self.skipped;
-            self.push_all(&stores, &secrets, Rules { policy, ..rules }).await?;
+            self.push_all(&stores, &secrets, Rules { policy, ..rules }, Turn::All).await?;
             self.skipped = skipped;
         }
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
-    }
-
-    /// The stores that have to succeed first, if the push is an early one, and the others. Before a rotation is due, a failure at a new place must
-    /// not leave its readers with an older generated value than the others.
-    async fn split_new(
-        &mut self,
-        spec: &Spec,
-        stores: &[Arc<Store>],
-    ) -> Result<(Option<Stores>, Stores), String> {
-        let (object, interval) = (self.survey.object, interval(spec)?);
-        let is_early =
-            object.pushed().is_some_and(|last| !object.wait_after(last, interval, self.started).is_zero());
-        if object.origin.is_none() || !is_early {
-            return Ok((None, stores.to_vec()));
-        }
-        let moved = self.survey.moved_stores().await;
-        let (new, known) = stores.iter().cloned().partition(|store| {
-            let id = store_id(&store.key);
-            let has_value = |record: &Record| record.store == id && record.standing.is_receipt();
-            moved.contains(&id) || !object.ledger.records().any(has_value)
-        });
-        Ok((Some(new), known))
     }
 
     /// Records that force-sync replaces several generated values. Otherwise, if it were undone and the operator
@@ -328,6 +304,7 @@ impl<'a> Attempt<'a> {
         stores: &[Arc<Store>],
         secrets: &[SourceSecret],
         rules: Rules,
+        turn: Turn<'_>,
     ) -> Result<(), String> {
         let mut errors = Vec::new();
         for store in stores.iter().take(if secrets.is_empty() { 0 } else { stores.len() }) {
@@ -340,10 +317,13 @@ impl<'a> Attempt<'a> {
             match self.survey.open(&id).await {
                 Ok(remote) => {
                     let _charge = Budget::current().temporary();
-                    let items = self.items(store, &remote, secrets, &mut errors).await;
+                    let mut items = self.items(store, &remote, secrets, &mut errors).await;
                     match colliding_sources(&items, !self.survey.object.seeds()) {
                         Some(message) => errors.push(message),
-                        None => self.push_to(&remote, &items, rules, &mut errors).await,
+                        None => {
+                            turn.select(&mut items);
+                            self.push_to(&remote, &items, rules, &mut errors).await;
+                        }
                     }
                     for (at, why) in std::mem::take(&mut self.survey.mixture).warnings() {
                         let message = format!("wrote {}, but {why}", at.address);

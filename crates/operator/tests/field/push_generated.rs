@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
-use crate::world::{STORES, seconds, with};
+use crate::world::{STORES, ready, seconds, with};
 use crate::writable::{Fault, Verb};
 
 fn setting() -> Pushing {
@@ -457,4 +457,58 @@ async fn a_successor_with_another_generator_inherits_that_a_value_was_generated_
     assert_eq!(test.backends.shown(), "main/t=1");
     test.edit("p", "refreshInterval", json!("0s")).await;
     assert_eq!(test.backends.shown(), "main/t=1");
+}
+
+#[tokio::test]
+async fn an_undone_mistake_or_another_interval_replaces_no_periodic_value() {
+    for case in ["store", "remote key", "store reference", "interval"] {
+        let test = setting();
+        test.start().await;
+        let object = with(once(&["token>t", "token>u"]), "refreshInterval", json!("720h"));
+        test.apply("p", object.clone()).await;
+        test.backends.fail(|call| if call.path.contains("typo") { Fault::Rejected } else { Fault::None });
+        match case {
+            "store" => test.store("s", json!({"marker": true, "backend": "typo"})),
+            "remote key" => test.edit("p", "data", entries(&["token>t", "token>typo"])).await,
+            "store reference" => test.edit("p", "secretStoreRefs", json!([{"name": "typo"}])).await,
+            _ => test.edit("p", "refreshInterval", json!("800h")).await,
+        }
+        test.world.pass(seconds(60)).await;
+        assert_eq!(ready(&test.get("p")), if case == "interval" { "True Synced" } else { "False Errored" });
+        test.store("s", json!({"marker": true}));
+        test.world.api.edit(PUSHES, "ns", "p", |it| it["spec"] = object["spec"].clone());
+        test.world.pass(seconds(3600)).await;
+        let state = (ready(&test.get("p")), test.backends.shown());
+        assert_eq!(state, ("True Synced".into(), "main/t=1 main/u=1".into()), "{case}");
+        test.world.pass(seconds(720 * 3600)).await;
+        assert!(!test.backends.shown().contains("=1"), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_restart_replaces_no_value_while_another_address_fails() {
+    for fails_from_the_start in [true, false] {
+        let test = setting();
+        let (_, mut operator) = test.start().await;
+        let fail =
+            || test.backends.fail(|it| if it.path == "main/u" { Fault::Rejected } else { Fault::None });
+        if fails_from_the_start {
+            fail();
+        }
+        test.apply("p", with(once(&["token>t", "token>u"]), "refreshInterval", json!("10h"))).await;
+        fail();
+        test.world.pass(seconds(if fails_from_the_start { 60 } else { 11 * 3600 })).await;
+        let before = test.backends.shown();
+        assert_eq!(before, if fails_from_the_start { "main/t=1" } else { "main/t=2 main/u=1" });
+        for _ in 0..3 {
+            operator.abort();
+            (_, operator) = test.start().await;
+            test.world.pass(seconds(60)).await;
+        }
+        assert_eq!(test.backends.shown(), before);
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(3600)).await;
+        let values = Vec::from_iter(test.backends.objects.lock().values().map(|it| it.fields.clone()));
+        assert_eq!((ready(&test.get("p")).as_str(), &values[0]), ("True Synced", &values[1]));
+    }
 }

@@ -91,7 +91,7 @@ fn changed(assignment: Assignment<'_>, now: &[u8]) -> Vec<SecretBytes> {
     let is_kept = |form: &SecretBytes| is_item(form.expose().trim_ascii(), now);
     let decoded = STANDARD.decode(&value).ok().map(SecretBytes::new);
     let mut forms = Vec::from_iter([written.to_vec().into(), value].into_iter().chain(decoded));
-    if is_template(written) || forms.iter().any(is_kept) {
+    if is_template(written) || forms.iter().any(is_kept) || runs_on(assignment, written, now) {
         return Vec::new();
     }
     // Other assignments can follow on the same line.
@@ -100,6 +100,16 @@ fn changed(assignment: Assignment<'_>, now: &[u8]) -> Vec<SecretBytes> {
     forms.extend(Some(first).filter(|it| is_followed && !is_kept(it)));
     forms.dedup();
     forms
+}
+
+/// Whether `written`, the rest of the line of `assignment`, is `now` and then only further assignments or their end.
+fn runs_on(assignment: Assignment<'_>, written: &[u8], now: &[u8]) -> bool {
+    let ends = |byte: &u8| b",};& \t".contains(byte);
+    let Some(rest) = written.strip_prefix(now.trim_ascii()) else { return false };
+    let is_next = |it: Assignment<'_>| it.sign == assignment.sign && !it.may_be_padding();
+    !assignment.is_quoted()
+        && rest.first().is_some_and(ends)
+        && (rest.iter().all(ends) || Assignment::first(rest).is_some_and(is_next))
 }
 
 /// Whether `list` is `item` or has it between separators. A new password can start with the old one.
@@ -127,6 +137,12 @@ mod tests {
             (r#"{"CERT":"x\ny","PW":"o\"ne"}"#, &[r#"o\"ne"#, "o\"ne"]),
             ("USER: YXBw\nPW: b25l", &["b25l", "one"]),
             ("PW=${OTHER}\nHOSTS=a", &[]),
+            (r#"{"PW":"one","USER":app,"db":"x"}"#, &["one"]),
+            ("PW='one' HOSTS=a,b port=5432", &["one"]),
+            ("PW='one';USER=app;", &["one"]),
+            ("HOSTS=a;pw=one", &["a;pw=one"]),
+            ("USER=app b25lcw==", &["app b25lcw=="]),
+            ("USER=app ann:one", &["app ann:one"]),
         ] {
             let found = assigned(old.as_bytes(), &current)
                 .map(|it| String::from_utf8_lossy(it.expose()).into_owned());

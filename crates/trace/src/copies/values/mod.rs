@@ -124,6 +124,12 @@ impl Needle {
         if MAX_LINES < lines.len() {
             return Err(InvalidValue::TooMany);
         }
+        // Beside values on a line each, a comment is no part of any.
+        let entries = Vec::from_iter(text.entries());
+        let text = match entries.len() == 1 || !lines.is_empty() {
+            true => Self::new(SecretBytes::new(entries.join(&b'\n')).expose())?,
+            false => text,
+        };
         let mut forms = vec![text.clone()];
         if let Some(inner) = text.unquoted() {
             forms.push(Self::new(inner)?);
@@ -214,7 +220,9 @@ impl Needle {
             && !lines[0].iter().all(u8::is_ascii_hexdigit)
             && self.decoded().is_some();
         let is_list = !is_wrapped && !lines.iter().copied().flatten().any(|byte| b" :".contains(byte));
-        let is_value = |line: &&[u8]| !line.windows(2).any(|pair| pair[0] == b'=' && pair[1] != b'=');
+        // Beside an assignment, a line can be a name without a value, a section or a comment.
+        let assigns = lines.iter().any(|line| Assignment::first(line).is_some_and(|it| !it.may_be_padding()));
+        let is_value = |line: &&[u8]| !assigns || !(line.contains(&b'=') || b"[#;".contains(&line[0]));
         lines
             .into_iter()
             .filter(|line| is_list && is_value(line))

@@ -66,6 +66,30 @@ fn a_pasted_line_stands_for_its_value() {
 }
 
 #[test]
+fn names_and_comments_are_no_values() {
+    let needles = |file: &str| {
+        let search = ValueSearch::new(Value::from_file(file.as_bytes()).unwrap());
+        search.needles(&Subject::absent(), &ReferenceTable::built_in())
+    };
+    let mut wrong = Vec::new();
+    for (file, other) in [
+        ("# prod\nDB_PASSWORD=old-value-1\nSMTP_PASSWORD=", "SMTP_PASSWORD="),
+        ("[database]\npassword=old-value-1", "[database]"),
+        ("old-value-1\nold=value-2", "value-3"),
+        ("# the password replaced in May\nold-value-1", "replaced"),
+        ("# the password replaced in May\nold-value-1\nold-value-2", "replaced"),
+        ("old-value-1\n# until 2026-05-01", "2026-05-01"),
+        ("old-value-1\nold-value-2\n# until 2026-05-01", "2026-05-01"),
+    ] {
+        let needles = needles(file);
+        assert!(needles.finds_old(b"old-value-1"), "{file}");
+        wrong.extend((needles.finds_old(other.as_bytes()) || needles.has_unclear_value()).then_some(file));
+    }
+    assert_eq!(wrong, [""; 0]);
+    assert!(needles("# the header\nBearer old-value-1").finds_old(b"old-value-1"));
+}
+
+#[test]
 fn a_plain_password_inside_a_given_value_is_searched_for() {
     for file in ["postgres://app:kqzvmwhtrbxa@db/x", r#"{"user":"app","password":"kqzvmwhtrbxa"}"#] {
         assert!(forms(file.as_bytes()).unwrap().contains(&value("kqzvmwhtrbxa")), "{file}");

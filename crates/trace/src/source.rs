@@ -171,24 +171,34 @@ impl External {
     pub(crate) fn was_edited(&self, secret: Option<&Outline>) -> bool {
         let Some(secret) = secret else { return false };
         match self.merges {
-            // A target that appeared after the sync has no hash, and none of the keys.
-            true => {
-                let keys = secret.timeline.keys.iter().map(|key| (key.clone(), Vec::new().into()));
-                secret.edited != Some(false)
-                    && self.source.ready
-                    && !secret.timeline.metadata_only
-                    && compare::lacks_named_key(&self.checked, &keys.collect())
-            }
+            true => self.source.ready && self.misses_key(secret),
             false => secret.edited == Some(true),
         }
     }
 
-    /// Whether it has written its target, and will undo the edit or the deletion of that.
+    /// A target that appeared after the sync has no hash, and none of the keys.
+    fn misses_key(&self, secret: &Outline) -> bool {
+        let keys = secret.timeline.keys.iter().map(|key| (key.clone(), Vec::new().into()));
+        secret.edited != Some(false)
+            && !secret.timeline.metadata_only
+            && compare::lacks_named_key(&self.checked, &keys.collect())
+    }
+
+    /// Whether it has written its target, and will undo the edit, the replacement or the deletion of that.
     pub(crate) fn will_restore(&self, target: Option<&Outline>) -> bool {
-        let creates =
-            self.checked.spec.as_deref().is_ok_and(|it| it.target.creation != CreationPolicy::Merge);
-        !self.source.last_sync.is_empty()
-            && (self.was_edited(target) || target.is_none() && creates && self.source.reason != DELETED)
+        let spec = self.checked.spec.as_deref().ok();
+        // Only a refresh repairs an orphan.
+        let is_final = spec.is_some_and(|it| it.target.creation == CreationPolicy::Orphan && !refreshes(it));
+        let differs = match target {
+            Some(target) if self.merges => self.misses_key(target),
+            // A replacement has no hash.
+            Some(target) => target.edited != Some(false),
+            None => {
+                spec.is_some_and(|it| it.target.creation != CreationPolicy::Merge)
+                    && self.source.reason != DELETED
+            }
+        };
+        differs && !is_final && !self.source.last_sync.is_empty()
     }
 
     /// Whether an edit of its values would look like one of the keys that others write.
@@ -209,10 +219,12 @@ impl External {
 
     /// Whether an edit of an annotation writes the store's values to the Secret.
     pub(crate) fn can_be_forced(&self) -> bool {
-        self.checked.spec.as_deref().is_ok_and(|spec| {
-            !spec.target.immutable && (spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange)
-        })
+        self.checked.spec.as_deref().is_ok_and(|spec| !spec.target.immutable && refreshes(spec))
     }
+}
+
+fn refreshes(spec: &spec::Spec) -> bool {
+    spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
 }
 
 fn without_pins(spec: &Spec) -> Spec {
@@ -469,6 +481,33 @@ mod tests {
                 "{field}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_sync_that_will_come_restores_a_target() {
+        let outline = |edited| Some(Outline { edited, ..Secret::default().outline() });
+        let targets = [outline(Some(false)), outline(Some(true)), outline(None), None];
+        let cases = [
+            ("Owner", "CreatedOnce", "1h", [false, true, true, true]),
+            ("Orphan", "Periodic", "1h", [false, true, true, true]),
+            ("Orphan", "OnChange", "0s", [false, true, true, true]),
+            ("Orphan", "Periodic", "0s", [false; 4]),
+            ("Orphan", "CreatedOnce", "1h", [false; 4]),
+            ("Merge", "Periodic", "1h", [false, true, true, false]),
+        ];
+        let found = cases.map(|(creation, refresh, interval, _)| {
+            // It has synced, and is not ready now.
+            let object = json!({
+                "metadata": {"name": "a", "namespace": "ns"},
+                "spec": {
+                    "target": {"creationPolicy": creation}, "refreshPolicy": refresh, "refreshInterval": interval,
+                    "secretStoreRef": {"name": "s"}, "data": [{"secretKey": "a", "remoteRef": {"key": "db"}}]},
+                "status": {"refreshTime": "2026-01-01T00:00:00Z"}});
+            let (_, external) =
+                External::new(&serde_json::from_value(object).unwrap(), Timestamp::UNIX_EPOCH).unwrap();
+            (creation, refresh, interval, targets.each_ref().map(|it| external.will_restore(it.as_ref())))
+        });
+        assert_eq!(found, cases);
     }
 
     #[test]

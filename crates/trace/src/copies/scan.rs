@@ -154,7 +154,7 @@ pub(crate) struct Scan {
     releases: Vec<Revision>,
     /// The number of the newest revision of each release.
     newest: HashMap<ObjectKey, u64>,
-    /// The Secrets that differ from what an operator wrote. Only before a revocation.
+    /// The Secrets without an operator's hash that matches. Only before a revocation.
     edited: HashMap<ObjectKey, Outline>,
     /// Only for a wait.
     pub(crate) drift: Drift,
@@ -191,7 +191,7 @@ impl Scan {
             {
                 drift.lock().add_object(kind, object);
             }
-            if revokes && kind == SECRETS.kind && object.is_edited() == Some(true) {
+            if revokes && kind == SECRETS.kind && object.is_edited() != Some(false) {
                 scan.edited.insert(object.key(), object.outline());
             }
             if object.secret_type == HELM_RELEASE {

@@ -309,11 +309,12 @@ fn while_a_secret_is_rotated_by_renaming(hub: &Namespace<'_>, _: &Namespace<'_>)
 }
 
 pub(super) fn behind_a_correction_that_a_sync_will_undo(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
-    let names = "deleted edited emptied merging new quiet";
+    let names = "deleted edited emptied merging new quiet replaced";
     write(hub, "undo", "undo-002", json!({}));
     names.split(' ').for_each(|name| synced(spoke, name, "elsewhere", name, "none"));
-    let hash = json!({"reconcile.external-secrets.io/data-hash": "0".repeat(56)});
-    write(spoke, "edited", "none", hash);
+    let annotate = |hash: &str| json!({"reconcile.external-secrets.io/data-hash": hash});
+    write(spoke, "edited", "none", annotate(&"0".repeat(56)));
+    write(spoke, "quiet", "none", annotate("of another algorithm"));
     spoke.kubectl("delete secret deleted emptied merging new");
     // These three have no target to restore.
     let condition = json!({"type": "Ready", "status": "True", "reason": "SecretDeleted"});
@@ -323,8 +324,11 @@ pub(super) fn behind_a_correction_that_a_sync_will_undo(hub: &Namespace<'_>, spo
     let file = file_with("undo-001");
     let given = format!("--old-value-file {}", file.path().display());
     for (flags, expected) in [
-        (given.clone(), &["ExternalSecret/deleted", "ExternalSecret/edited"][..]),
-        (format!("{given} --ignore-copy spoke:Secret/edited"), &["ExternalSecret/deleted"]),
+        (given.clone(), &["ExternalSecret/deleted", "ExternalSecret/edited", "ExternalSecret/replaced"][..]),
+        (
+            format!("{given} --ignore-copy spoke:Secret/edited"),
+            &["ExternalSecret/deleted", "ExternalSecret/replaced"],
+        ),
         ("--skip-source".to_owned(), &[]),
     ] {
         let report = hub.json(&format!("trace undo --wait --acknowledge *:ExternalSecret/* {flags}"), 0);

@@ -50,6 +50,12 @@ impl<'a> Assignment<'a> {
         self.sign == b'=' && self.after.iter().all(|byte| *byte == b'=')
     }
 
+    /// Whether the text is base64 rather than a name without a value, which seldom has letters of both cases.
+    pub(super) fn is_base64(self) -> bool {
+        let has = |test: fn(&u8) -> bool| self.before.iter().any(test);
+        self.may_be_padding() && has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase)
+    }
+
     pub(super) fn is_quoted(self) -> bool {
         in_quotes(without_blanks(self.after)).is_some()
     }

@@ -222,7 +222,10 @@ impl Needle {
         let is_list = !is_wrapped && !lines.iter().copied().flatten().any(|byte| b" :".contains(byte));
         // Beside an assignment, a line can be a name without a value, a section or a comment.
         let assigns = lines.iter().any(|line| Assignment::first(line).is_some_and(|it| !it.may_be_padding()));
-        let is_value = |line: &&[u8]| !assigns || !(line.contains(&b'=') || b"[#;".contains(&line[0]));
+        let is_value = |line: &&[u8]| {
+            !assigns
+                || !b"[#;".contains(&line[0]) && Assignment::first(line).is_none_or(Assignment::is_base64)
+        };
         lines
             .into_iter()
             .filter(|line| is_list && is_value(line))

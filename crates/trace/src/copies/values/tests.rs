@@ -86,6 +86,7 @@ fn names_and_comments_are_no_values() {
         wrong.extend((needles.finds_old(other.as_bytes()) || needles.has_unclear_value()).then_some(file));
     }
     assert_eq!(wrong, [""; 0]);
+    assert!(needles("old=value-1\nq83vEjRWeJCrze8SNFZ4kA==").finds_old(b"q83vEjRWeJCrze8SNFZ4kA=="));
     assert!(needles("# the header\nBearer old-value-1").finds_old(b"old-value-1"));
 }
 

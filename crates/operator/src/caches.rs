@@ -13,7 +13,6 @@ use coffer_resolver::stores::Store;
 use coffer_runtime::api::{NAMESPACES, ObjectKey, SERVICE_ACCOUNTS};
 use coffer_runtime::informer::{Informer, Kept};
 use coffer_template::Engine;
-use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::generator_state::State;
@@ -37,7 +36,6 @@ pub(crate) struct Caches {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct SecretMeta {
     pub(crate) uid: String,
-    pub(crate) created: Option<Timestamp>,
     pub(crate) managed: bool,
     /// The owner label.
     pub(crate) created_by: String,
@@ -97,7 +95,6 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
     let owners = object.metadata.owner_references.take().unwrap_or_default();
     let meta = SecretMeta {
         uid: object.metadata.uid.take().unwrap_or_default(),
-        created: object.metadata.creation_timestamp.as_ref().map(|time| time.0),
         managed: object.label(MANAGED_LABEL) == "true",
         created_by: object.label(OWNER_LABEL).to_owned(),
         anchored: owners.iter().any(is_anchor),

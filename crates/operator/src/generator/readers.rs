@@ -121,11 +121,11 @@ pub(super) enum Lag<'a> {
 /// An ExternalSecret that has written its target.
 struct Reader {
     object: Arc<ExternalSecret>,
-    /// When it began to read what its target has, in seconds since 1970.
+    /// The start of its last successful refresh, in seconds since 1970.
     read: i64,
-    /// Whether its refreshes find nothing and keep the target, so that `read` is too late.
-    is_retained: bool,
-    /// Whether its spec leads to one of the places.
+    /// Whether its target has what that refresh found. A failure hides whether it had.
+    is_current: bool,
+    /// Whether its spec leads to one of the places, and its refreshes change its target.
     is_declared: bool,
 }
 
@@ -148,17 +148,16 @@ impl Readers {
             .external_secrets
             .select("", |_, it| (!it.deleting && it.uid != issuer).then(|| it.clone()));
         let reader = |object: Arc<ExternalSecret>| {
-            let mut read = object.status.refresh_time?;
-            if object.spec.as_ref().is_ok_and(|it| it.target.immutable && it.target.manifest.is_none()) {
-                read = view.caches.secrets.get(&object.target())?.created.unwrap_or(read);
-            }
-            let is_retained = machine::says(&object.status, Ending::Retained);
-            let is_declared = !is_retained
+            let read = object.status.refresh_time?.as_second();
+            let keeps_target =
+                [Ending::Retained, Ending::ImmutableKept].iter().any(|it| machine::says(&object.status, *it));
+            let is_current = object.status.ready() == "True" && !keeps_target;
+            let is_declared = !keeps_target
                 && object.reads().any(|(store, read)| {
                     view.store(&store)
                         .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
                 });
-            Some(Reader { object, read: read.as_second(), is_retained, is_declared })
+            Some(Reader { object, read, is_current, is_declared })
         };
         Self(all.into_iter().filter_map(reader).collect())
     }
@@ -182,7 +181,7 @@ impl Readers {
         // An earlier refresh may have shared a read from before the withdrawal.
         let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
         later
-            .find(|it| it.is_retained || it.read <= fresh)
+            .find(|it| !it.is_current || it.read <= fresh)
             .map_or(Lag::None, |it| Lag::Behind(&it.object.key))
     }
 }

@@ -112,7 +112,19 @@ async fn an_immutable_target_keeps_the_token_of_its_creation() {
     let reader = with(external_secret("r", "10m", &["token=es#token"]), "target", json!({"immutable": true}));
     let (test, tokens) = world(Route::Pushed, reader).await;
     test.world.pass(seconds(5 * HOUR + 600)).await;
-    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 5, 6]));
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 2, 5, 6]));
+    test.world.api.edit(ES, "app", "reader", |it| it["spec"]["target"]["creationPolicy"] = "Typo".into());
+    test.world.pass(seconds(2 * HOUR)).await;
+    assert_eq!(live(&tokens), [1, 2, 7, 8]);
+}
+
+#[tokio::test]
+async fn a_target_that_becomes_immutable_keeps_the_token_that_it_has_then() {
+    let (test, tokens) = world(Route::Pushed, external_secret("r", "10m", &["token=es#token"])).await;
+    test.world.pass(seconds(4 * HOUR + 1200)).await;
+    test.world.api.edit(ES, "app", "reader", |it| it["spec"]["target"]["immutable"] = true.into());
+    test.world.pass(seconds(5 * HOUR)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=5", vec![4, 5, 6, 9, 10]));
 }
 
 fn held(test: &Pushing) -> String {

@@ -2,7 +2,7 @@
 //!
 //! Every push brings new values, and a restart of the operator forgets those that it was retrying with.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coffer_types::time::Timestamp;
@@ -11,24 +11,36 @@ use super::PushSecret;
 use super::ledger::{Location, Record};
 use super::sync::Item;
 
-/// The addresses that have the newest values.
-pub(super) struct Served(BTreeSet<Location>);
+/// What an address has. A push goes through these in order, and stops at the first that fails.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Has {
+    Nothing,
+    Older,
+    Newest,
+}
 
-/// Which of its writes a push makes now.
+/// The addresses that have generated values.
+pub(super) struct Served(BTreeMap<Location, Has>);
+
+/// A part of the writes of a push.
 #[derive(Clone, Copy)]
-pub(super) enum Turn<'a> {
-    All,
-    /// Those to the remote secrets that lack a newest value. They have to succeed before any other is replaced.
-    Lacking(&'a Served),
-    Others(&'a Served),
+pub(super) struct Turn<'a>(&'a Served, Has);
+
+impl Served {
+    pub(super) fn turns(&self) -> [Turn<'_>; 3] {
+        [Has::Nothing, Has::Older, Has::Newest].map(|has| Turn(self, has))
+    }
 }
 
 impl Turn<'_> {
+    /// The properties of one remote secret go together, in the first turn of any.
     pub(super) fn select(self, items: &mut Vec<Item<'_>>) {
-        let (Self::Lacking(served) | Self::Others(served)) = self else { return };
-        let lacking = items.iter().filter(|item| !served.0.contains(&item.location));
-        let lacking: BTreeSet<Location> = lacking.map(|item| item.location.whole()).collect();
-        items.retain(|item| lacking.contains(&item.location.whole()) == matches!(self, Self::Lacking(_)));
+        let mut turns = BTreeMap::new();
+        for Item { location, .. } in items.iter() {
+            let turn = turns.entry(location.whole()).or_insert(Has::Newest);
+            *turn = self.0.0.get(location).map_or(Has::Nothing, |has| *has.min(turn));
+        }
+        items.retain(|item| turns[&item.location.whole()] == self.1);
     }
 }
 
@@ -42,10 +54,11 @@ impl PushSecret {
         let origin = self.origin.as_ref()?;
         let receipts = || self.ledger.records().filter(|it| !it.stale && it.standing.is_receipt());
         let newest = receipts().filter_map(run).max();
-        let served: Vec<&Record> = receipts().filter(|it| run(it) == newest).collect();
+        let has = |it: &Record| if run(it) == newest { Has::Newest } else { Has::Older };
         let is_early = !self.wait_after(newest.max(self.pushed())?, interval, now).is_zero();
-        (is_early && !served.iter().any(|it| origin.replaces(it)))
-            .then(|| Served(served.into_iter().filter_map(|it| it.location.clone()).collect()))
+        let is_forced = receipts().any(|it| has(it) == Has::Newest && origin.replaces(it));
+        (is_early && !is_forced)
+            .then(|| Served(receipts().filter_map(|it| Some((it.location.clone()?, has(it)))).collect()))
     }
 
     /// Whether a periodic generator has pushed all of the current settings, whatever was edited or has failed since.

@@ -140,6 +140,11 @@ impl Origin {
         OUTDATED.clone_into(&mut self.forced);
     }
 
+    /// Notes that the value may be from other settings, because a write that has failed may have taken effect.
+    pub(super) fn unsettle(&mut self) {
+        self.settings.clear();
+    }
+
     /// The origin of a value that stays. It remembers the last force-sync, so that its return is no new request.
     /// A pause of its rotation does not turn it into a value that was generated once.
     pub(super) fn continuing(self, earlier: Option<&Self>) -> Self {

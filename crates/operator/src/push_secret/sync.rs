@@ -17,7 +17,7 @@ use super::batch::{Incomplete, batches};
 use super::cleanup::{Cleared, LEFT, deletion_failed};
 use super::controller::Controller;
 use super::copies::Tokens;
-use super::early::Turn;
+use super::early::{Served, Turn};
 use super::entries::Write;
 use super::generated::{Origin, Outlook};
 use super::journal::Journal;
@@ -223,13 +223,14 @@ impl<'a> Attempt<'a> {
                 .map_err(|error| set_failed(&error))?;
         }
         let served = object.served(interval(spec)?, self.started);
-        if let Some(served) = &served {
+        let mut turns = Vec::from_iter(served.iter().flat_map(Served::turns));
+        let last = turns.pop();
+        for turn in turns {
             summary(unresolved.clone())?;
-            self.push_all(&stores, &secrets, rules, Turn::Lacking(served)).await?;
+            self.push_all(&stores, &secrets, rules, Some(turn)).await?;
         }
         self.announce_replacement(rules).await?;
-        let pushed =
-            self.push_all(&stores, &secrets, rules, served.as_ref().map_or(Turn::All, Turn::Others)).await;
+        let pushed = self.push_all(&stores, &secrets, rules, last).await;
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
@@ -259,7 +260,7 @@ impl<'a> Attempt<'a> {
             // Two addresses can name one value in ways that no writer reveals, so restore what went missing.
             let policy = if rules.adopt { rules.policy } else { UpdatePolicy::IfNotExists };
             let skipped = self.skipped;
-            self.push_all(&stores, &secrets, Rules { policy, ..rules }, Turn::All).await?;
+            self.push_all(&stores, &secrets, Rules { policy, ..rules }, None).await?;
             self.skipped = skipped;
         }
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
@@ -304,7 +305,7 @@ impl<'a> Attempt<'a> {
         stores: &[Arc<Store>],
         secrets: &[SourceSecret],
         rules: Rules,
-        turn: Turn<'_>,
+        turn: Option<Turn<'_>>,
     ) -> Result<(), String> {
         let mut errors = Vec::new();
         for store in stores.iter().take(if secrets.is_empty() { 0 } else { stores.len() }) {
@@ -321,7 +322,7 @@ impl<'a> Attempt<'a> {
                     match colliding_sources(&items, !self.survey.object.seeds()) {
                         Some(message) => errors.push(message),
                         None => {
-                            turn.select(&mut items);
+                            turn.iter().for_each(|turn| turn.select(&mut items));
                             self.push_to(&remote, &items, rules, &mut errors).await;
                         }
                     }
@@ -634,6 +635,10 @@ impl<'a> Attempt<'a> {
                         && remote.inspect(source, write).await == Ok(Found::Absent)
                     {
                         self.survey.ledger.remove(&intent);
+                    }
+                    if let Some(mut known) = self.survey.ledger.get(&receipt.key()).cloned() {
+                        known.origin.iter_mut().for_each(Origin::unsettle);
+                        self.survey.ledger.put(known);
                     }
                     errors.push(remote.write_failed(write, error));
                     continue;

@@ -512,3 +512,28 @@ async fn a_restart_replaces_no_value_while_another_address_fails() {
         assert_eq!((ready(&test.get("p")).as_str(), &values[0]), ("True Synced", &values[1]));
     }
 }
+
+#[tokio::test]
+async fn a_new_address_that_works_beside_one_that_fails_replaces_no_other_value() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", with(once(&["token>t"]), "refreshInterval", json!("720h"))).await;
+    test.backends.fail(|call| if call.path == "main/v" { Fault::Rejected } else { Fault::None });
+    test.edit("p", "data", entries(&["token>t", "token>u", "token>v"])).await;
+    test.world.pass(seconds(3600)).await;
+    assert_eq!(test.backends.shown(), "main/t=1 main/u=2");
+}
+
+#[tokio::test]
+async fn an_undone_edit_whose_write_may_have_arrived_is_pushed_again() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", with(once(&["token>t"]), "refreshInterval", json!("720h"))).await;
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Lost } else { Fault::None });
+    test.edit("p", "template", json!({"data": {"token": "wrong"}})).await;
+    assert_eq!(test.backends.shown(), "main/t=wrong");
+    test.backends.fail(|_| Fault::None);
+    test.world.api.edit(PUSHES, "ns", "p", |it| drop(it["spec"].as_object_mut().unwrap().remove("template")));
+    test.world.pass(seconds(60)).await;
+    assert_eq!((ready(&test.get("p")).as_str(), test.backends.shown().as_str()), ("True Synced", "main/t=3"));
+}

@@ -6,11 +6,11 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use super::Controller;
 use super::controller::SKIP_POD_CHECKS;
 use super::member::Member;
 use super::refusal::without_values;
 use super::stage::Hindrance;
+use super::{Controller, claims, quota};
 use crate::cluster::kinds::{DAEMON_SETS, NODES, PODS};
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, members, string};
@@ -68,8 +68,12 @@ async fn refusal(
         .map_err(|error| ApiError::unreachable(error.to_string()))?;
     let Err(error) = api.request::<IgnoredAny>(request).await else { return Ok(None) };
     match answer(&error) {
-        Answer::Fits => Ok(None),
-        Answer::Refused => Ok(Some(without_values(&error.message))),
+        Answer::Full
+            if quota::has_room(&error.message, &claims::specs(api, member).await?, controller.wanted) =>
+        {
+            Ok(None)
+        }
+        Answer::Full | Answer::Refused => Ok(Some(without_values(&error.message))),
         Answer::Unknown if error.code == 0 => Err(error),
         Answer::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
         Answer::NotAsked => {
@@ -152,8 +156,8 @@ fn pod(controller: &Controller, workload: &Object) -> Json {
 /// What the failure of a dry run means.
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
-    /// It only lacks the quota that the old pods hold.
-    Fits,
+    /// It may only lack the quota that the old pods hold.
+    Full,
     Refused,
     /// Coffer may not ask, or a webhook takes no dry runs.
     NotAsked,
@@ -166,28 +170,10 @@ fn answer(error: &ApiError) -> Answer {
     match error.code {
         403 if says("cannot create resource \"pods\"") => Answer::NotAsked,
         400 if says("does not support dry run") => Answer::NotAsked,
-        403 if says("exceeded quota: ") && !is_overdrawn(&error.message) => Answer::Fits,
+        403 if says("exceeded quota: ") => Answer::Full,
         400 | 403 | 422 => Answer::Refused,
         _ => Answer::Unknown,
     }
-}
-
-/// Whether the new pod alone or the present pods exceed the quota, so that not all of them could come back.
-fn is_overdrawn(message: &str) -> bool {
-    let lists = message.split_once(", requested: ").and_then(|(_, rest)| rest.split_once(", limited: "));
-    let amounts = |list: &str| Vec::from_iter(list.split(',').map(|it| amount(it.split_once('=')?.1)));
-    lists.is_some_and(|(demands, limits)| {
-        let mut pairs = demands.split(", used: ").flat_map(|it| amounts(it).into_iter().zip(amounts(limits)));
-        pairs.any(|(demand, limit)| limit.is_some() && limit < demand)
-    })
-}
-
-/// The approximate value of a canonical quantity.
-fn amount(text: &str) -> Option<f64> {
-    let (number, suffix) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
-    let (base, prefix) = suffix.strip_suffix('i').map_or((1000_f64, suffix), |it| (1024.0, it));
-    let powers = [("m", -1), ("", 0), ("k", 1), ("K", 1), ("M", 2), ("G", 3), ("T", 4), ("P", 5), ("E", 6)];
-    Some(number.parse::<f64>().ok()? * base.powi(powers.iter().find(|it| it.0 == prefix)?.1))
 }
 
 #[cfg(test)]
@@ -196,17 +182,8 @@ mod tests {
 
     #[test]
     fn only_a_refusal_that_outlasts_the_old_pods_counts() {
-        let quota = |used: &str, limited: &str| {
-            format!(
-                "pods \"a\" is forbidden: exceeded quota: q, requested: x=1, used: {used}, limited: {limited}"
-            )
-        };
         for (code, message, expected) in [
-            (403, quota("pods=2", "pods=2"), Answer::Fits),
-            (403, quota("cpu=900m,memory=1000Mi", "cpu=1,memory=1Gi"), Answer::Fits),
-            (403, quota("cpu=900m,memory=2Gi", "cpu=1,memory=1500Mi"), Answer::Refused),
-            (403, quota("pods=1", "pods=0"), Answer::Refused),
-            (403, quota("cpu=100m", "cpu=500m"), Answer::Refused),
+            (403, "pods \"a\" is forbidden: exceeded quota: q, requested: pods=1".to_owned(), Answer::Full),
             (403, "failed quota: q: must specify requests.cpu for: c".to_owned(), Answer::Refused),
             (400, "admission webhook \"w\" does not support dry run".to_owned(), Answer::NotAsked),
             (500, "failed calling webhook \"w\"".to_owned(), Answer::Unknown),

@@ -28,17 +28,23 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
     }
 }
 
+/// The specs of its live pods, which an inventory does not keep.
+pub(super) async fn specs(api: &Api, member: &Member<'_>) -> Result<Vec<Json>, ApiError> {
+    let (controller, mut specs) = (member.controller, Vec::new());
+    let live = BTreeSet::from_iter(member.live().map(|pod| pod.name.as_str()));
+    let path =
+        format!("{}?labelSelector={}", PODS.path(&controller.key().namespace, "", ""), controller.selector);
+    list::each(api.client(), &path, &mut |pod: Object| {
+        specs.extend(live.contains(pod.metadata.name.as_str()).then_some(pod.spec));
+    })
+    .await?;
+    Ok(specs)
+}
+
 async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {
     let (controller, namespace) = (member.controller, member.controller.key().namespace);
     let mut names = BTreeSet::from_iter(controller.claims.iter().cloned());
-    let live = BTreeSet::from_iter(member.live().map(|pod| pod.name.as_str()));
-    let path = format!("{}?labelSelector={}", PODS.path(&namespace, "", ""), controller.selector);
-    list::each(api.client(), &path, &mut |pod: Object| {
-        if live.contains(pod.metadata.name.as_str()) {
-            names.extend(named(&pod.spec, &Json::Null));
-        }
-    })
-    .await?;
+    names.extend(specs(api, member).await?.iter().flat_map(|spec| named(spec, &Json::Null)));
     for name in names {
         let why = match api.get::<Object>(&CLAIMS, &ObjectKey::new(&namespace, &name)).await? {
             // A StatefulSet creates the claims of its templates again.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_runtime::events;
+use serde_json::Value as Json;
 
 use super::claims;
 use super::record::{self, Method, Record};
@@ -144,7 +145,9 @@ impl Controller {
             keeps_only_pod: (wanted, available) == (1, 1)
                 && resource != DAEMON_SETS
                 && metadata.annotations[EVICT_ONLY_POD] != "true",
-            has_downtime: spec["strategy"]["type"] == "Recreate" || (wanted == 1 && !surges),
+            has_downtime: spec["strategy"]["type"] == "Recreate"
+                || (wanted == 1 && !surges)
+                || may_stop_all(resource, spec, wanted),
             is_updated: is_observed && wanted.max(present) <= updated,
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
@@ -184,4 +187,22 @@ impl Controller {
             resource_version: String::new(),
         }
     }
+}
+
+/// Whether the `maxUnavailable` of a rolling update covers all `wanted` pods, whatever it surges.
+fn may_stop_all(resource: Resource, spec: &Json, wanted: usize) -> bool {
+    let updates = [
+        &spec["strategy"]["rollingUpdate"],
+        &spec["updateStrategy"]["rollingUpdate"],
+        &spec["strategy"]["canary"],
+    ];
+    let limits = updates.into_iter().filter_map(|update| match &update["maxUnavailable"] {
+        Json::String(text) => {
+            let hundredths = wanted.saturating_mul(text.strip_suffix('%')?.parse().ok()?);
+            let rounds_up = resource == DAEMON_SETS || resource == STATEFUL_SETS;
+            Some(if rounds_up { hundredths.div_ceil(100) } else { hundredths / 100 })
+        }
+        number => usize::try_from(number.as_u64()?).ok(),
+    });
+    limits.max().is_some_and(|limit| (1..=limit).contains(&wanted))
 }

@@ -109,16 +109,21 @@ fn in_command(
         .iter()
         .find(|(input, _)| !member.changes.contains_key(input))
         .map(|(input, it)| (input, &it.by));
+    block(seat, member, halted);
+    // The others wait for it even if it cannot be restarted.
+    if let (Some(input), Stage::Due { .. } | Stage::Stuck(..)) = (&member.blamed, &seat.stage) {
+        seat.doubt.get_or_insert_with(|| format!("it has not worked with {input}"));
+    }
+}
+
+/// Blocks a restart that would deliver the `halted` input or the member's suspect one.
+fn block(seat: &mut Seat<'_>, member: &Member<'_>, halted: Option<(&Input, &String)>) {
     if let Some((input, by)) = halted.or(member.suspect.as_ref().map(|(input, by)| (input, by)))
         && matches!(seat.stage, Stage::Due { is_repair: false, .. })
     {
         let also = if member.changes.contains_key(input) { "" } else { " also" };
         let why = format!("a restart would{also} deliver {input}, with which {by} has not worked");
         seat.stage = Stage::Stuck(Hindrance::Blocked, why);
-    }
-    // The others wait for it even if it cannot be restarted.
-    if let (Some(input), Stage::Due { .. } | Stage::Stuck(..)) = (&member.blamed, &seat.stage) {
-        seat.doubt.get_or_insert_with(|| format!("it has not worked with {input}"));
     }
 }
 
@@ -130,6 +135,7 @@ fn in_changes<'s>(
     halts: &'s BTreeMap<Input, Halt>,
     open: &BTreeSet<&'s Input>,
 ) {
+    block(seat, member, None);
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
     let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();
     let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));

@@ -26,7 +26,7 @@ pub(super) struct Member<'a> {
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
     pub(super) incidental: BTreeMap<Input, KeyChange>,
-    /// For a command, another input that it uses and the workload that has not worked with that.
+    /// Another input that it uses, and the workload that has not worked with that.
     pub(super) suspect: Option<(Input, String)>,
     /// Those of its record, without the ones that a command has found void.
     pub(super) holds: BTreeMap<Input, Hold>,

@@ -19,6 +19,7 @@ mod member;
 mod onset;
 mod plan;
 mod progress;
+mod quota;
 mod record;
 mod refusal;
 mod reloader;

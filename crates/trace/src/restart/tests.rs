@@ -144,3 +144,21 @@ fn a_pod_in_probation_that_is_certainly_stale_is_no_restart_under_way() {
     member.outdated.insert((&pod.name, input));
     assert!(exposure::of(&member, |_| true, &mut Onsets::default()).is_none());
 }
+
+#[test]
+fn a_rolling_update_that_may_stop_all_pods_has_downtime() {
+    for (replicas, limit, expected) in [
+        (1, json!(1), true),
+        (1, json!("25%"), false),
+        (1, json!(0), false),
+        (3, json!("100%"), true),
+        (3, json!("99%"), false),
+        (3, json!(2), false),
+        (3, json!(5), true),
+    ] {
+        let mut workload = workload(&json!({}), &json!({}));
+        workload["spec"]["replicas"] = replicas.into();
+        workload["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": limit}});
+        assert_eq!(parse(&workload, &pod(&Value::Null)).0.has_downtime, expected, "{replicas} {limit}");
+    }
+}

@@ -567,3 +567,21 @@ pub(super) fn a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window
     until("the halt", || ns.event("b", "RestartHalted"));
     assert_eq!(ns.restarted(), ["a", "d"]);
 }
+
+pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_value(ns: &Namespace<'_>) {
+    deploy(ns, &[]);
+    ["secrets/api", "configmaps/shared"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/db/a", "configmaps/shared/a"], auto());
+    ns.workload("deployments/b", &["secrets/api/a", "configmaps/shared/a"], recreated());
+    let (start, _operator) = (ns.settle(), ns.operator(""));
+    ns.change("configmaps/shared", &[("a", BAD)]);
+    ns.rotate(NEW);
+    until("the first restart", || Some(ns.restarted()).filter(|it| !it.is_empty()));
+    ns.change("secrets/api", &[("a", NEW)]);
+    halt(ns);
+    let why = until("the event of the other workload", || ns.event("b", "RestartSkipped"));
+    assert!(why.contains("configmap/shared, with which Deployment/a has not worked"), "{why}");
+    assert_eq!(ns.fewest_ready("b", start), 1);
+    ns.change("configmaps/shared", &[("a", NEW)]);
+    ns.wait_for(&["b"], NEW);
+}

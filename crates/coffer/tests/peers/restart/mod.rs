@@ -17,6 +17,7 @@ type Scenario = fn(&Namespace<'_>);
 /// The longest come first.
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
+    ("unwatched", automatic::an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_value),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),

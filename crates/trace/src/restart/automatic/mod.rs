@@ -8,6 +8,7 @@
 mod copies;
 mod ledger;
 mod notices;
+mod shared;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ use super::stage::{Deferral, Rules};
 use crate::cluster::object::Object;
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
+use crate::secret::{Secret, Timeline};
 use crate::{Input, InputKind, Options};
 
 /// The pause between two rounds while a rollout moves.
@@ -285,6 +287,14 @@ impl Restarter {
         let contents: Contents =
             ordered.filter_map(|it| Some((it.input.clone(), it.hash(&self.hasher)?))).collect();
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
+        for input in shared::inputs(&members, &records) {
+            // Each restart reads its inputs again, and does not begin if that fails.
+            let found =
+                Secret::get(self.api.client(), input.kind, &ObjectKey::new(namespace, &input.name)).await;
+            let Some(timeline) = found.ok().flatten().map(|it| Timeline::new(&it, &[])) else { continue };
+            let times = timeline.changes().map(|(key, time)| (key.clone(), time)).collect();
+            shared::hold(&mut members, &records, &input, &times);
+        }
         let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
         self.copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;

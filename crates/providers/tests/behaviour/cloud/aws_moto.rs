@@ -146,6 +146,17 @@ impl Aws {
         assert_eq!(inspect("GetResourcePolicy")["ResourcePolicy"], Json::Null);
         assert_eq!(inspect("DescribeSecret")["ReplicationStatus"][0]["Region"], "us-west-2");
         assert_found(&clients, "app/full", "app/").await;
+        for (format, value, expected) in
+            [("", "1", "SecretString"), ("binary", "1", "SecretBinary"), ("string", "1", "SecretString")]
+        {
+            push_secret(&clients, "app/full", &[("k", value)], json!({"secretPushFormat": format}))
+                .await
+                .unwrap();
+            assert!(inspect("GetSecretValue")[expected].is_string(), "{format}");
+        }
+        push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await.unwrap();
+        self.call("secretsmanager.DeleteSecret", json!({"SecretId": "app/gone"}));
+        assert_fails(push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await, "restore-secret");
     }
 
     async fn pushed_parameters_follow_their_metadata(&self) {
@@ -159,6 +170,11 @@ impl Aws {
             "SecureString"
         );
         assert_found(&clients, "/app/full", "/app").await;
+        for metadata in [json!({}), json!({"secretType": "SecureString"})] {
+            push_secret(&clients, "/app/same", &[("k", "v")], metadata).await.unwrap();
+        }
+        let same = self.call("AmazonSSM.GetParameter", json!({"Name": "/app/same"}));
+        assert_eq!(same["Parameter"]["Type"], "SecureString");
         push(&clients, &push_ref("/app/full", ""), b"without metadata").await.unwrap();
         assert_eq!(read_metadata(&clients, "/app/full", "env").await.unwrap(), "prod");
         assert_fails(push(&clients, &push_ref("binary", ""), b"\xff").await, "not valid UTF-8");

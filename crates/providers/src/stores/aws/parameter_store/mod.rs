@@ -21,11 +21,14 @@ pub(super) struct ParameterStore {
 
 impl ParameterStore {
     async fn read(&self, name: String, decrypt: bool) -> Result<Option<Document>> {
-        let input = json!({"Name": name, "WithDecryption": decrypt});
-        let Some(output) = self.api.look_up("GetParameter", &input).await? else { return Ok(None) };
-        let parameter = &output["Parameter"];
+        let Some(parameter) = &self.get_parameter(&name, decrypt).await? else { return Ok(None) };
         let version = parameter["Version"].as_u64().map(|number| number.to_string()).unwrap_or_default();
         Ok(Some(Document::new(string(parameter, "Value")?.to_owned().into()).with_version(version)))
+    }
+
+    async fn get_parameter(&self, name: &str, decrypt: bool) -> Result<Option<serde_json::Value>> {
+        let input = json!({"Name": name, "WithDecryption": decrypt});
+        Ok(self.api.look_up("GetParameter", &input).await?.map(|mut output| output["Parameter"].take()))
     }
 
     async fn tags(&self, name: &str) -> Result<Tags> {

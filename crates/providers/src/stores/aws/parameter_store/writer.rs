@@ -50,7 +50,7 @@ impl SecretWriter for ParameterStore {
         let (wanted_tags, value) = (cloud::managed_tags(&metadata.tags)?, value(push, &metadata)?);
         let name = self.names.of(&push.remote.key);
         let mut input = put_input(&name, cloud::utf8(&value)?, &metadata);
-        let Some(current) = self.read(name.clone(), true).await? else {
+        let Some(current) = self.get_parameter(&name, true).await? else {
             input["Tags"] = tags::encode(&wanted_tags);
             self.api.call("PutParameter", &input).await?;
             return Ok(());
@@ -59,7 +59,8 @@ impl SecretWriter for ParameterStore {
         if !cloud::is_managed(&current_tags) {
             return Err(cloud::not_managed(NOT_MANAGED, &name));
         }
-        if *current.content == value {
+        let has_type = metadata.secret_type.is_empty() || current["Type"] == metadata.secret_type;
+        if cloud::string(&current, "Value")?.as_bytes() == value.expose() && has_type {
             return Ok(());
         }
         input["Overwrite"] = json!(true);

@@ -35,16 +35,18 @@ impl SecretsManager {
     }
 
     async fn read(&self, name: String, version: &str) -> Result<Option<Document>> {
+        let Some(secret) = self.get_value(name, version).await? else { return Ok(None) };
+        let version = secret["VersionId"].as_str().unwrap_or_default();
+        Ok(Some(Document::new(payload(&secret)?).with_version(version)))
+    }
+
+    async fn get_value(&self, name: String, version: &str) -> Result<Option<Json>> {
         let input = match version.strip_prefix("uuid/") {
             Some(id) => json!({"SecretId": name, "VersionId": id}),
             None => json!({"SecretId": name, "VersionStage": cloud::or(version, "AWSCURRENT")}),
         };
         match self.api.look_up("GetSecretValue", &input).await {
-            Ok(Some(secret)) => {
-                let version = secret["VersionId"].as_str().unwrap_or_default();
-                Ok(Some(Document::new(payload(&secret)?).with_version(version)))
-            }
-            Ok(None) => Ok(None),
+            Ok(secret) => Ok(secret),
             Err(Failure { code, error })
                 if code == "InvalidParameterException"
                     && error.to_string().contains("was marked for deletion") =>

@@ -81,11 +81,25 @@ impl SecretWriter for SecretsManager {
         if !cloud::is_managed(&tags::decode(&secret["Tags"])) {
             return Err(cloud::not_managed(NOT_MANAGED, &desired.name));
         }
-        let current = self.read(desired.name.clone(), "").await?.map(|document| document.content);
-        let value = cloud::with_property(current.as_deref(), &push.remote.property, value)?;
-        let mut input = value_input(&desired.metadata, &value)?;
+        if !secret["DeletedDate"].is_null() {
+            return Err(config(format!(
+                "secret {} is scheduled for deletion, and takes no value until that is over; to push sooner, restore \
+                 it with `aws secretsmanager restore-secret`, or use another remote key",
+                desired.name
+            )));
+        }
+        let stored = self.get_value(desired.name.clone(), "").await?;
+        let current = stored.as_ref().map(payload).transpose()?;
+        let value = cloud::with_property(current.as_ref(), &push.remote.property, value)?;
+        let is_string = |json: &Json| json["SecretString"].is_string();
+        // The readers of a string would lose it, although this entry has not asked for another format.
+        let format = match desired.metadata.secret_push_format.as_str() {
+            "" if stored.as_ref().is_some_and(is_string) && cloud::utf8(&value).is_ok() => "string",
+            format => format,
+        };
+        let mut input = value_input(format, &value)?;
         self.update_settings(&desired, &secret).await?;
-        if current.as_deref() != Some(&value) {
+        if current.as_ref() != Some(&value) || stored.is_some_and(|it| is_string(&it) != is_string(&input)) {
             let token = self.request_token()?;
             input["SecretId"] = json!(desired.name);
             input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
@@ -234,7 +248,7 @@ impl SecretsManager {
     async fn create(&self, desired: &Desired, value: &SecretBytes) -> Result<()> {
         let metadata = &desired.metadata;
         let kms_key = cloud::or(&metadata.kms_key_id, "alias/aws/secretsmanager");
-        let mut input = value_input(metadata, value)?;
+        let mut input = value_input(&metadata.secret_push_format, value)?;
         input["Name"] = json!(desired.name);
         input["ClientRequestToken"] = json!(FIRST_VERSION);
         input["Description"] = json!(cloud::or(&metadata.description, DEFAULT_DESCRIPTION));
@@ -296,8 +310,8 @@ fn has_only_first_version(secret: &Json) -> bool {
     secret["VersionIdsToStages"].as_object().is_some_and(|versions| versions.keys().eq([FIRST_VERSION]))
 }
 
-fn value_input(metadata: &Metadata, value: &SecretBytes) -> Result<Json> {
-    match metadata.secret_push_format.as_str() {
+fn value_input(format: &str, value: &SecretBytes) -> Result<Json> {
+    match format {
         "" | "binary" => Ok(json!({"SecretBinary": STANDARD.encode(value)})),
         "string" => Ok(json!({"SecretString": cloud::utf8(value)?})),
         other => Err(config(format!("invalid secret push format: {other}"))),

@@ -197,6 +197,9 @@ impl<'a> Write<'a> {
             None => !dropped.contains(key),
         });
         let mut lost = self.neighbours_values(|_, spec| spec.has_generators());
+        lost.extend(Provenance::lasting_of_others(self.existing, self.owner, self.spec));
+        lost.sort();
+        lost.dedup();
         lost.retain(|key| !new.contains_key(key) && !dropped.contains(key) && !replaced.contains(key));
         // Their generators would run again after each write of this one.
         let is_shared = !lost.is_empty();

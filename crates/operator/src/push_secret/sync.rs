@@ -739,6 +739,17 @@ pub(super) fn colliding_sources(items: &[Item<'_>], repeats: bool) -> Option<Str
                 other.source.name, item.source.name, item.location.address
             ));
         }
+        let twin = earlier
+            .iter()
+            .find(|other| other.location == item.location && !other.write.has_value_of(&item.write));
+        if let Some(other) = twin {
+            return Some(format!(
+                "the entries {} and {} both lead to {} with different values; use another remote key for one of them",
+                other.write.entry.id(),
+                item.write.entry.id(),
+                item.location.address
+            ));
+        }
         let erasing = earlier
             .iter()
             .find_map(|other| item.erases(other).or_else(|| other.erases(item).filter(|_| repeats)));

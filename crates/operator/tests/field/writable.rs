@@ -75,6 +75,7 @@ impl Backends {
     /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
+    /// - `flat`: whether its addresses ignore properties.
     /// - `joins`: whether it writes several properties at once.
     /// - `identities`: whether it tells a secret from an earlier one of that name.
     /// - `keys`: "never" if it stores no keys, "separately" if a document does not show them, and "denied" or
@@ -369,7 +370,11 @@ impl SecretWriter for Writer {
 
     async fn address_of(&self, to: &Destination) -> Result<Address, ProviderError> {
         let backend = self.spec["alias"].as_str().unwrap_or(self.backend(to));
-        Ok(Address::new(backend, &to.remote.key, &to.remote.property))
+        Ok(Address::new(
+            backend,
+            &to.remote.key,
+            if self.spec["flat"] == true { "" } else { &to.remote.property },
+        ))
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {

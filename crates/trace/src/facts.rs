@@ -48,6 +48,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) matches: Vec<Match>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) unchecked: Vec<UncheckedHolder>,
+    /// The objects that have an old value only where normally nothing reads it.
+    pub(crate) records: Vec<Match>,
     pub(crate) copies: Vec<OtherCopy>,
     /// The Secret that a controller copies into this one, compared with it.
     pub(crate) origin: Option<(Verdict, String)>,

@@ -13,6 +13,7 @@ use crate::copies::CopyKind;
 use crate::csi::Mount;
 use crate::facts::Facts;
 use crate::gather::Subject;
+use crate::holders::Match;
 use crate::holders::unchecked::{self, Gap};
 use crate::lifetimes;
 use crate::restart::Action;
@@ -498,6 +499,15 @@ impl Judge<'_> {
         unchecked::phrase(facts.unchecked.iter().map(|it| it.name(home)))
             .iter()
             .for_each(|it| found.skipped(it));
+        let mut names = Vec::new();
+        for Match { object, usage, .. } in &facts.records {
+            let name =
+                unchecked::name(&object.to_string(), object.namespace.as_deref().unwrap_or_default(), home);
+            found.add(Warning, format!("{name}: {usage}"));
+            names.push(name);
+        }
+        names.dedup();
+        unchecked::phrase(names).iter().for_each(|it| found.skipped(&format!("whether anything reads {it}")));
         if !self.options.follow_copies {
             return;
         }

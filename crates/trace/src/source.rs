@@ -84,6 +84,16 @@ impl Store {
     pub(crate) fn locate(&self, key: &str) -> Option<String> {
         registry::locate(&self.provider.0, &self.provider.1, key)
     }
+
+    /// The ways in which another client of the store names `key`. For Vault, they start at the mount or the namespace.
+    pub(crate) fn paths(&self, key: &str) -> Vec<String> {
+        let Some(location) = self.locate(key) else { return vec![key.to_owned()] };
+        let setting = |name: &str| filled(&self.provider.1[name]).unwrap_or_default().trim_matches('/');
+        let server = coffer_http::redact_url(setting("server"));
+        let full = location.strip_prefix(server.trim_end_matches('/')).unwrap_or(key).trim_start_matches('/');
+        let local = full.strip_prefix(&format!("{}/", setting("namespace"))).unwrap_or(full);
+        [full, local].into_iter().flat_map(|it| [it.to_owned(), it.replacen("/data/", "/", 1)]).collect()
+    }
 }
 
 /// The name of the target of an ExternalSecret.

@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS};
 use super::object::{Object, filled, items, members, second, string};
 use crate::consumers::uses;
+use crate::holders::{Confidence, words};
 use crate::secret::{self, Timeline};
 use crate::{InputKind, Reference, UseKind, health, source};
 
@@ -255,15 +256,15 @@ impl Finder<'_> {
         for tls in items(&object.spec["tls"]) {
             self.add(None, &tls["secretName"], Usage::Certificate, Some(Vec::new()));
         }
-        for field in ["auth-secret", "auth-tls-secret", "proxy-ssl-secret"] {
-            let value = string(&object.metadata.annotations[format!("nginx.ingress.kubernetes.io/{field}")]);
-            let (namespace, name) = value.split_once('/').unzip();
-            self.add(
-                namespace,
-                &name.unwrap_or(value).into(),
-                Usage::Field(field.to_owned()),
-                Some(Vec::new()),
-            );
+        for (annotation, value) in members(&object.metadata.annotations) {
+            let field = annotation.rsplit('/').next().unwrap_or_default();
+            let Some(confidence) = words::of_annotation(field) else { continue };
+            let (namespace, name) = string(value).split_once('/').unzip();
+            let name = name.unwrap_or(string(value));
+            if words::is_name(name) && namespace.is_none_or(words::is_name) {
+                let required = (Confidence::Likely <= confidence).then(Vec::new);
+                self.add(namespace, &name.into(), Usage::Field(field.to_owned()), required);
+            }
         }
     }
 

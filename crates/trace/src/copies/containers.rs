@@ -12,7 +12,7 @@ use super::drift::{Doubt, Drift};
 use super::values::Needles;
 use crate::consumers::pod::Pod;
 use crate::consumers::verify::{Container, Sighting};
-use crate::holders::{Confidence, Match};
+use crate::holders::{Confidence, Holds, Match};
 use crate::{Options, UseKind};
 
 /// The containers that are read at once.
@@ -74,7 +74,7 @@ pub(crate) async fn search(
                     remedy(check)
                 ),
                 confidence: Confidence::Possible,
-                holds: true,
+                holds: Holds::Possibly,
             }),
             None => {}
         }

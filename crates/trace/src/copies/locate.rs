@@ -11,12 +11,13 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::manifests::{self, LAST_APPLIED};
-use super::scan::{self, HELM_RELEASE, Revisions};
+use super::scan::{self, HELM_RELEASE, Rest, Revisions};
 use super::values::Value;
 use super::views::{self, Views};
 use crate::cluster::object::{members, string};
 use crate::cluster::{Inventory, kinds};
-use crate::holders::{self, literals};
+use crate::holders;
+use crate::holders::literals::{self, Parts};
 use crate::secret::Secret;
 use crate::text::count;
 use crate::{Options, Search, Verdict, judge};
@@ -61,21 +62,30 @@ pub fn locate<'a>(
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
         let (mut found, mut unread) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
-        let mut visit = |kind: &str, object: &Secret| {
+        let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
             let key = object.key();
-            let Some((keys, is_cut)) = keys_with(values, object) else {
+            let Some((mut keys, is_cut)) = keys_with(values, object) else {
                 return unread.push(format!("the Helm revision {key}"));
             };
             unread.extend(
                 is_cut.then(|| format!("the gzipped values of {kind} {key} beyond {}", views::limits())),
             );
+            if keys.is_empty() {
+                let Parts { settings, records } = rest();
+                let parts = [&settings, &records].into_iter().flat_map(Views::of);
+                let found = parts.filter(|(_, views)| values.iter().any(|it| it.is_in(views)));
+                keys.extend(found.map(|(part, _)| part.to_owned()));
+            }
             if !keys.is_empty() {
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
         let mut searched = scan::each(client, namespace, Revisions::All, &mut visit, &mut |_, _| ()).await;
-        let mut custom =
-            |reference: ObjectRef, object: &Json| visit(&reference.kind, &as_secret(&reference, object));
+        let mut custom = |reference: ObjectRef, object: &Json| {
+            visit(&reference.kind, &as_secret(&reference, object), &|| {
+                Parts::new(&object["metadata"]["labels"], &Json::Null, [])
+            })
+        };
         let custom = holders::each_custom(client, namespace, &options.reference_table, &mut custom).await;
         unread.extend(judge::unsearched(&searched));
         unread.extend(custom.iter().any(Search::is_incomplete).then(|| "some custom resources".to_owned()));

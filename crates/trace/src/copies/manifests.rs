@@ -17,7 +17,7 @@ use crate::cluster::object::{filled, items, members, string};
 use crate::secret::Secret;
 use crate::{Options, Search, Verdict, text};
 
-pub(super) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The largest decompressed Helm release. A stored one has at most 1 MiB.
 const MAX_RELEASE: u64 = 64 << 20;
 

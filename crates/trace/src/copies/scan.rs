@@ -13,17 +13,19 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use parking_lot::Mutex;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use super::drift::Drift;
 use super::manifests::unpack_release;
+use super::readers::Readers;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
 use crate::cluster::object::{Object, items, members, string};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::Pod;
-use crate::holders::{Confidence, Match};
+use crate::holders::literals::{self, Parts};
+use crate::holders::{Confidence, Holds, Match};
 use crate::secret::{Outline, Secret};
 use crate::{InputKind, Options, Search, SearchResult};
 
@@ -37,22 +39,27 @@ pub(super) enum Revisions {
     All,
 }
 
+/// Returns the parts of an object that its data may lack. They have names and addresses, which a current value can
+/// equal by chance.
+pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
+
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
 /// under the name of its workload, which can therefore occur more than once. `visit_pod` then gets the pod itself.
 pub(super) async fn each(
     client: &Client,
     namespace: &str,
     revisions: Revisions,
-    visit: &mut (dyn FnMut(&str, &Secret) + Send),
+    visit: &mut (dyn FnMut(&str, &Secret, Rest<'_>) + Send),
     visit_pod: &mut (dyn FnMut(&Object, &ObjectRef) + Send),
 ) -> Vec<Search> {
-    let mut secret = |secret: Secret| visit(SECRETS.kind, &secret);
+    let mut secret = |secret: Secret| visit(SECRETS.kind, &secret, &|| metadata(&secret));
     let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, namespace, "", &mut secret).await;
     let mut config_map = |object: ConfigMap| {
         let texts = object.data.into_iter().flatten().map(|(key, text)| (key, SecretBytes::from(text)));
         let bytes = object.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0.into()));
         let data: SecretMap = texts.chain(bytes).collect();
-        visit(CONFIG_MAPS.kind, &Secret { immutable: object.immutable, ..Secret::of(object.metadata, data) });
+        let object = Secret { immutable: object.immutable, ..Secret::of(object.metadata, data) };
+        visit(CONFIG_MAPS.kind, &object, &|| metadata(&object));
     };
     searched.extend(
         list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
@@ -90,7 +97,7 @@ pub(super) async fn each(
                     own
                 }
             };
-            visit(&workload.kind, &named(&workload, literals(spec, annotations)));
+            visit(&workload.kind, &named(&workload, literals(spec, annotations)), &|| whole(&object));
             if resource == kinds::PODS {
                 visit_pod(&object, &workload);
             }
@@ -101,13 +108,21 @@ pub(super) async fn each(
     for resource in kinds::ANNOTATED {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
-            visit(resource.kind, &named(&object.reference(resource.kind), data));
+            visit(resource.kind, &named(&object.reference(resource.kind), data), &|| whole(&object));
         };
         searched.extend(
             list::everywhere(client, resource.plural, &resource, namespace, "", &mut annotated).await,
         );
     }
     searched
+}
+
+fn metadata(Secret { metadata, .. }: &Secret) -> Parts {
+    Parts::new(&json!(metadata.labels), &json!(metadata.annotations), [])
+}
+
+fn whole(Object { metadata, spec, status, .. }: &Object) -> Parts {
+    Parts::new(&metadata.labels, &metadata.annotations, [("spec", spec), ("status", status)])
 }
 
 fn named(ObjectRef { namespace, name, .. }: &ObjectRef, data: SecretMap) -> Secret {
@@ -118,7 +133,7 @@ fn named(ObjectRef { namespace, name, .. }: &ObjectRef, data: SecretMap) -> Secr
 }
 
 /// The text that a pod states literally, under `CONTAINER/VARIABLE`, `CONTAINER/FIELD` and `annotations`.
-fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
+pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
     const ACTIONS: [&str; 4] = ["livenessProbe", "readinessProbe", "startupProbe", "lifecycle"];
     let texts = Vec::from_iter(members(annotations).map(|(_, text)| string(text)));
     let mut data = SecretMap::from_iter(
@@ -146,6 +161,10 @@ fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
 pub(crate) struct Scan {
     /// The objects that contain a value, for each of the searched [`Needles`].
     pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
+    /// The objects with an old value in a record, each with the index of the [`Needles`] that found it.
+    records: BTreeSet<(usize, Match)>,
+    /// The other readers of the store, for each of the [`Needles`].
+    pub(crate) readers: Vec<Readers>,
     /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     /// The objects whose gzipped values are too large to search in full.
@@ -168,6 +187,7 @@ struct Revision {
     release: ObjectKey,
     number: u64,
     is_deployed: bool,
+    holds: Holds,
 }
 
 impl Scan {
@@ -176,12 +196,14 @@ impl Scan {
         namespace: &str,
         options: &Options,
         needles: &[Needles],
+        mut readers: Vec<Readers>,
     ) -> Self {
+        let classes = Readers::read_classes(client, namespace, &mut readers).await;
         let (table, drift) = (&*options.reference_table, Mutex::new(Drift::default()));
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let revokes = options.follow_copies && needles.iter().any(Needles::has_given_value);
-        let mut visit = |kind: &str, object: &Secret| {
+        let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
             // It has the earlier values on purpose, and so do the programs that accept them.
             if object.secret_type == COMPANION_TYPE {
                 return;
@@ -202,8 +224,16 @@ impl Scan {
             if entries.iter().any(|(_, views)| views.is_cut) {
                 scan.cut.insert(ObjectRef::new(kind, &key.namespace, &key.name));
             }
-            for (needles, contained) in needles.iter().zip(&mut scan.contained) {
-                let found = needles.search(&entries);
+            let rest = LazyCell::new(rest);
+            for (index, (needles, contained)) in needles.iter().zip(&mut scan.contained).enumerate() {
+                let mut found = needles.search(&entries);
+                if found.old.is_empty() && needles.knows_old_value() {
+                    found.old = needles.search(&Views::of(&rest.settings)).old;
+                    for part in needles.search(&Views::of(&rest.records)).old {
+                        let object = ObjectRef::new(kind, &key.namespace, &key.name);
+                        scan.records.insert((index, literals::find(object, &part, Holds::Record)));
+                    }
+                }
                 if !(found.current.is_empty() && found.old.is_empty()) {
                     let known = contained.entry(ObjectRef::new(kind, &key.namespace, &key.name)).or_default();
                     if known.old.is_empty() {
@@ -219,11 +249,13 @@ impl Scan {
             if options.follow_copies {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
+                readers.iter_mut().for_each(|it| it.add_pod(&pod, object));
                 drift.lock().add_pod(pod, object.metadata.written());
             }
         };
-        let searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;
-        Self { searched, drift: drift.into_inner(), ..scan }
+        let mut searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;
+        searched.extend(classes);
+        Self { searched, readers, drift: drift.into_inner(), ..scan }
     }
 
     /// Releases are large, so they are searched only before a revocation.
@@ -241,7 +273,15 @@ impl Scan {
         let may_have = |it: &Needles| counts && text.as_ref().is_none_or(|text| it.finds_old(text.expose()));
         for (index, _) in needles.iter().enumerate().filter(|(_, it)| may_have(it)) {
             let (secret, is_deployed) = (stored.key(), label("status") == Some("deployed"));
-            self.releases.push(Revision { index, secret, release: release.clone(), number, is_deployed });
+            let holds = if text.is_some() { Holds::OldValue } else { Holds::Possibly };
+            self.releases.push(Revision {
+                index,
+                secret,
+                release: release.clone(),
+                number,
+                is_deployed,
+                holds,
+            });
         }
     }
 
@@ -254,21 +294,42 @@ impl Scan {
             usage: "this Helm revision has one or is unreadable, and an upgrade can bring it back; change the release's values"
                 .to_owned(),
             confidence: Confidence::Certain,
-            holds: true,
+            holds: it.holds,
         })
     }
 
+    /// The objects that have an old value of item `index` in their status or in kubectl's annotation.
+    pub(crate) fn records(&self, index: usize) -> impl Iterator<Item = Match> {
+        self.records.iter().filter(move |it| it.0 == index).map(|it| it.1.clone())
+    }
+
     /// The objects beside the `traced` Secret that need an absent Secret or key. That may have had the value, as after
-    /// a change of names.
-    pub(crate) fn stranded(&self, inventory: &Inventory, traced: &ObjectKey) -> Vec<Match> {
-        let mut found = Vec::new();
+    /// a change of names. `needs` are those of custom resources.
+    pub(crate) fn stranded(
+        &self,
+        inventory: &Inventory,
+        needs: &[(ObjectKey, Match)],
+        traced: &ObjectKey,
+    ) -> Vec<Match> {
+        // Such as a certificate that has yet to be issued.
+        let written =
+            BTreeSet::from_iter(needs.iter().filter(|it| it.1.holds == Holds::Nothing).map(|it| &it.0));
+        let is_absent = |key: &ObjectKey| {
+            key != traced && !written.contains(key) && matches!(self.drift.shape(key), Some(None))
+        };
+        let mut found = Vec::from_iter(needs.iter().filter(|it| is_absent(&it.0)).map(|(_, it)| Match {
+            usage: format!("{} names an absent Secret, which may have had the value", it.usage),
+            confidence: Confidence::Possible,
+            ..it.clone()
+        }));
         for key in inventory.expected().iter().filter(|it| it.namespace == traced.namespace && *it != traced)
         {
             let Some(shape) = self.drift.shape(key) else { continue };
             let name = &key.name;
             for Referrer { object, usage, missing, .. } in inventory.references(key, shape.as_ref()) {
                 let counts =
-                    matches!(usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_));
+                    matches!(usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_))
+                        || matches!(object.kind.as_str(), "Ingress" | "Gateway") && is_absent(key);
                 found.extend(missing.filter(|_| counts).map(|missing| Match {
                     object: object.clone(),
                     usage: match shape {
@@ -278,7 +339,7 @@ impl Scan {
                         None => format!("it needs the absent Secret {name}, which may have had the value"),
                     },
                     confidence: Confidence::Possible,
-                    holds: true,
+                    holds: Holds::Possibly,
                 }));
             }
         }
@@ -304,7 +365,7 @@ impl Scan {
                 object: it.object.clone(),
                 usage: format!("its next sync restores the {event} {target}, which may have had the value"),
                 confidence: Confidence::Possible,
-                holds: true,
+                holds: Holds::Possibly,
             }));
         }
         found
@@ -316,7 +377,7 @@ impl Scan {
             object: object.clone(),
             usage: format!("its gzipped values exceed {}", views::limits()),
             confidence: Confidence::Possible,
-            holds: true,
+            holds: Holds::Possibly,
         })
     }
 

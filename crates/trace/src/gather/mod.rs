@@ -15,10 +15,12 @@ use futures::{FutureExt as _, StreamExt as _};
 use kube::{Client, Error};
 use serde::Deserialize;
 
+use crate::cluster::references::Usage;
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::{Evaluator, Holder};
 use crate::copies::candidates::Scope;
 use crate::copies::follow::{self, Followed, Follower};
+use crate::copies::readers::Readers;
 use crate::copies::scan::Scan;
 use crate::copies::values::{self, Needles};
 use crate::copies::{CopyKind, OtherCopy, containers, manifests, remote};
@@ -26,7 +28,7 @@ use crate::facts::Facts;
 use crate::holders::literals::OldValues;
 use crate::holders::table::names_credential;
 use crate::holders::unchecked::{self, Acknowledged};
-use crate::holders::{self, Match, Matches};
+use crate::holders::{self, Holds, Match, Matches};
 use crate::judge::Judge;
 use crate::lifetimes::Lifetimes;
 use crate::owner::OwnerStatus;
@@ -122,7 +124,9 @@ pub fn report<'a>(
                         successors.filter_map(|(it, needles)| Some((&it.secret.as_ref()?.data, needles)));
                     needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
                 }
-                let scan = Scan::read(client, namespace, options, &needles).await;
+                let revokes = options.follow_copies && search.has_given_value();
+                let readers = subjects.iter().filter(|_| revokes).map(|it| Readers::new(&inventory, it));
+                let scan = Scan::read(client, namespace, options, &needles, readers.collect()).await;
                 (needles, scan)
             }
             None => Default::default(),
@@ -393,6 +397,7 @@ impl Tracer<'_> {
             .chain(facts.matches.clone())
             .chain(scan.unsearched())
             .chain(scan.releases(index))
+            .chain(scan.readers.get(index).into_iter().flat_map(|it| it.found.clone()))
             .collect();
         holders.extend(
             copies
@@ -422,7 +427,7 @@ impl Tracer<'_> {
             if needles.has_given_value() {
                 let covered = |it: &ObjectRef| *it == scope.own || followed.contains(&it) || is_ignored(it);
                 holders.extend(scan.restorers(inventory, covered));
-                holders.extend(scan.stranded(inventory, key));
+                holders.extend(scan.stranded(inventory, &matches.needs, key));
                 holders.extend(unchecked::parked(inventory, &facts.referrers));
             }
             holders.extend(
@@ -434,6 +439,19 @@ impl Tracer<'_> {
         facts
             .not_checked
             .extend((!options.ignored_copies.is_empty()).then(|| "ignored copies and their pods".to_owned()));
+        let mut entries = facts.sources.iter().flat_map(|(_, source)| &source.entries);
+        let has_store = entries.any(|it| !it.generated)
+            || facts.referrers.iter().any(|it| matches!(it.usage, Usage::Pushed(_) | Usage::CsiTarget));
+        facts.not_checked.extend(has_store.then(|| "other readers of its store".to_owned()));
+        // The Secret's own annotation is among its copies.
+        let own = ObjectRef::new(subject.kind.resource().kind, &key.namespace, &key.name);
+        let found = holders.iter().filter(|it| it.holds == Holds::OldValue).map(|it| &it.object);
+        let reported = BTreeSet::from_iter(found.chain([&own]));
+        let records =
+            holders.iter().filter(|it| it.holds == Holds::Record).cloned().chain(scan.records(index));
+        facts.records = records
+            .filter(|it| !reported.contains(&it.object) && !facts.acknowledged.ignores(&it.object))
+            .collect();
         facts.unchecked = facts.acknowledged.holders(holders);
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
@@ -649,7 +667,7 @@ impl Tracer<'_> {
         if is_deleted && copy.kind == CopyKind::SameValue && is_forgotten {
             // Such an object may write it again or start a pod with it. The others are holders already.
             if let Some(Match { object, usage, .. }) =
-                self.matches_of(&subject).iter().find(|it| !it.holds && !is_config_map)
+                self.matches_of(&subject).iter().find(|it| it.holds == Holds::Nothing && !is_config_map)
             {
                 copy.add(Verdict::Unknown, &format!("it was deleted, and {object} still names it ({usage})"));
             }

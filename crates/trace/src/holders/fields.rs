@@ -3,15 +3,17 @@
 //! [`candidates`] finds the strings that equal a wanted name. [`Candidate::rate`] decides from the table, the field's
 //! name and shape, and the descriptions in the schema.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 
 use super::table::{FieldRule, Role};
-use super::{Confidence, Match, Wanted, words};
+use super::{Confidence, Holds, Match, Wanted, words};
 use crate::cluster::object::{filled, items, members, string};
+use crate::copies::manifests::LAST_APPLIED;
 
 /// The members of an object that is only a reference.
 const REFERENCE_MEMBERS: [&str; 4] = ["name", "namespace", "key", "optional"];
@@ -41,6 +43,8 @@ enum Shape {
     Reference,
     /// It is the `name` of a larger object.
     Named,
+    /// It is a part of a longer text that mentions a Secret.
+    Embedded,
 }
 
 /// A string that is the name of a wanted Secret.
@@ -52,6 +56,8 @@ pub(super) struct Candidate<'a> {
     steps: Vec<Step>,
     shape: Shape,
     rule: Option<&'a FieldRule>,
+    /// Whether the object says that it can do without the Secret, or only a convention derives the name.
+    is_optional: bool,
 }
 
 /// `rules` are those of the object's kind; a later one overrides an earlier one.
@@ -95,12 +101,41 @@ impl Walk<'_, '_> {
     fn value(&mut self, field: &str, value: &Json, parent: &Json) {
         if let Some(text) = filled(value) {
             self.string(field, text, parent);
+            self.embedded(field, text);
         }
         members(value).for_each(|(field, member)| self.field(field, member, value));
         for item in items(value) {
             self.steps.push(Step::Item);
             self.value(field, item, parent);
             self.steps.pop();
+        }
+    }
+
+    /// Finds `NAMESPACE/NAME` inside a text. A status or kubectl's record only repeats or reports a reference.
+    fn embedded(&mut self, field: &str, text: &str) {
+        if field == LAST_APPLIED || matches!(self.steps.first(), Some(Step::Field(it)) if &**it == "status") {
+            return;
+        }
+        let pairs = words::paths(text).filter(|it| *it != text).filter_map(|it| it.split_once('/'));
+        let keys =
+            BTreeSet::from_iter(pairs.flat_map(|(namespace, name)| self.wanted.named(namespace, name)));
+        if keys.is_empty() || !words::mention_secret(&words::split(text)) {
+            return;
+        }
+        for ObjectKey { namespace, name } in
+            keys.into_iter().take(MAX_CANDIDATES.saturating_sub(self.found.len()))
+        {
+            let (object, steps) = (self.object.clone(), self.steps.clone());
+            let shape = Shape::Embedded;
+            self.found.push(Candidate {
+                object,
+                namespace,
+                name,
+                steps,
+                shape,
+                rule: None,
+                is_optional: false,
+            });
         }
     }
 
@@ -147,6 +182,8 @@ impl Walk<'_, '_> {
                     steps: self.steps.clone(),
                     shape: shape(field, parent),
                     rule,
+                    is_optional: parent["optional"] == true
+                        || rule.is_some_and(|it| !it.secret_name("").is_empty()),
                 });
             }
         }
@@ -182,7 +219,7 @@ impl Candidate<'_> {
     /// Whether the schema can change the result of [`Self::rate`].
     pub(super) fn needs_schema(&self) -> bool {
         self.rule.is_none()
-            && !matches!(self.shape, Shape::Typed { .. })
+            && !matches!(self.shape, Shape::Typed { .. } | Shape::Embedded)
             && self.fields().next() != Some("metadata")
     }
 
@@ -197,8 +234,31 @@ impl Candidate<'_> {
             Role::Writes => format!("writes it: {}", path(&self.steps)),
             Role::None => return None,
         };
-        let holds = role == Role::Reads && !self.fields().any(|field| POD_FIELDS.contains(&field));
+        let reaches_pods =
+            !matches!(self.shape, Shape::Embedded) && self.fields().any(|field| POD_FIELDS.contains(&field));
+        let holds = if role == Role::Reads && !reaches_pods { Holds::Possibly } else { Holds::Nothing };
         Some(Match { object: self.object.clone(), usage, confidence, holds })
+    }
+
+    /// Whether [`Self::need`] can have a result. A plain `clientSecret` may be a value, whatever its description says.
+    pub(super) fn may_be_needed(&self) -> bool {
+        let is_text = matches!(self.shape, Shape::Plain | Shape::Embedded);
+        !self.is_optional
+            && self.fields().next() != Some("status")
+            && self.rate(&Json::Null).is_some_and(|it| !is_text || Confidence::Likely <= it.confidence)
+    }
+
+    /// The reference if it is sure enough to count without its Secret. That of a writer holds nothing.
+    pub(super) fn need(&self, schema: &Json) -> Option<(ObjectKey, Match)> {
+        let rated = self.rate(schema).filter(|it| Confidence::Likely <= it.confidence)?;
+        let holds = match self.rule {
+            Some(rule) if rule.role == Role::Writes => Holds::Nothing,
+            None if self.fields().rev().take(2).any(|it| words::mention_output(&words::split(it))) => {
+                return None;
+            }
+            _ => Holds::Possibly,
+        };
+        Some((ObjectKey::new(&self.namespace, &self.name), Match { holds, ..rated }))
     }
 
     fn fields(&self) -> impl DoubleEndedIterator<Item = &str> {
@@ -214,6 +274,7 @@ impl Candidate<'_> {
         let field = words::split(self.fields().nth_back(usize::from(!is_plain))?);
         let by_name = match self.shape {
             Shape::Typed { is_secret } => return is_secret.then_some(Confidence::Certain),
+            Shape::Embedded => return Some(Confidence::Possible),
             _ if words::mention_config_map(&field) => return None,
             Shape::Plain => words::of_string(&field),
             Shape::Named => words::mention_secret(&field).then_some(Confidence::Possible),
@@ -266,7 +327,6 @@ pub(super) fn reference(resource: &Resource, object: &Json) -> ObjectRef {
 
 #[cfg(test)]
 mod tests {
-    use coffer_runtime::api::ObjectKey;
     use serde_json::json;
 
     use super::*;
@@ -280,7 +340,7 @@ mod tests {
         found
             .iter()
             .filter_map(|it| it.rate(&schema))
-            .map(|it| format!("{} {} {}", it.usage, it.confidence, it.holds))
+            .map(|it| format!("{} {} {}", it.usage, it.confidence, it.holds == Holds::Possibly))
             .collect()
     }
 
@@ -297,6 +357,9 @@ mod tests {
                 "spec.volumes[].secret.secretName likely false",
             ),
             (json!({"secretName": "db", "namespace": "chart"}), "spec.secretName likely true"),
+            (json!({"password": "${secrets:ns/db:password}"}), "spec.password possible true"),
+            (json!({"password": "${secrets:ns/db-2:a} ${secrets:other/db:a} ${secrets:x/ns/db:a}"}), ""),
+            (json!({"host": "${configmaps:ns/db:host}"}), ""),
             (json!({"secretName": "db", "secretNamespace": "other"}), ""),
             (json!({"secretRef": {"name": "db", "namespace": "other"}}), ""),
             (json!({"secretRef": {"name": "other", "key": "db"}}), ""),
@@ -312,6 +375,26 @@ mod tests {
             assert_eq!(rated("other", spec, Json::Null).len(), 1);
         }
         assert_eq!(rated("other", json!({"secretName": "db"}), Json::Null), [""; 0]);
+    }
+
+    #[test]
+    fn only_a_sure_and_required_reference_is_a_need() {
+        let wanted = Wanted { all_in: Some("ns".to_owned()), ..Wanted::default() };
+        for (spec, expected) in [
+            (json!({"secretRef": {"name": "db"}, "url": "git"}), "db"),
+            (json!({"volumes": [{"secret": {"secretName": "db"}}]}), "db"),
+            (json!({"from": [{"kind": "Secret", "name": "db", "optional": true}]}), ""),
+            (json!({"writeConnectionSecretToRef": {"name": "db"}}), ""),
+            (json!({"destination": {"secretName": "db"}}), ""),
+            (json!({"secretRef": {"name": "db", "namespace": "other"}}), ""),
+            (json!({"clientSecret": "literal", "secretName": "{{name}}"}), ""),
+        ] {
+            let object = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": spec, "status": {"secretName": "b"}});
+            let found =
+                candidates(&Resource::namespaced("a.example", "v1", "as", "A"), &object, &[], &wanted);
+            let needs = found.iter().filter(|it| it.may_be_needed()).filter_map(|it| it.need(&Json::Null));
+            assert_eq!(String::from_iter(needs.map(|(key, _)| key.name)), expected, "{spec}");
+        }
     }
 
     #[test]

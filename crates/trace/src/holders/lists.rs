@@ -15,9 +15,9 @@ use serde_json::Value as Json;
 use super::literals::OldValues;
 use super::rbac::Grants;
 use super::table::ReferenceTable;
-use super::{Match, Matches, Wanted, arguments, fields};
+use super::{Holds, Match, Matches, Wanted, arguments, fields};
 use crate::Search;
-use crate::cluster::object::{Object, items};
+use crate::cluster::object::{Object, items, string};
 use crate::cluster::{kinds, list};
 
 /// Requests that run at once.
@@ -193,9 +193,18 @@ impl Searcher<'_> {
     async fn custom(&self, resource: Resource) -> Vec<Search> {
         let (name, rules) = (full_name(&resource), self.table.fields_of(&resource));
         let (mut found, is_known) = (Vec::new(), has_known_references(&resource));
+        let revokes = self.values.iter().any(|it| it.needles.has_given_value());
+        let (any, mut needs) =
+            (Wanted { all_in: Some(self.namespace.to_owned()), ..Wanted::default() }, Vec::new());
         let mut visit = |object: Json| {
             if !is_known {
                 found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
+                let is_near = ["", self.namespace].contains(&string(&object["metadata"]["namespace"]));
+                let has_ended = matches!(string(&object["status"]["phase"]), "Succeeded" | "Completed");
+                if revokes && is_near && !has_ended {
+                    let all = fields::candidates(&resource, &object, &rules, &any);
+                    needs.extend(all.into_iter().filter(fields::Candidate::may_be_needed));
+                }
             }
             for values @ OldValues { key, .. } in self.values {
                 for holder in values.find(&resource, &object) {
@@ -206,7 +215,7 @@ impl Searcher<'_> {
         let mut searches =
             list::everywhere(self.client, name, &resource, self.namespace, "", &mut visit).await;
         let mut definition = Json::Null;
-        if found.iter().any(fields::Candidate::needs_schema) {
+        if found.iter().chain(&needs).any(fields::Candidate::needs_schema) {
             let read =
                 list::get(self.client, &DEFINITIONS.path("", name, "")).await.map(|it| definition = it);
             // An aggregated API has no definition.
@@ -214,6 +223,7 @@ impl Searcher<'_> {
         }
         let version = items(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version);
         let schema = version.map_or(&Json::Null, |it| &it["schema"]["openAPIV3Schema"]);
+        self.matches.lock().needs.extend(needs.iter().filter_map(|it| it.need(schema)));
         for candidate in found {
             if let Some(rated) = candidate.rate(schema) {
                 self.matches.lock().add(self.wanted, &candidate.namespace, &candidate.name, rated);
@@ -229,7 +239,7 @@ impl Searcher<'_> {
                 let arguments::Argument { namespace, name, usage, confidence } = argument;
                 let controller = object.controller().filter(|_| resource == kinds::PODS);
                 let workload: ObjectRef = controller.unwrap_or_else(|| object.reference(resource.kind));
-                let found = Match { object: workload, usage, confidence, holds: true };
+                let found = Match { object: workload, usage, confidence, holds: Holds::Possibly };
                 self.matches.lock().add(
                     self.wanted,
                     namespace.unwrap_or(&object.metadata.namespace),

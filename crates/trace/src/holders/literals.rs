@@ -1,16 +1,19 @@
-//! The values that stand literally in a custom resource. Pure.
+//! The values that stand literally anywhere in an object. Pure.
 
 use coffer_model::ObjectRef;
+use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use super::{Confidence, Match, fields};
+use super::{Confidence, Holds, Match, fields};
 use crate::cluster::kinds;
 use crate::cluster::object::{filled, items, members, string};
+use crate::copies::manifests::LAST_APPLIED;
 use crate::copies::values::Needles;
 use crate::source::External;
 
+const STATUS: &str = "status";
 const FAKE_ENTRIES: &str = "/spec/provider/fake/data";
 
 /// What is searched for on behalf of one Secret.
@@ -21,20 +24,22 @@ pub(crate) struct OldValues<'a> {
 }
 
 impl OldValues<'_> {
-    /// No controller acts on the status or on kubectl's annotation, so they do not count.
     pub(super) fn find(&self, resource: &Resource, object: &Json) -> Vec<Match> {
         if !self.needles.knows_old_value() {
             return Vec::new();
         }
         let reduced = self.without_own_versions(resource, object);
-        let settings = members(reduced.as_ref().unwrap_or(object))
-            .filter(|(field, _)| !matches!(field.as_str(), "metadata" | "status"));
-        let found = settings.filter(|(_, content)| self.needles.finds_old(text(content).expose()));
-        let holder = |(field, _)| Match {
-            object: fields::reference(resource, object),
-            usage: format!("an old value is in its {field}"),
-            confidence: Confidence::Certain,
-            holds: true,
+        let Parts { settings, records } = Parts::of(reduced.as_ref().unwrap_or(object));
+        // A running workflow keeps its template in its status.
+        let is_running = matches!(string(&object["status"]["phase"]), "Pending" | "Running");
+        let found = settings.iter().chain(&records).filter(|(_, text)| self.needles.finds_old(text.expose()));
+        let holder = |(part, _): (&String, _)| {
+            let is_read = settings.contains_key(part) || is_running && part == STATUS;
+            find(
+                fields::reference(resource, object),
+                part,
+                if is_read { Holds::OldValue } else { Holds::Record },
+            )
         };
         found.map(holder).collect()
     }
@@ -53,6 +58,45 @@ impl OldValues<'_> {
         let entries = reduced.pointer_mut(FAKE_ENTRIES)?.as_array_mut()?;
         entries.retain(|it| filled(&it["version"]).is_none() || !is_read(&it["key"]));
         Some(reduced)
+    }
+}
+
+/// An old value in a `part` of `object`.
+pub(crate) fn find(object: ObjectRef, part: &str, holds: Holds) -> Match {
+    Match { object, usage: format!("an old value is in its {part}"), confidence: Confidence::Certain, holds }
+}
+
+/// The text of a whole object, by top-level field, `labels` and `annotations`.
+#[derive(Default)]
+pub(crate) struct Parts {
+    pub(crate) settings: SecretMap,
+    /// The status and kubectl's annotation, on which normally no controller acts.
+    pub(crate) records: SecretMap,
+}
+
+impl Parts {
+    pub(crate) fn of(object: &Json) -> Self {
+        let metadata = &object["metadata"];
+        let fields = members(object).map(|(field, content)| (field.as_str(), content));
+        Self::new(&metadata["labels"], &metadata["annotations"], fields.filter(|it| it.0 != "metadata"))
+    }
+
+    pub(crate) fn new<'a>(
+        labels: &'a Json,
+        annotations: &Json,
+        fields: impl IntoIterator<Item = (&'a str, &'a Json)>,
+    ) -> Self {
+        let (mut parts, mut annotations) = (Self::default(), annotations.clone());
+        if let Some(applied) = annotations.as_object_mut().and_then(|it| it.remove(LAST_APPLIED)) {
+            let manifest = serde_json::from_str(string(&applied)).unwrap_or(applied);
+            parts.records.insert(LAST_APPLIED.to_owned(), text(&manifest));
+        }
+        parts.settings.insert("annotations".to_owned(), text(&annotations));
+        for (field, content) in fields.into_iter().chain([("labels", labels)]) {
+            let group = if field == STATUS { &mut parts.records } else { &mut parts.settings };
+            group.insert(field.to_owned(), text(content));
+        }
+        parts
     }
 }
 

@@ -1,5 +1,5 @@
 //! Finds the references that only an object's author can interpret: fields of custom resources, container
-//! arguments, RBAC rules and conventions. Only strings that equal the name of a wanted Secret are kept.
+//! arguments, RBAC rules and conventions. Only the names of wanted Secrets are kept.
 //!
 //! `lists` makes the requests. `fields`, `arguments` and `rbac` interpret the objects, with the special cases of
 //! `table`. `literals` finds values instead of names. `unchecked` reports the objects that may hold the value.
@@ -11,7 +11,7 @@ pub(crate) mod literals;
 mod rbac;
 pub(crate) mod table;
 pub(crate) mod unchecked;
-mod words;
+pub(crate) mod words;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -56,8 +56,18 @@ pub(crate) struct Match {
     pub(crate) object: ObjectRef,
     pub(crate) usage: String,
     pub(crate) confidence: Confidence,
-    /// Whether something other than a pod's variables and files may have the value because of it.
-    pub(crate) holds: bool,
+    pub(crate) holds: Holds,
+}
+
+/// Whether something other than a pod's variables and files has the value because of a [`Match`], from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holds {
+    Nothing,
+    /// An old value was found where normally nothing reads it.
+    Record,
+    Possibly,
+    /// An old value was found.
+    OldValue,
 }
 
 impl From<&Match> for Reference {
@@ -71,15 +81,20 @@ impl From<&Match> for Reference {
     }
 }
 
-/// The Secrets whose references are searched for: their namespaces, by name.
+/// The Secrets whose references are searched for.
 #[derive(Default)]
-pub(crate) struct Wanted(HashMap<String, BTreeSet<String>>);
+pub(crate) struct Wanted {
+    /// Their namespaces, by name.
+    named: HashMap<String, BTreeSet<String>>,
+    /// The namespace in which every name is wanted instead.
+    all_in: Option<String>,
+}
 
 impl FromIterator<ObjectKey> for Wanted {
     fn from_iter<T: IntoIterator<Item = ObjectKey>>(keys: T) -> Self {
         let mut wanted = Self::default();
         for key in keys {
-            wanted.0.entry(key.name).or_default().insert(key.namespace);
+            wanted.named.entry(key.name).or_default().insert(key.namespace);
         }
         wanted
     }
@@ -87,12 +102,15 @@ impl FromIterator<ObjectKey> for Wanted {
 
 impl Wanted {
     fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.named.contains_key(name) || self.all_in.is_some() && words::is_name(name)
     }
 
     /// The wanted Secrets of this name. An empty `namespace` stands for all.
     fn named(&self, namespace: &str, name: &str) -> Vec<ObjectKey> {
-        let Some(namespaces) = self.0.get(name) else { return Vec::new() };
+        if let Some(only) = &self.all_in {
+            return Vec::from_iter((only == namespace).then(|| ObjectKey::new(namespace, name)));
+        }
+        let Some(namespaces) = self.named.get(name) else { return Vec::new() };
         match namespace {
             "" => namespaces.iter().map(|it| ObjectKey::new(it, name)).collect(),
             _ => namespaces.get(namespace).map(|it| ObjectKey::new(it, name)).into_iter().collect(),
@@ -104,6 +122,9 @@ impl Wanted {
 #[derive(Default)]
 pub(crate) struct Matches {
     by_secret: BTreeMap<ObjectKey, BTreeSet<Match>>,
+    /// The sure references of custom resources to any Secret of the traced namespace. Only before a revocation.
+    /// A name can be a misplaced value, so it is never reported.
+    pub(crate) needs: Vec<(ObjectKey, Match)>,
     pub(crate) searched: Vec<Search>,
     /// The groups of objects that were not searched completely.
     pub(crate) gaps: Vec<String>,
@@ -143,7 +164,7 @@ pub(crate) fn implied(secret: &Secret, table: &ReferenceTable) -> Vec<Match> {
         object,
         usage: "owns it".to_owned(),
         confidence: Confidence::Certain,
-        holds: false,
+        holds: Holds::Nothing,
     });
     table.conventions(secret).into_iter().chain(owner).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use coffer_model::ObjectRef;
 use serde_json::Value as Json;
 
-use super::{Confidence, Match, Matches, Wanted};
+use super::{Confidence, Holds, Match, Matches, Wanted};
 use crate::cluster::object::{filled, items, string};
 
 /// Roles and bindings, which arrive in any order.
@@ -67,7 +67,7 @@ impl Grants {
                         wanted,
                         &namespace,
                         name,
-                        Match { object, usage, confidence: Confidence::Likely, holds: true },
+                        Match { object, usage, confidence: Confidence::Likely, holds: Holds::Possibly },
                     );
                 }
             }

@@ -8,7 +8,7 @@ use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::codec::{json, yaml};
 use serde::Deserialize;
 
-use super::{Confidence, Match, words};
+use super::{Confidence, Holds, Match, words};
 use crate::secret::Secret;
 
 /// The kind under which a convention's controller is reported.
@@ -195,7 +195,7 @@ impl ReferenceTable {
             object: ObjectRef::new(CONTROLLER, "", &it.controller),
             usage: it.label.as_ref().map_or("its name".to_owned(), |label| format!("label {label}")),
             confidence: Confidence::Likely,
-            holds: it.role == Role::Reads,
+            holds: if it.role == Role::Reads { Holds::Possibly } else { Holds::Nothing },
         });
         found.collect()
     }

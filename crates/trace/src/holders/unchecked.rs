@@ -6,7 +6,7 @@ use std::str::FromStr;
 use coffer_model::ObjectRef;
 use serde::Serialize;
 
-use super::{Confidence, Match};
+use super::{Confidence, Holds, Match};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
 use crate::copies::values::replaces_weak;
@@ -101,6 +101,8 @@ pub(crate) struct Acknowledged {
     home: String,
     /// From the options and the annotation. An item of that which cannot be parsed acknowledges nothing.
     acknowledged: Vec<Acknowledgement>,
+    /// Those of the options that have no wildcard.
+    named: Vec<Acknowledgement>,
     ignored: Vec<Acknowledgement>,
 }
 
@@ -109,12 +111,19 @@ impl Acknowledged {
         let annotation = secret.and_then(|secret| secret.annotation(ANNOTATION)).unwrap_or_default();
         let annotated = annotation.split(',').filter_map(|item| item.parse().ok());
         let acknowledged = annotated.chain(options.acknowledged.iter().cloned()).collect();
-        Self { home: namespace.to_owned(), acknowledged, ignored: options.ignored_copies.clone() }
+        let is_exact = |it: &&Acknowledgement| it.name != "*" && it.namespace.as_deref() != Some("*");
+        let named = options.acknowledged.iter().filter(is_exact).cloned().collect();
+        Self { home: namespace.to_owned(), acknowledged, named, ignored: options.ignored_copies.clone() }
     }
 
     /// For an object that cannot be evaluated. An acknowledgement outlasts a rotation, so it excuses nothing stale.
     pub(crate) fn covers(&self, object: &ObjectRef) -> bool {
         self.ignores(object) || self.acknowledged.iter().any(|it| it.covers(object, &self.home))
+    }
+
+    /// For an object in which an old value was found. An annotation or a wildcard was written without knowing that.
+    fn names(&self, object: &ObjectRef) -> bool {
+        self.ignores(object) || self.named.iter().any(|it| it.covers(object, &self.home))
     }
 
     pub(crate) fn ignores(&self, copy: &ObjectRef) -> bool {
@@ -155,11 +164,13 @@ impl Acknowledged {
 
     /// One item for each object that holds the value, with its surest use.
     pub(crate) fn holders(&self, matches: impl IntoIterator<Item = Match>) -> Vec<UncheckedHolder> {
-        let mut all: Vec<Match> = matches.into_iter().filter(|it| it.holds).collect();
-        all.sort_by(|one, other| (&one.object, other.confidence).cmp(&(&other.object, one.confidence)));
+        let mut all: Vec<Match> = matches.into_iter().filter(|it| Holds::Possibly <= it.holds).collect();
+        all.sort_by(|one, other| {
+            (&one.object, other.holds, other.confidence).cmp(&(&other.object, one.holds, one.confidence))
+        });
         all.dedup_by(|one, other| one.object == other.object);
-        let report = |Match { object, usage, confidence, .. }| UncheckedHolder {
-            acknowledged: self.covers(&object),
+        let report = |Match { object, usage, confidence, holds }| UncheckedHolder {
+            acknowledged: if holds == Holds::OldValue { self.names(&object) } else { self.covers(&object) },
             object: object.to_string(),
             namespace: object.namespace.unwrap_or_default(),
             usage,
@@ -188,7 +199,7 @@ pub(crate) fn among<'a>(referrers: &'a [Referrer<'_>]) -> impl Iterator<Item = M
         object: it.object.clone(),
         usage: it.usage.to_string(),
         confidence: Confidence::Certain,
-        holds: true,
+        holds: Holds::Possibly,
     })
 }
 
@@ -200,7 +211,7 @@ pub(crate) fn parked(inventory: &Inventory, referrers: &[Referrer<'_>]) -> Vec<M
         object: it.object.clone(),
         usage: "it is paused, so its next pod may have an earlier template".to_owned(),
         confidence: Confidence::Possible,
-        holds: true,
+        holds: Holds::Possibly,
     });
     parked.collect()
 }
@@ -213,7 +224,7 @@ pub(crate) fn weak_keys(secret: &Secret) -> impl Iterator<Item = Match> + '_ {
         object: ObjectRef::new("Key", "", key),
         usage: "its earlier credential is too short or too plain to search for its copies".to_owned(),
         confidence: Confidence::Certain,
-        holds: true,
+        holds: Holds::Possibly,
     })
 }
 

@@ -51,6 +51,33 @@ pub(super) fn of_string(words: &[String]) -> Option<Confidence> {
     }
 }
 
+/// Whether a Secret or a namespace can have this name.
+pub(crate) fn is_name(text: &str) -> bool {
+    (1..=253).contains(&text.len())
+        && text.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b"-.".contains(&it))
+}
+
+/// The whole paths in a text, such as `NAMESPACE/NAME`.
+pub(crate) fn paths(text: &str) -> impl Iterator<Item = &str> {
+    let tokens = text.split(|it: char| !it.is_alphanumeric() && !"-_./".contains(it));
+    tokens.map(|it| it.trim_matches(['/', '.'])).filter(|it| it.contains('/'))
+}
+
+/// How sure it is that an annotation of this name, without its prefix, names a Secret. Unlike a `client-secret`,
+/// an `auth-secret` or a `tls-secret` is no literal value.
+pub(crate) fn of_annotation(name: &str) -> Option<Confidence> {
+    let words = split(name);
+    let has_purpose = matches!(&words[..], [.., purpose, _] if ["auth", "tls", "ssl"].contains(&&**purpose));
+    of_string(&words).map(|it| if has_purpose && mention_secret(&words) { Confidence::Likely } else { it })
+}
+
+/// Whether the name of a field says that the Secret below it is written.
+pub(super) fn mention_output(words: &[String]) -> bool {
+    const OUTPUTS: [&str; 8] =
+        ["write", "publish", "output", "target", "destination", "generate", "generated", "managed"];
+    words.iter().any(|word| OUTPUTS.contains(&word.as_str()))
+}
+
 /// Whether a description starts by saying that its field names a Secret.
 pub(super) fn describe_a_reference(description: &str) -> bool {
     /// The most words between "name" or "reference" and "secret".

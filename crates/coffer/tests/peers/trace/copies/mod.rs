@@ -2,6 +2,7 @@
 
 mod by_value;
 mod declared;
+mod revocation;
 mod waits;
 
 use super::*;
@@ -86,7 +87,7 @@ fn store(ns: &Namespace<'_>, name: &str, provider: Value) {
 }
 
 fn define(ns: &Namespace<'_>, group: &str, kind: &str) {
-    let plural = kind.to_lowercase() + "s";
+    let plural = kind.to_lowercase() + if kind.ends_with('s') { "es" } else { "s" };
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
     ns.apply(&json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": format!("{plural}.{group}")},

@@ -1,0 +1,152 @@
+//! The holders that a wait with an old value finds although they do not use the Secret in a pod spec.
+
+use super::*;
+
+/// It has a server of its own, because each scenario compares all holders of the cluster.
+#[test]
+fn a_revocation_waits_for_indirect_holders() {
+    let etcd = Etcd::start();
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let base = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "default",
+        shares_values: false,
+        kubeconfig: server.kubeconfig().into(),
+    };
+    base.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    drop(base.operator("--install-crds"));
+    define(&base, "example.com", "App");
+    let scenarios: [(&str, Scenario); 5] = [
+        ("renamed", objects_that_name_a_deleted_predecessor),
+        ("named", annotations_and_texts_that_name_the_secret),
+        ("literal", a_value_anywhere_in_an_object),
+        ("found", a_found_value_needs_its_own_acknowledgement),
+        ("remote", other_readers_of_the_store),
+    ];
+    for (name, scenario) in scenarios {
+        let ns = Namespace { name, ..base.clone() };
+        ns.kubectl(&format!("create namespace {name}"));
+        write(&ns, "db", &format!("{name}-002"), json!({}));
+        scenario(&ns);
+    }
+}
+
+fn app(ns: &Namespace<'_>, name: &str, mut object: Value) {
+    (object["apiVersion"], object["kind"]) = ("example.com/v1".into(), "App".into());
+    object["metadata"]["name"] = name.into();
+    ns.apply(&object);
+}
+
+fn ingress(ns: &Namespace<'_>, name: &str, annotation: &str, value: &str) {
+    ns.apply(&json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+        "metadata": {"name": name, "annotations": {annotation: value}},
+        "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}));
+}
+
+/// The flag with the old value `NAMESPACE-001`, and its file.
+fn old_value(ns: &Namespace<'_>) -> (String, tempfile::NamedTempFile) {
+    let file = file_with(&format!("{}-001", ns.name));
+    (format!("--old-value-file {}", file.path().display()), file)
+}
+
+/// The report of a wait that passes with `flags`.
+fn revoke(ns: &Namespace<'_>, flags: &str) -> Value {
+    let (old, _file) = old_value(ns);
+    ns.json(format!("trace db --wait --timeout 1m {old} {flags}").trim_end(), 0)
+}
+
+fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
+    write(ns, "present", "1", json!({}));
+    app(ns, "git", json!({"spec": {"secretRef": {"name": "db-v1"}}}));
+    app(
+        ns,
+        "quiet",
+        json!({"spec": {"secretRef": {"name": "present"}, "writeConnectionSecretToRef": {"name": "new"}}}),
+    );
+    ingress(ns, "web", "haproxy.org/auth-secret", "db-v1");
+    ingress(ns, "quiet", "example.com/client-secret", "a-literal");
+    let report = revoke(ns, "--acknowledge App/* --acknowledge Ingress/*");
+    assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["App.example.com/git", "Ingress/web"]);
+}
+
+fn annotations_and_texts_that_name_the_secret(ns: &Namespace<'_>) {
+    ingress(ns, "a", "haproxy.org/auth-secret", "named/db");
+    ingress(ns, "b", "nginx.org/basic-auth-secret", "db");
+    ingress(ns, "c", "haproxy-ingress.github.io/auth-secret", "db");
+    ingress(ns, "quiet", "example.com/backend", "db");
+    app(ns, "kafka", json!({"spec": {"config": {"database.password": "${secrets:named/db:a}"}}}));
+    assert_eq!(
+        rows(&ns.json("trace db", 0)["uncheckedHolders"], &["object"]),
+        ["App.example.com/kafka", "Ingress/a", "Ingress/b", "Ingress/c"]
+    );
+}
+
+fn a_value_anywhere_in_an_object(ns: &Namespace<'_>) {
+    let (note, (old, _file)) = (json!({"note": "password=literal-001"}), old_value(ns));
+    app(ns, "ended", json!({"status": {"phase": "Succeeded", "stored": note}}));
+    ns.kubectl("create configmap applied");
+    ns.kubectl(&format!(
+        "annotate configmap applied kubectl.kubernetes.io/last-applied-configuration={note}"
+    ));
+    let report = revoke(ns, "");
+    let recorded = "whether anything reads the value in App.example.com/ended and ConfigMap/applied";
+    assert!(report["summary"].to_string().contains(recorded), "{report}");
+    assert_eq!(report["warnings"][0], "App.example.com/ended: an old value is in its status");
+
+    app(ns, "annotated", json!({"metadata": {"annotations": note}}));
+    app(ns, "running", json!({"status": {"phase": "Running", "stored": note}}));
+    let mut spec = variable(&[], "a");
+    ns.deployment("annotated", note.clone(), &spec);
+    spec["volumes"] = json!([{"name": "v", "csi": {"driver": "smb.csi.k8s.io", "volumeAttributes": note}}]);
+    ns.pod(json!({"name": "files"}), &spec);
+    write(ns, "annotated", "1", note.clone());
+    ns.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "annotated", "annotations": note}}));
+    let report = ns.json(&format!("trace db {old}"), 1);
+    let stale = ["ConfigMap/annotated", "Deployment/annotated", "Pod/files", "Secret/annotated"];
+    assert_eq!(rows(&report["copies"], &["object"]), stale);
+    assert_eq!(
+        rows(&report["uncheckedHolders"], &["object"]),
+        ["App.example.com/annotated", "App.example.com/running"]
+    );
+    let located = locations(ns, "literal-001").concat();
+    assert!(stale.iter().all(|it| located.contains(it)), "{located}");
+}
+
+fn a_found_value_needs_its_own_acknowledgement(ns: &Namespace<'_>) {
+    ns.kubectl("annotate secret db coffer.dev/acknowledged-holders=App/*,App/both");
+    app(ns, "both", json!({"spec": {"from": {"kind": "Secret", "name": "db"}, "password": "found-001"}}));
+    app(ns, "reference", json!({"spec": {"secretRef": {"name": "db"}}}));
+    let (old, _file) = old_value(ns);
+    drop(ns.wait(&format!("db {old} --acknowledge App/*"), "App.example.com/both may hold an old value"));
+    revoke(ns, "--acknowledge App/both");
+}
+
+fn other_readers_of_the_store(ns: &Namespace<'_>) {
+    define(ns, "secrets-store.csi.x-k8s.io", "SecretProviderClass");
+    ns.apply(&json!({"apiVersion": "secrets-store.csi.x-k8s.io/v1", "kind": "SecretProviderClass",
+        "metadata": {"name": "db"}, "spec": {"parameters": {"objects": "- secretPath: secret/data/agent\n"}}}));
+    store(
+        ns,
+        "vault",
+        json!({"vault": {"server": "https://127.0.0.1:1", "path": "secret", "version": "v2"}}),
+    );
+    let reading = |text: &str| json!({"containers": [{"name": "c", "image": "app", "env": [{"name": "PW", "value": text}]}]});
+    let mut spec = variable(&[], "a");
+    let annotations = json!({"vault.hashicorp.com/agent-inject-secret-db": "secret/agent"});
+    ns.pod(json!({"name": "agent", "annotations": annotations}), &spec);
+    ns.pod(json!({"name": "bank"}), &reading("vault:secret/data/agent#password"));
+    ns.pod(
+        json!({"name": "quiet"}),
+        &reading("agent secret/data/agent-2 secret/data/agent/x team/secret/data/agent"),
+    );
+    spec["volumes"] = json!([{"name": "v",
+        "csi": {"driver": "secrets-store.csi.k8s.io", "volumeAttributes": {"secretProviderClass": "db"}}}]);
+    ns.pod(json!({"name": "csi"}), &spec);
+    synced(ns, "db", "vault", "agent", "remote-003");
+    next_second();
+    ns.pod(json!({"name": "restarted"}), &spec);
+    let report = revoke(ns, "--skip-source --acknowledge Pod/*");
+    assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["Pod/agent", "Pod/bank", "Pod/csi"]);
+    assert!(report["summary"].to_string().contains("other readers of its store"), "{report}");
+}

@@ -573,7 +573,7 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     ["secrets/api", "configmaps/shared"].into_iter().for_each(|object| ns.input(object));
     ns.workload("deployments/a", &["secrets/db/a", "configmaps/shared/a"], auto());
     ns.workload("deployments/b", &["secrets/api/a", "configmaps/shared/a"], recreated());
-    let (start, _operator) = (ns.settle(), ns.operator(""));
+    let (start, operator) = (ns.settle(), ns.operator(""));
     ns.change("configmaps/shared", &[("a", BAD)]);
     ns.rotate(NEW);
     until("the first restart", || Some(ns.restarted()).filter(|it| !it.is_empty()));
@@ -581,7 +581,10 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     halt(ns);
     let why = until("the event of the other workload", || ns.event("b", "RestartSkipped"));
     assert!(why.contains("configmap/shared, with which Deployment/a has not worked"), "{why}");
+    ns.change("configmaps/shared", &[("b", NEW)]);
+    operator.catch_up();
     assert_eq!(ns.fewest_ready("b", start), 1);
     ns.change("configmaps/shared", &[("a", NEW)]);
+    ns.rotate("third");
     ns.wait_for(&["b"], NEW);
 }

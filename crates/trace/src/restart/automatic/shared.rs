@@ -30,17 +30,24 @@ pub(super) fn inputs(members: &[Member<'_>], records: &[Record]) -> BTreeSet<Inp
     inputs
 }
 
+/// The times of each input's keys as a round of this leader first read them while they mattered.
+pub(super) type Sightings = BTreeMap<Input, BTreeMap<String, i64>>;
+
 /// Holds back the workloads that would get an unproven key of `input`. `times` are the keys' latest possible changes.
+/// A write of any key moves them all, so a key that a restart had delivered at its `first` sighting stays unproven.
 pub(super) fn hold(
     members: &mut [Member<'_>],
     records: &[Record],
     input: &Input,
-    times: &BTreeMap<String, i64>,
+    [first, times]: [&BTreeMap<String, i64>; 2],
 ) {
     for (index, record) in records.iter().enumerate() {
         let Some(attempt) = record.attempt.as_ref().filter(|it| !it.inputs.contains(input)) else { continue };
-        let (trier, unproven) =
-            (&members[index], unproven(members, &members[index], attempt, (input, times)));
+        let trier = &members[index];
+        let unproven = [first, times]
+            .into_iter()
+            .flat_map(|it| unproven(members, trier, attempt, (input, it)))
+            .collect();
         let is_trying = progress::is_untried(trier, attempt);
         let name = trier.controller.name(false);
         for (member, record) in members.iter_mut().zip(records) {

@@ -83,7 +83,7 @@ impl Restarter {
                 return;
             }
             let has_record = old.iter().chain(&new).any(|it| !self.engine.record(it).is_empty());
-            let State { workloads: all, ledger, open } = &mut *self.state.lock();
+            let State { workloads: all, ledger, open, .. } = &mut *self.state.lock();
             let workloads = all.entry(key.namespace.clone()).or_default();
             let was_known = old.as_ref().is_some_and(|old| workloads.remove(&old.uid).is_some());
             if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid != old.uid)) {
@@ -144,7 +144,7 @@ impl Restarter {
             let changed = |Change { key, old, new }: Change<'_, Mount>| {
                 let Some((old, new)) = old.zip(new) else { return };
                 let input = Input::new(InputKind::ProviderClass, &new.class);
-                let State { workloads, ledger, open } = &mut *self.state.lock();
+                let State { workloads, ledger, open, .. } = &mut *self.state.lock();
                 let now = self.options.clock.now().as_second();
                 let all = workloads.get(&key.namespace).into_iter().flatten();
                 let recorded =
@@ -183,7 +183,7 @@ impl Restarter {
         has_listed: bool,
     ) {
         let (clock, input) = (&self.options.clock, Input::new(kind, &key.name));
-        let State { workloads, ledger, open } = &mut *self.state.lock();
+        let State { workloads, ledger, open, .. } = &mut *self.state.lock();
         let is_wanted = || self.is_wanted(workloads, &key.namespace, &input);
         let (entry, now) = ((key.namespace.clone(), input.clone()), clock.now().as_second());
         let is_news = match new {

@@ -185,7 +185,11 @@ impl Provenance {
     ) -> BTreeSet<String> {
         let records = Self::of_others(secret, owner).into_iter().map(|(_, record)| record);
         let lasting = records.filter(|record| !record.rotates && !record.has_spec(spec));
-        lasting.flat_map(|record| record.generated_keys(secret, &BTreeSet::new())).collect()
+        let keys = |record: Self| match record.hides_values() && record.is_in(secret) {
+            true => record.0.keys.into_iter().collect(),
+            false => record.generated_keys(secret, &BTreeSet::new()),
+        };
+        lasting.flat_map(keys).collect()
     }
 
     /// The keys with values that were generated to last under the name of `owner`.

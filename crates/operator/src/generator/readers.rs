@@ -125,8 +125,8 @@ struct Reader {
     read: i64,
     /// Whether its target has what that refresh found. A failure hides whether it had.
     is_current: bool,
-    /// Whether its spec leads to one of the places, and its refreshes change its target.
-    is_declared: bool,
+    /// If its spec leads to one of the places, the latest issue of a credential that it can get from there.
+    declared_until: Option<i64>,
 }
 
 impl Reader {
@@ -152,29 +152,34 @@ impl Readers {
             let keeps_target =
                 [Ending::Retained, Ending::ImmutableKept].iter().any(|it| machine::says(&object.status, *it));
             let is_current = object.status.ready() == "True" && !keeps_target;
-            let is_declared = !keeps_target
-                && object.reads().any(|(store, read)| {
-                    view.store(&store)
-                        .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
-                });
-            Some(Reader { object, read, is_current, is_declared })
+            let is_declared = object.reads().any(|(store, read)| {
+                view.store(&store).is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
+            });
+            // While it keeps its target, only its first sync is certain to have read anything.
+            let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
+            let declared_until =
+                is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
+            Some(Reader { object, read, is_current, declared_until })
         };
         Self(all.into_iter().filter_map(reader).collect())
     }
 
-    /// The declared readers and those of `known` that still exist. A credential records them, because a mistyped
-    /// edit, a deleted store or a moved push hides a reader and leaves its Secret as it is.
-    pub(super) fn ids(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
-        self.with(known).map(|reader| reader.id().to_owned()).collect()
+    /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
+    /// moved push hides a reader and leaves its Secret as it is.
+    pub(super) fn ids(&self, state: Option<&State>) -> BTreeSet<String> {
+        self.of_credential(state).map(|reader| reader.id().to_owned()).collect()
     }
 
-    fn with<'a>(&'a self, known: &BTreeSet<String>) -> impl Iterator<Item = &'a Reader> {
-        self.0.iter().filter(|reader| reader.is_declared || known.contains(reader.id()))
+    fn of_credential<'a>(&'a self, state: Option<&State>) -> impl Iterator<Item = &'a Reader> {
+        self.0.iter().filter(move |reader| {
+            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
+                || state.is_some_and(|state| state.readers.contains(reader.id()))
+        })
     }
 
     pub(super) fn lag(&self, state: &State) -> Lag<'_> {
-        let issued = state.issued.map_or(i64::MIN, Timestamp::as_second);
-        let mut later = self.with(&state.readers).filter(|it| issued <= it.read.saturating_add(READ_DELAY));
+        let mut later =
+            self.of_credential(Some(state)).filter(|it| issued(state) <= it.read.saturating_add(READ_DELAY));
         let Some(withdrawn) = state.withdrawn else {
             return if later.next().is_some() { Lag::Undated } else { Lag::None };
         };
@@ -184,4 +189,8 @@ impl Readers {
             .find(|it| !it.is_current || it.read <= fresh)
             .map_or(Lag::None, |it| Lag::Behind(&it.object.key))
     }
+}
+
+fn issued(state: &State) -> i64 {
+    state.issued.map_or(i64::MIN, Timestamp::as_second)
 }

@@ -127,6 +127,15 @@ async fn a_target_that_becomes_immutable_keeps_the_token_that_it_has_then() {
     assert_eq!((held(&test).as_str(), live(&tokens)), ("token=5", vec![4, 5, 6, 9, 10]));
 }
 
+#[tokio::test]
+async fn an_immutable_target_that_is_outdated_before_any_record_keeps_its_token() {
+    let reader = external_secret("r", "10m", &["token=es#token", "other=other#token"]);
+    let (test, tokens) = world(Route::Pushed, with(reader, "target", json!({"immutable": true}))).await;
+    test.backends.set("main/other", "token", "y");
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("other=x token=1", vec![1, 5, 6]));
+}
+
 fn held(test: &Pushing) -> String {
     shown(test.world.api.get(SECRETS, "app", "reader").as_ref().map(data))
 }

@@ -530,18 +530,25 @@ async fn a_later_merge_reports_the_value_of_another_writer() {
 
 #[tokio::test]
 async fn a_merged_password_outlasts_its_external_secret_beside_one_that_replaces_all_data() {
-    let world = setting();
-    world.api.put(ES, "ns", "es", reading(json!({"name": "t", "creationPolicy": "Orphan"})));
-    let operator = world.start("operator", |_| {}).await;
-    world.api.put(ES, "ns", "merging", password(json!({"name": "t", "creationPolicy": "Merge"})));
-    world.settle().await;
-    let before = world.secret("t");
-    assert!(before.as_ref().is_some_and(|data| data.contains_key("password")));
-    world.api.delete_object(ES, "ns", "merging");
-    world.pass(seconds(8000)).await;
-    assert!(world.secret("t") == before);
-    assert!(message(&world, "es").contains("password would be dropped"));
-    adopt(&world).await;
-    assert_eq!(shown(world.secret("t")), "k=v");
-    operator.end().await;
+    for template in [json!({}), json!({"data": {"password": "{{ .password | b64enc }}"}})] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", reading(json!({"name": "t", "creationPolicy": "Orphan"})));
+        let operator = world.start("operator", |_| {}).await;
+        world.api.put(
+            ES,
+            "ns",
+            "merging",
+            password(json!({"name": "t", "creationPolicy": "Merge", "template": template})),
+        );
+        world.settle().await;
+        let before = world.secret("t");
+        assert!(before.as_ref().is_some_and(|data| data.contains_key("password")));
+        world.api.delete_object(ES, "ns", "merging");
+        world.pass(seconds(8000)).await;
+        assert!(world.secret("t") == before);
+        assert!(message(&world, "es").contains("password would be dropped"));
+        adopt(&world).await;
+        assert_eq!(shown(world.secret("t")), "k=v");
+        operator.end().await;
+    }
 }

@@ -36,7 +36,7 @@ impl Run {
         let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
         let present = secret_of(&self.holder);
         let mut readers = BTreeMap::from([(present, self.readers(&copies, present))]);
-        let ids = readers[&present].ids(&BTreeSet::new());
+        let ids = readers[&present].ids(None);
         for name in own.iter().filter(|_| !ids.is_empty()) {
             self.patch(name, &with_readers(json!({}), &ids)).await?;
         }
@@ -69,7 +69,7 @@ impl Run {
             Some(Lag::Behind(reader)) => self.report_lag(&earlier.name, reader),
             None => {}
         }
-        let ids = readers.ids(&state.readers);
+        let ids = readers.ids(Some(state));
         if ids == state.readers { patch } else { Some(with_readers(patch.unwrap_or_default(), &ids)) }
     }
 

@@ -94,7 +94,7 @@ impl SecretWriter for SecretsManager {
         let is_string = |json: &Json| json["SecretString"].is_string();
         // The readers of a string would lose it, although this entry has not asked for another format.
         let format = match desired.metadata.secret_push_format.as_str() {
-            "" if stored.as_ref().is_some_and(is_string) && cloud::utf8(&value).is_ok() => "string",
+            "" if stored.as_ref().is_some_and(is_string) => "string",
             format => format,
         };
         let mut input = value_input(format, &value)?;

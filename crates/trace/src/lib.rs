@@ -101,6 +101,9 @@ pub struct Options {
     pub reference_table: Arc<ReferenceTable>,
     /// The holders, copies and lists that do not count towards the verdict while they cannot be evaluated.
     pub acknowledged: Vec<Acknowledgement>,
+    /// Whether an item of the Secret's annotation that has no wildcard also passes an object in which an old value was
+    /// found. For a caller that has no flag for `acknowledged`.
+    pub annotation_passes_old_values: bool,
     /// The copies that do not count towards the verdict, even if they are stale.
     pub ignored_copies: Vec<Acknowledgement>,
     /// Whether processes are assumed to read mounted files only when they start.
@@ -138,6 +141,7 @@ impl Options {
             value_search: None,
             reference_table: ReferenceTable::built_in(),
             acknowledged: Vec::new(),
+            annotation_passes_old_values: false,
             ignored_copies: Vec::new(),
             files_read_once: false,
             probation: Duration::ZERO,

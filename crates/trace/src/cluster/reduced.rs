@@ -59,8 +59,11 @@ impl<'a> Context<'a> {
 }
 
 impl Reduced {
+    /// For a watch, which keeps it. A guess requires nothing, so it changes no verdict.
     pub(crate) fn new(resource: &Resource, object: &Object, now: Timestamp) -> Self {
-        Self::with_uses(&[InputKind::Secret], resource, object, now)
+        let mut reduced = Self::with_uses(&[InputKind::Secret], resource, object, now);
+        reduced.mentions.retain(|it| !it.is_guess());
+        reduced
     }
 
     /// Keeps what a pod or a pod template takes from `inputs`.
@@ -158,4 +161,26 @@ fn failed_mount(event: &Object) -> Option<Role> {
         volume: string(&event.message).split('"').nth(1)?.to_owned(),
         time: second(&event.last_timestamp)?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cluster::Inventory;
+
+    #[test]
+    fn a_guessed_annotation_is_neither_kept_nor_expected() {
+        let resource = Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
+        let annotations = json!({"example.com/client-secret": "0a1b", "checksum/auth-secret": "2c3d",
+            "nginx.org/client-secret": "4e5f", "haproxy.org/auth-secret": "users"});
+        let ingress = json!({"metadata": {"name": "web", "namespace": "ns", "annotations": annotations}});
+        let (ingress, known) = (serde_json::from_value(ingress).unwrap(), [ObjectKey::new("ns", "users")]);
+        assert_eq!(Reduced::new(&resource, &ingress, Timestamp::default()).secrets(), known);
+        let mut inventory = Inventory::default();
+        inventory.add(&resource, &ingress);
+        assert_eq!(Vec::from_iter(inventory.expected()), known);
+        assert_eq!(inventory.references(&ObjectKey::new("ns", "2c3d"), None)[0].missing, None);
+    }
 }

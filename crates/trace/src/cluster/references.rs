@@ -15,6 +15,17 @@ use crate::holders::{Confidence, words};
 use crate::secret::{self, Timeline};
 use crate::{InputKind, Reference, UseKind, health, source};
 
+/// The annotation prefixes of the Ingress controllers whose `auth-secret` and the like are known to name Secrets.
+const INGRESS_CONTROLLERS: [&str; 7] = [
+    "nginx.ingress.kubernetes.io",
+    "ingress.kubernetes.io",
+    "nginx.org",
+    "nginx.com",
+    "haproxy.org",
+    "haproxy.com",
+    "haproxy-ingress.github.io",
+];
+
 /// An object other than a pod that names the traced Secret.
 pub(crate) struct Referrer<'a> {
     pub(crate) object: &'a ObjectRef,
@@ -143,6 +154,11 @@ impl Mention {
         Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted }
     }
 
+    /// Whether the name is the text of an annotation that can also be a value or a digest.
+    pub(super) fn is_guess(&self) -> bool {
+        self.object.kind == "Ingress" && self.required.is_none()
+    }
+
     /// The workload whose template it is in.
     pub(super) fn workload(&self) -> Option<&ObjectRef> {
         matches!(self.usage, Usage::PodTemplate(..)).then_some(&self.object)
@@ -257,12 +273,14 @@ impl Finder<'_> {
             self.add(None, &tls["secretName"], Usage::Certificate, Some(Vec::new()));
         }
         for (annotation, value) in members(&object.metadata.annotations) {
-            let field = annotation.rsplit('/').next().unwrap_or_default();
+            let (prefix, field) = annotation.split_once('/').unwrap_or(("", annotation));
             let Some(confidence) = words::of_annotation(field) else { continue };
             let (namespace, name) = string(value).split_once('/').unzip();
             let name = name.unwrap_or(string(value));
             if words::is_name(name) && namespace.is_none_or(words::is_name) {
-                let required = (Confidence::Likely <= confidence).then(Vec::new);
+                // The name of a required Secret is reported even if no Secret has it.
+                let is_known = Confidence::Likely <= confidence && INGRESS_CONTROLLERS.contains(&prefix);
+                let required = is_known.then(Vec::new);
                 self.add(namespace, &name.into(), Usage::Field(field.to_owned()), required);
             }
         }

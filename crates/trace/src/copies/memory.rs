@@ -11,6 +11,7 @@ use super::CopyKind;
 use super::follow::Followed;
 use super::ledger::Ledger;
 use super::past::Past;
+use super::readers::Pushes;
 
 /// Each object, with its values at the last time that it was a declared copy.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
@@ -21,6 +22,7 @@ pub(crate) struct Memory {
     copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) past: Past,
+    pub(crate) pushes: Mutex<Pushes>,
 }
 
 impl Memory {

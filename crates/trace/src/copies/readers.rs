@@ -1,13 +1,14 @@
 //! The pods that read a Secret's remote keys themselves, through an agent, a webhook or the Secrets Store CSI driver.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
 use kube::Client;
 
 use super::scan;
 use crate::cluster::object::{Object, items};
-use crate::cluster::references::Usage;
+use crate::cluster::references::{Destination, Usage};
 use crate::cluster::{Inventory, list};
 use crate::consumers::pod::Pod;
 use crate::gather::Subject;
@@ -15,36 +16,54 @@ use crate::holders::{Confidence, Holds, Match, literals, words};
 use crate::secret::Timeline;
 use crate::{Search, csi};
 
+/// Stands for a time that is unknown or has not come.
+const NEVER: i64 = i64::MAX;
+
+/// The first push that a wait has seen after a change, by Secret, time of the change, PushSecret and remote key. Each
+/// later push moves the time in the status, and would make the restarted pods suspect again.
+pub(crate) type Pushes = BTreeMap<(ObjectKey, i64, ObjectRef, String), i64>;
+
 /// Receives the SecretProviderClasses and then the pods, on behalf of one Secret.
+#[derive(Default)]
 pub(crate) struct Readers {
-    /// Each spelling of the paths that the Secret comes from or is pushed to.
-    paths: BTreeSet<String>,
-    /// The latest time at which the Secret can have changed, in Unix seconds, if that is known.
-    changed: Option<i64>,
+    /// Each spelling of the paths that the Secret comes from or is pushed to, with the latest time at which the
+    /// store can have changed there, in Unix seconds.
+    paths: BTreeMap<String, i64>,
     /// The classes that name one of the paths, with that path.
     classes: HashMap<ObjectKey, String>,
     pub(crate) found: BTreeSet<Match>,
 }
 
 impl Readers {
-    pub(crate) fn new(inventory: &Inventory, Subject { key, timeline, .. }: &Subject) -> Self {
+    pub(crate) fn new(
+        inventory: &Inventory,
+        Subject { key, timeline, .. }: &Subject,
+        pushes: &mut Pushes,
+    ) -> Self {
+        let changed = timeline.as_ref().and_then(Timeline::last_change).unwrap_or(NEVER);
         let entries = inventory.writers(key).iter().flat_map(|it| &it.source.entries);
-        let mut remote = Vec::from_iter(entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path))));
+        let mut remote =
+            Vec::from_iter(entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path, changed))));
         for referrer in inventory.references(key, timeline.as_ref()) {
-            if let Usage::Pushed(push) = referrer.usage {
-                remote.extend(push.destinations.iter().map(|it| (&it.store, &it.key)));
+            let Usage::Pushed(push) = referrer.usage else { continue };
+            let pushed = push.refreshed.filter(|it| push.ready && push.replaces && changed <= *it);
+            for Destination { store, key: path, .. } in &push.destinations {
+                let first = pushes
+                    .entry((key.clone(), changed, referrer.object.clone(), path.clone()))
+                    .or_insert(NEVER);
+                *first = pushed.unwrap_or(NEVER).min(*first);
+                remote.push((store, path, *first));
             }
         }
-        let paths = remote.into_iter().flat_map(|(store, key)| match inventory.stores.get(store) {
-            Some(store) => store.paths(key),
-            None => vec![key.clone()],
-        });
-        Self {
-            paths: paths.map(|it| it.trim_matches('/').to_owned()).filter(|it| it.contains('/')).collect(),
-            changed: timeline.as_ref().and_then(Timeline::last_change),
-            classes: HashMap::new(),
-            found: BTreeSet::new(),
+        let mut readers = Self::default();
+        for (store, key, time) in remote {
+            let paths = inventory.stores.get(store).map_or_else(|| vec![key.clone()], |it| it.paths(key));
+            for path in paths.iter().map(|it| it.trim_matches('/')).filter(|it| it.contains('/')) {
+                let latest = readers.paths.entry(path.to_owned()).or_insert(time);
+                *latest = time.max(*latest);
+            }
         }
+        readers
     }
 
     /// Lists all namespaces, or `namespace` if that is forbidden.
@@ -64,13 +83,14 @@ impl Readers {
     }
 
     pub(super) fn add_pod(&mut self, pod: &Pod, object: &Object) {
-        if self.paths.is_empty() || self.changed.is_some_and(|it| it < pod.created) {
+        if self.paths.values().all(|changed| *changed < pod.created) {
             return;
         }
-        let mut classes = items(&object.spec["volumes"]).iter().filter_map(csi::class);
-        let mounted = classes.find_map(|name| self.classes.get(&ObjectKey::new(&pod.namespace, name)));
+        let classes = items(&object.spec["volumes"]).iter().filter_map(csi::class);
+        let mounted = classes.filter_map(|name| self.classes.get(&ObjectKey::new(&pod.namespace, name)));
         let texts = scan::literals(&object.spec, &object.metadata.annotations);
-        let Some(path) = mounted.or_else(|| texts.values().find_map(|it| self.path_in(it.expose()))) else {
+        let mut paths = mounted.chain(texts.values().filter_map(|it| self.path_in(it.expose())));
+        let Some(path) = paths.find(|it| pod.created <= self.paths[*it]) else {
             return;
         };
         self.found.insert(Match {
@@ -81,9 +101,50 @@ impl Readers {
         });
     }
 
-    /// A path also counts in a URL of Vault's API.
+    /// The path that changed last. A path also counts in a URL of Vault's API.
     fn path_in(&self, text: &[u8]) -> Option<&String> {
-        words::paths(str::from_utf8(text).ok()?)
-            .find_map(|it| self.paths.get(it).or_else(|| self.paths.get(it.split_once("/v1/")?.1)))
+        let known = |path: &str| self.paths.get_key_value(path);
+        let found = words::paths(str::from_utf8(text).ok()?)
+            .filter_map(|it| known(it).or_else(|| known(it.split_once("/v1/")?.1)));
+        found.max_by_key(|(_, changed)| **changed).map(|(path, _)| path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_types::time::Timestamp;
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::cluster::kinds;
+    use crate::secret::Secret;
+
+    #[test]
+    fn a_pushed_path_changes_with_the_first_push_after_the_change() {
+        let time = |second: i64| Timestamp::from_second(second).unwrap().to_string();
+        let written = json!([{"manager": "a", "time": time(100), "fieldsV1": {"f:data": {"f:a": {}}}}]);
+        let metadata = json!({"creationTimestamp": time(100), "managedFields": written});
+        let data = [("a".to_owned(), "new-value-1".to_owned().into())].into_iter().collect();
+        let secret = Secret::of(from_value(metadata).unwrap(), data);
+        let subject = Subject { timeline: Some(Timeline::new(&secret, &[])), ..Subject::absent() };
+        let resource = kinds::all().into_iter().find(|it| it.kind == "PushSecret").unwrap();
+        let mut pushes = Pushes::new();
+        for (pushed, ready, created, expected) in
+            [(50, "True", 150, 1), (120, "False", 150, 1), (200, "True", 150, 1), (300, "True", 250, 0)]
+        {
+            let entry = json!({"match": {"secretKey": "a", "remoteRef": {"remoteKey": "team/db"}}});
+            let push = json!({"metadata": {"name": "p", "namespace": "ns"},
+                "spec": {"selector": {"secret": {"name": "db"}}},
+                "status": {"refreshTime": time(pushed), "conditions": [{"type": "Ready", "status": ready}],
+                    "syncedPushSecrets": {"SecretStore/vault": {"team/db": entry}}}});
+            let mut inventory = Inventory::default();
+            inventory.add(&resource, &from_value(push).unwrap());
+            let mut readers = Readers::new(&inventory, &subject, &mut pushes);
+            let metadata =
+                json!({"name": "agent", "creationTimestamp": time(created), "annotations": {"a": "team/db"}});
+            let pod = from_value(json!({"metadata": metadata})).unwrap();
+            readers.add_pod(&Pod::new(&pod, &[]), &pod);
+            assert_eq!(readers.found.len(), expected, "{pushed}");
+        }
     }
 }

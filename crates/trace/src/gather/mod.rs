@@ -125,7 +125,10 @@ pub fn report<'a>(
                     needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
                 }
                 let revokes = options.follow_copies && search.has_given_value();
-                let readers = subjects.iter().filter(|_| revokes).map(|it| Readers::new(&inventory, it));
+                let readers = subjects
+                    .iter()
+                    .filter(|_| revokes)
+                    .map(|it| Readers::new(&inventory, it, &mut options.copies.pushes.lock()));
                 let scan = Scan::read(client, namespace, options, &needles, readers.collect()).await;
                 (needles, scan)
             }

@@ -113,7 +113,10 @@ impl Walk<'_, '_> {
 
     /// Finds `NAMESPACE/NAME` inside a text. A status or kubectl's record only repeats or reports a reference.
     fn embedded(&mut self, field: &str, text: &str) {
-        if field == LAST_APPLIED || matches!(self.steps.first(), Some(Step::Field(it)) if &**it == "status") {
+        if !text.contains('/')
+            || field == LAST_APPLIED
+            || matches!(self.steps.first(), Some(Step::Field(it)) if &**it == "status")
+        {
             return;
         }
         let pairs = words::paths(text).filter(|it| *it != text).filter_map(|it| it.split_once('/'));
@@ -161,7 +164,8 @@ impl Walk<'_, '_> {
             .find_map(|it| filled(&parent[it]));
         for rule in rules {
             let name = derived(&rule);
-            let own = match rule.is_some_and(|it| it.any_namespace) {
+            // An absent Secret is absent from nearly every namespace, so only the object's own says anything.
+            let own = match rule.is_some_and(|it| it.any_namespace) && self.wanted.all_in.is_none() {
                 true => "",
                 false => self.object.namespace.as_deref().unwrap_or_default(),
             };
@@ -240,12 +244,13 @@ impl Candidate<'_> {
         Some(Match { object: self.object.clone(), usage, confidence, holds })
     }
 
-    /// Whether [`Self::need`] can have a result. A plain `clientSecret` may be a value, whatever its description says.
+    /// Whether [`Self::need`] can have a result.
     pub(super) fn may_be_needed(&self) -> bool {
-        let is_text = matches!(self.shape, Shape::Plain | Shape::Embedded);
         !self.is_optional
             && self.fields().next() != Some("status")
-            && self.rate(&Json::Null).is_some_and(|it| !is_text || Confidence::Likely <= it.confidence)
+            && self
+                .rate(&Json::Null)
+                .is_some_and(|it| self.needs_schema() || Confidence::Likely <= it.confidence)
     }
 
     /// The reference if it is sure enough to count without its Secret. That of a writer holds nothing.
@@ -256,9 +261,16 @@ impl Candidate<'_> {
             None if self.fields().rev().take(2).any(|it| words::mention_output(&words::split(it))) => {
                 return None;
             }
+            None if self.may_be_literal(schema) => return None,
             _ => Holds::Possibly,
         };
         Some((ObjectKey::new(&self.namespace, &self.name), Match { holds, ..rated }))
+    }
+
+    /// The description of a `clientSecret` has the word "secret" also if the field has the value itself.
+    fn may_be_literal(&self, schema: &Json) -> bool {
+        self.fields().next_back().is_some_and(|it| words::name_a_value(&words::split(it)))
+            && !self.descriptions(schema).iter().any(|it| words::mention_pointer(&words::split(it)))
     }
 
     fn fields(&self) -> impl DoubleEndedIterator<Item = &str> {
@@ -410,6 +422,31 @@ mod tests {
             (&json!({"f": "db"}), described("The database. Its password is in a Secret."), ""),
         ] {
             assert_eq!(rated("ns", spec.clone(), property.clone()).concat(), expected, "{property}");
+        }
+    }
+
+    #[test]
+    fn a_need_can_rest_on_another_namespace_the_table_or_the_schema() {
+        let wanted = Wanted { all_in: Some("ns".to_owned()), ..Wanted::default() };
+        let resource = Resource::namespaced("networking.istio.io", "v1", "gateways", "Gateway");
+        let table = crate::ReferenceTable::built_in();
+        let istio = json!({"servers": [{"tls": {"credentialName": "db"}}]});
+        for (namespace, spec, description, expected) in [
+            ("far", json!({"secretRef": {"name": "db", "namespace": "ns"}}), "", "ns/db"),
+            ("far", json!({"secretRef": {"name": "db"}}), "", ""),
+            ("ns", istio.clone(), "", "ns/db"),
+            ("far", istio, "", ""),
+            ("ns", json!({"passwordSecret": "db"}), "The Secret with the password.", "ns/db"),
+            ("ns", json!({"passwordSecret": "db"}), "", ""),
+            ("ns", json!({"clientSecret": "db"}), "The name of a Secret.", "ns/db"),
+            ("ns", json!({"clientSecret": "db"}), "The OAuth client secret.", ""),
+        ] {
+            let object = json!({"metadata": {"name": "a", "namespace": namespace}, "spec": spec});
+            let schema =
+                json!({"properties": {"spec": {"additionalProperties": {"description": description}}}});
+            let found = candidates(&resource, &object, &table.fields_of(&resource), &wanted);
+            let needs = found.iter().filter(|it| it.may_be_needed()).filter_map(|it| it.need(&schema));
+            assert_eq!(String::from_iter(needs.map(|(key, _)| key.to_string())), expected, "{spec}");
         }
     }
 }

@@ -199,9 +199,8 @@ impl Searcher<'_> {
         let mut visit = |object: Json| {
             if !is_known {
                 found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
-                let is_near = ["", self.namespace].contains(&string(&object["metadata"]["namespace"]));
                 let has_ended = matches!(string(&object["status"]["phase"]), "Succeeded" | "Completed");
-                if revokes && is_near && !has_ended {
+                if revokes && !has_ended {
                     let all = fields::candidates(&resource, &object, &rules, &any);
                     needs.extend(all.into_iter().filter(fields::Candidate::may_be_needed));
                 }

@@ -101,7 +101,7 @@ pub(crate) struct Acknowledged {
     home: String,
     /// From the options and the annotation. An item of that which cannot be parsed acknowledges nothing.
     acknowledged: Vec<Acknowledgement>,
-    /// Those of the options that have no wildcard.
+    /// Those that pass an old value. They have no wildcard.
     named: Vec<Acknowledgement>,
     ignored: Vec<Acknowledgement>,
 }
@@ -110,9 +110,11 @@ impl Acknowledged {
     pub(crate) fn new(options: &Options, namespace: &str, secret: Option<&Secret>) -> Self {
         let annotation = secret.and_then(|secret| secret.annotation(ANNOTATION)).unwrap_or_default();
         let annotated = annotation.split(',').filter_map(|item| item.parse().ok());
-        let acknowledged = annotated.chain(options.acknowledged.iter().cloned()).collect();
+        let acknowledged = Vec::from_iter(annotated.chain(options.acknowledged.iter().cloned()));
+        let deliberate =
+            if options.annotation_passes_old_values { &acknowledged } else { &options.acknowledged };
         let is_exact = |it: &&Acknowledgement| it.name != "*" && it.namespace.as_deref() != Some("*");
-        let named = options.acknowledged.iter().filter(is_exact).cloned().collect();
+        let named = deliberate.iter().filter(is_exact).cloned().collect();
         Self { home: namespace.to_owned(), acknowledged, named, ignored: options.ignored_copies.clone() }
     }
 
@@ -121,7 +123,7 @@ impl Acknowledged {
         self.ignores(object) || self.acknowledged.iter().any(|it| it.covers(object, &self.home))
     }
 
-    /// For an object in which an old value was found. An annotation or a wildcard was written without knowing that.
+    /// For an object in which an old value was found. A wildcard was written without knowing that.
     fn names(&self, object: &ObjectRef) -> bool {
         self.ignores(object) || self.named.iter().any(|it| it.covers(object, &self.home))
     }
@@ -261,5 +263,26 @@ mod tests {
         assert!(
             ["x", "/x", "Repo/", ":Repo/x", "*/*"].iter().all(|it| it.parse::<Acknowledgement>().is_err())
         );
+    }
+
+    #[test]
+    fn in_a_rotation_an_exact_annotation_passes_an_old_value() {
+        let mut options = Options::new(std::sync::Arc::new(coffer_runtime::clock::SystemClock::new()));
+        for (is_rotation, item, expected) in
+            [(true, "App/x", true), (true, "App/*", false), (true, "*:App/x", false), (false, "App/x", false)]
+        {
+            options.annotation_passes_old_values = is_rotation;
+            let metadata = serde_json::from_value(serde_json::json!({"annotations": {ANNOTATION: item}}));
+            let secret = Secret::of(metadata.unwrap(), coffer_providers::contract::SecretMap::new());
+            let object = ObjectRef::new("App.example.com", "ns", "x");
+            let found = Match {
+                object,
+                usage: String::new(),
+                confidence: Confidence::Certain,
+                holds: Holds::OldValue,
+            };
+            let holders = Acknowledged::new(&options, "ns", Some(&secret)).holders([found]);
+            assert_eq!(holders[0].acknowledged, expected, "{is_rotation} {item}");
+        }
     }
 }

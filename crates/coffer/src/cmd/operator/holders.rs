@@ -67,6 +67,7 @@ pub(crate) fn searching(mut options: Options, secret: &str, rereads_files: bool)
     options.value_search = Some(Arc::new(ValueSearch::new(Vec::new())));
     options.awaited = vec![secret.to_owned()];
     options.files_read_once = !rereads_files;
+    options.annotation_passes_old_values = true;
     options
 }
 

@@ -100,7 +100,7 @@ impl Value {
             str::from_utf8(form.0.expose())
                 .is_ok_and(|it| it.chars().all(|it| it.is_whitespace() || !it.is_control()))
         };
-        self.0.iter().filter(is_text).any(Needle::has_unnamed_fields)
+        self.0.iter().filter(is_text).any(|it| it.has_unnamed_fields() || it.omits_lines())
     }
 }
 
@@ -210,27 +210,30 @@ impl Needle {
 
     /// Its lines, if it is only a list of values.
     fn lines(&self) -> Vec<Self> {
-        let lines = Vec::from_iter(self.entries());
-        if lines.len() < 2 {
-            return Vec::new();
-        }
-        // Only the last line of wrapped base64 is shorter, and hexadecimal tokens decode by chance.
-        let is_wrapped = [64, 76].contains(&lines[0].len())
-            && lines.last().is_some_and(|last| last.len() < lines[0].len())
-            && !lines[0].iter().all(u8::is_ascii_hexdigit)
-            && self.decoded().is_some();
-        let is_list = !is_wrapped && !lines.iter().copied().flatten().any(|byte| b" :".contains(byte));
-        // Beside an assignment, a line can be a name without a value, a section or a comment.
+        let lines = self.separate_lines();
+        // Without a bare value, the lines beside an assignment are names without values, sections or comments.
         let assigns = lines.iter().any(|line| Assignment::first(line).is_some_and(|it| !it.may_be_padding()));
-        let is_value = |line: &&[u8]| {
-            !assigns
-                || !b"[#;".contains(&line[0]) && Assignment::first(line).is_none_or(Assignment::is_base64)
-        };
-        lines
-            .into_iter()
-            .filter(|line| is_list && is_value(line))
-            .filter_map(|line| Self::new(line).ok())
-            .collect()
+        let is_list = !lines.iter().copied().flatten().any(|byte| b" :".contains(byte))
+            && (!assigns || lines.iter().copied().any(is_bare));
+        lines.into_iter().filter(|_| is_list).filter_map(|line| Self::new(line).ok()).collect()
+    }
+
+    /// Its entries, if it has several and they are not one wrapped value.
+    fn separate_lines(&self) -> Vec<&[u8]> {
+        let lines = Vec::from_iter(self.entries());
+        let [first, .., last] = lines[..] else { return Vec::new() };
+        // Only the last line of wrapped base64 is shorter, and hexadecimal tokens decode by chance.
+        let is_wrapped = [64, 76].contains(&first.len())
+            && last.len() < first.len()
+            && !first.iter().all(u8::is_ascii_hexdigit)
+            && self.decoded().is_some();
+        if is_wrapped || first.starts_with(b"-----") && last.ends_with(b"-----") { Vec::new() } else { lines }
+    }
+
+    /// Whether a line may be a value of its own, and is not searched for.
+    fn omits_lines(&self) -> bool {
+        let lines = self.separate_lines();
+        self.lines().len() < lines.len() && (lines.into_iter().any(is_bare) || self.inner().next().is_none())
     }
 
     /// PowerShell's redirection writes this encoding.
@@ -292,6 +295,14 @@ impl Needle {
             number(other.expose()) * memmem::find_iter(view, other.expose()).count() < number(view)
         })
     }
+}
+
+/// Whether `line` can only be a value, and no assignment, section or comment.
+fn is_bare(line: &[u8]) -> bool {
+    MIN_BYTES <= line.len()
+        && !b"[#;".contains(&line[0])
+        && !line.contains(&b' ')
+        && Assignment::first(line).is_none_or(Assignment::is_base64)
 }
 
 /// Whether `text` is what kubectl prints for a Secret, or for its `data`.

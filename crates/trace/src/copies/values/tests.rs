@@ -91,6 +91,21 @@ fn names_and_comments_are_no_values() {
 }
 
 #[test]
+fn no_listed_value_is_dropped_silently() {
+    let needles = |file: &str| {
+        let search = ValueSearch::new(Value::from_file(file.as_bytes()).unwrap());
+        search.needles(&Subject::absent(), &ReferenceTable::built_in())
+    };
+    let lines = ["old-value-1", "Xk3=9fLq2p", "#k39fLq2pa", "[k39fLq2pb", ";k39fLq2pc"];
+    let list = needles(&lines.join("\n"));
+    assert_eq!(lines.map(|it| list.finds_old(it.as_bytes())), [true; 5]);
+    assert!(!list.has_unclear_value());
+    for file in ["Xk3=9fLq2p\n#k39fLq2pa", "old-value-1\nshort", "old-value-1\npassword: old-value-2"] {
+        assert!(needles(file).has_unclear_value(), "{file}");
+    }
+}
+
+#[test]
 fn a_plain_password_inside_a_given_value_is_searched_for() {
     for file in ["postgres://app:kqzvmwhtrbxa@db/x", r#"{"user":"app","password":"kqzvmwhtrbxa"}"#] {
         assert!(forms(file.as_bytes()).unwrap().contains(&value("kqzvmwhtrbxa")), "{file}");

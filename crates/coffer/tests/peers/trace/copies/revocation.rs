@@ -66,8 +66,14 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
     );
     ingress(ns, "web", "haproxy.org/auth-secret", "db-v1");
     ingress(ns, "quiet", "example.com/client-secret", "a-literal");
-    let report = revoke(ns, "--acknowledge App/* --acknowledge Ingress/*");
-    assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["App.example.com/git", "Ingress/web"]);
+    ingress(ns, "digest", "checksum/auth-secret", "0a1b2c3d");
+    let far = json!({"spec": {"secretRef": {"name": "db-v1", "namespace": ns.name}}});
+    app(&Namespace { name: "default", ..ns.clone() }, "far", far);
+    let report = revoke(ns, "--acknowledge *:App/* --acknowledge Ingress/*");
+    assert_eq!(
+        rows(&report["uncheckedHolders"], &["object"]),
+        ["App.example.com/far", "App.example.com/git", "Ingress/web"]
+    );
 }
 
 fn annotations_and_texts_that_name_the_secret(ns: &Namespace<'_>) {

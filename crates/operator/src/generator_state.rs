@@ -28,7 +28,7 @@ pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
 /// Present if a search has found no copy of the credential just before its Secret was deleted, and nothing delayed that.
 pub(crate) const UNCOPIED: &str = "coffer.dev/uncopied";
-/// Identifies the ExternalSecrets that have read a destination while the credential was valid, with commas between them.
+/// Identifies the targets that were written from a destination while the credential was valid, with commas between them.
 pub(crate) const READERS: &str = "coffer.dev/readers";
 /// Since when no destination has the credential, if other ExternalSecrets may have read it from one.
 pub(crate) const WITHDRAWN: &str = "coffer.dev/withdrawn";

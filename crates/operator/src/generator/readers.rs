@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_model::eso::template::SourceKind;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::{Store, WINDOW};
@@ -46,6 +47,13 @@ impl Place {
         }
         let key = destination.remote.key.clone();
         Self::Remote { store, name: address.map_or(&key, |it| &it.object).clone(), key }
+    }
+
+    fn is_template_of(&self, object: &ExternalSecret) -> bool {
+        let Self::Secret(secret) = self else { return false };
+        let mut sources =
+            object.spec.iter().flat_map(|spec| &spec.target.template).flat_map(|it| it.sources());
+        secret.namespace == object.key.namespace && sources.any(|it| it == (SourceKind::Secret, &secret.name))
     }
 
     fn is_read(&self, view: &View, store: &Store, read: Read<'_>) -> bool {
@@ -114,66 +122,86 @@ pub(super) enum Lag<'a> {
     None,
     /// One may have it, and only a refresh after this moment will show that it does not.
     Undated,
-    /// This one may have it, and has not refreshed since it was withdrawn.
+    /// This target may have it, and was not refreshed since it was withdrawn.
     Behind(&'a ObjectKey),
 }
 
-/// An ExternalSecret that has written its target.
+/// An object that may have a copy.
 struct Reader {
-    object: Arc<ExternalSecret>,
+    /// The end of the UID of the Secret, or of the ExternalSecret of a generic target. A collision only keeps a
+    /// credential valid for longer.
+    id: String,
+    target: ObjectKey,
     /// The start of its last successful refresh, in seconds since 1970.
     read: i64,
-    /// Whether its target has what that refresh found. A failure hides whether it had.
+    /// Whether it has what that refresh found. A failure hides whether it had.
     is_current: bool,
-    /// If its spec leads to one of the places, the latest issue of a credential that it can get from there.
+    /// If its ExternalSecret reads one of the places, the latest issue of a credential that it can get from there.
     declared_until: Option<i64>,
 }
 
+fn id(uid: &str) -> &str {
+    uid.get(uid.len().saturating_sub(ID_LENGTH)..).unwrap_or(uid)
+}
+
 impl Reader {
-    /// The end of its UID. A collision only keeps a credential valid for longer.
-    fn id(&self) -> &str {
-        let uid = &self.object.uid;
-        uid.get(uid.len().saturating_sub(ID_LENGTH)..).unwrap_or(uid)
+    /// `None` unless `object` has written a target that may still exist.
+    fn of(view: &View, object: &ExternalSecret, places: &[Place]) -> Option<Self> {
+        let (read, target) = (object.status.refresh_time?.as_second(), object.target());
+        let id = match object.targets_secret(&target) {
+            true => id(&view.caches.secrets.get(&target)?.uid).to_owned(),
+            false => id(&object.uid).to_owned(),
+        };
+        let keeps_target =
+            [Ending::Retained, Ending::ImmutableKept].iter().any(|it| machine::says(&object.status, *it));
+        let is_current = object.status.ready() == "True" && !keeps_target;
+        let is_declared = places.iter().any(|place| place.is_template_of(object))
+            || object.reads().any(|(store, read)| {
+                view.store(&store).is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
+            });
+        // While it keeps its target, only its first sync is certain to have read anything.
+        let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
+        let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
+        Some(Self { id, target, read, is_current, declared_until })
     }
 }
 
-/// The ExternalSecrets of all namespaces that may be readers.
+/// The objects of all namespaces that may be readers.
 pub(super) struct Readers(Vec<Reader>);
 
 impl Readers {
-    /// Leaves out the ExternalSecret with the UID `issuer`.
-    pub(super) fn of(view: &View, places: &[Place], issuer: &str) -> Self {
-        let all = view
-            .caches
-            .external_secrets
-            .select("", |_, it| (!it.deleting && it.uid != issuer).then(|| it.clone()));
-        let reader = |object: Arc<ExternalSecret>| {
-            let read = object.status.refresh_time?.as_second();
-            let keeps_target =
-                [Ending::Retained, Ending::ImmutableKept].iter().any(|it| machine::says(&object.status, *it));
-            let is_current = object.status.ready() == "True" && !keeps_target;
-            let is_declared = object.reads().any(|(store, read)| {
-                view.store(&store).is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
-            });
-            // While it keeps its target, only its first sync is certain to have read anything.
-            let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
-            let declared_until =
-                is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
-            Some(Reader { object, read, is_current, declared_until })
-        };
-        Self(all.into_iter().filter_map(reader).collect())
+    /// Leaves out the ExternalSecret with the UID `issuer`. A `recorded` Secret that no ExternalSecret has written
+    /// any more, as after a rename or under `Orphan`, keeps what it has.
+    pub(super) fn of(view: &View, places: &[Place], issuer: &str, recorded: &BTreeSet<&str>) -> Self {
+        let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
+        let mut readers = Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places)));
+        let mut left = recorded.clone();
+        readers.iter().for_each(|reader| _ = left.remove(reader.id.as_str()));
+        if !left.is_empty() {
+            readers.extend(view.caches.secrets.select("", |key, secret| {
+                let id = (*left.get(id(&secret.uid))?).to_owned();
+                Some(Reader {
+                    id,
+                    target: key.clone(),
+                    read: i64::MAX,
+                    is_current: false,
+                    declared_until: None,
+                })
+            }));
+        }
+        Self(readers)
     }
 
     /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
     /// moved push hides a reader and leaves its Secret as it is.
     pub(super) fn ids(&self, state: Option<&State>) -> BTreeSet<String> {
-        self.of_credential(state).map(|reader| reader.id().to_owned()).collect()
+        self.of_credential(state).map(|reader| reader.id.clone()).collect()
     }
 
     fn of_credential<'a>(&'a self, state: Option<&State>) -> impl Iterator<Item = &'a Reader> {
         self.0.iter().filter(move |reader| {
             Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
-                || state.is_some_and(|state| state.readers.contains(reader.id()))
+                || state.is_some_and(|state| state.readers.contains(&reader.id))
         })
     }
 
@@ -185,9 +213,7 @@ impl Readers {
         };
         // An earlier refresh may have shared a read from before the withdrawal.
         let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
-        later
-            .find(|it| !it.is_current || it.read <= fresh)
-            .map_or(Lag::None, |it| Lag::Behind(&it.object.key))
+        later.find(|it| !it.is_current || it.read <= fresh).map_or(Lag::None, |it| Lag::Behind(&it.target))
     }
 }
 

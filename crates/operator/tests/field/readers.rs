@@ -63,13 +63,14 @@ async fn a_token_stays_valid_while_a_slower_external_secret_serves_it() {
         test.world.pass(seconds(5 * HOUR + 600)).await;
         assert_eq!(live(&tokens), [1, 5, 6], "{route:?}");
         let issuer = if matches!(route, Route::Generated) { "p" } else { "es" };
-        test.expect_event(issuer, "stays valid, because an ExternalSecret in another namespace");
+        test.expect_event(issuer, "stays valid, because a target in another namespace");
         test.world
             .api
             .edit(ES, "app", "reader", |it| it["metadata"]["annotations"]["force-sync"] = "1".into());
         test.world.pass(seconds(3 * HOUR)).await;
         assert_eq!(live(&tokens), [5, 6, 8, 9], "{route:?}");
         test.world.api.delete_object(ES, "app", "reader");
+        test.world.pass_collecting(seconds(60)).await;
         test.world.pass(seconds(HOUR)).await;
         assert_eq!(live(&tokens), [9, 10], "{route:?}");
     }
@@ -134,6 +135,31 @@ async fn an_immutable_target_that_is_outdated_before_any_record_keeps_its_token(
     test.backends.set("main/other", "token", "y");
     test.world.pass(seconds(5 * HOUR + 600)).await;
     assert_eq!((held(&test).as_str(), live(&tokens)), ("other=x token=1", vec![1, 5, 6]));
+}
+
+#[tokio::test]
+async fn a_secret_that_outlasts_its_external_secret_keeps_its_token() {
+    let reader =
+        with(external_secret("r", "24h", &["token=es#token"]), "target", json!({"creationPolicy": "Orphan"}));
+    let (test, tokens) = world(Route::Pushed, reader).await;
+    test.world.pass(seconds(HOUR + 600)).await;
+    test.world.api.delete_object(ES, "app", "reader");
+    test.world.pass(seconds(4 * HOUR)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 2, 5, 6]));
+    test.world.api.delete_object(SECRETS, "app", "reader");
+    test.world.pass(seconds(HOUR)).await;
+    assert_eq!(live(&tokens), [6, 7]);
+}
+
+#[tokio::test]
+async fn a_template_from_the_secret_of_a_token_is_a_reader() {
+    let (test, tokens) = world(Route::Pushed, external_secret("r", "24h", &["token=other#token"])).await;
+    let template = json!({"templateFrom": [{"secret": {"name": "es", "items": [{"key": "token"}]}}]});
+    let copy =
+        with(external_secret("s", "24h", &["other=other#token"]), "target", json!({"template": template}));
+    test.world.api.put(ES, "ns", "copy", copy);
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((shown(test.world.secret("copy")).as_str(), live(&tokens)), ("token=1", vec![1, 5, 6]));
 }
 
 fn held(test: &Pushing) -> String {

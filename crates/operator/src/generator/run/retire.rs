@@ -35,14 +35,15 @@ impl Run {
         }
         let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
         let present = secret_of(&self.holder);
-        let mut readers = BTreeMap::from([(present, self.readers(&copies, present))]);
+        let recorded = earlier.iter().flat_map(|it| &it.state.readers).map(String::as_str).collect();
+        let mut readers = BTreeMap::from([(present, self.readers(&copies, present, &recorded))]);
         let ids = readers[&present].ids(None);
         for name in own.iter().filter(|_| !ids.is_empty()) {
             self.patch(name, &with_readers(json!({}), &ids)).await?;
         }
         for earlier in &earlier {
             let secret = secret_of(earlier.state.holder.as_ref().unwrap_or(&self.holder));
-            let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret));
+            let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret, &recorded));
             let is_pushed = secret.and_then(|it| copies.holder(it, &earlier.name, &earlier.state)).is_some();
             let Some(mut patch) = self.advance(earlier, is_pushed, readers) else { continue };
             patch["metadata"]["resourceVersion"] = earlier.version.as_str().into();
@@ -74,22 +75,22 @@ impl Run {
     }
 
     /// The readers of `secret` and its pushed copies, or without one, of what the owner pushes.
-    fn readers(&self, copies: &Copies, secret: Option<&str>) -> Readers {
+    fn readers(&self, copies: &Copies, secret: Option<&str>, recorded: &BTreeSet<&str>) -> Readers {
         let mut places = copies.places(&self.shared, secret, &self.owner.uid);
         places.extend(secret.map(|name| Place::Secret(ObjectKey::new(&self.owner.namespace, name))));
-        Readers::of(&self.shared, &places, &self.owner.uid)
+        Readers::of(&self.shared, &places, &self.owner.uid, recorded)
     }
 
     /// The event does not reveal names from other namespaces.
     fn report_lag(&self, state: &str, reader: &ObjectKey) {
         tracing::info!(namespace = self.owner.namespace, state, %reader, "a replaced credential stays valid for a reader");
         let who = if reader.namespace == self.owner.namespace {
-            format!("ExternalSecret {}", reader.name)
+            format!("the target {} of an ExternalSecret", reader.name)
         } else {
-            "an ExternalSecret in another namespace".to_owned()
+            "a target in another namespace".to_owned()
         };
         let message = format!(
-            "the credential of GeneratorState {state} stays valid, because {who} may have read it and has not \
+            "the credential of GeneratorState {state} stays valid, because {who} may have it and was not \
              refreshed since it was replaced"
         );
         self.shared.recorder.record(&self.owner, Severity::Normal, "RevocationWaits", &message);

@@ -15,14 +15,16 @@ use super::engine::{Engine, Status};
 use super::holds::{self, Standing};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
-use super::record::{Attempt, Hold, KeyChange};
+use super::record::{Attempt, KeyChange};
+use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
-use super::{Action, Controller, Report, Step, progress};
+use super::{Action, Report, Step, progress};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Pod;
+use crate::consumers::uses::Use;
 use crate::gather::Subject;
 use crate::target::{self, Target};
 use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
@@ -208,9 +210,7 @@ impl Command<'_> {
         let inventory = self.inventory(namespace).await;
         complete(&inventory)?;
         let workloads = || inventory.controllers.keys().chain(inventory.pods.iter().map(|pod| &pod.workload));
-        let failed = inventory.controllers.iter();
-        let failed =
-            Vec::from_iter(failed.flat_map(|(own, it)| it.record.holds.values().map(|it| it.cause(own))));
+        let failed = Vec::from_iter(inventory.controllers.values().flat_map(holds::recorded).map(|it| it.2));
         let is_known = |it: &Target| workloads().chain(&failed).any(|workload| it.is(workload));
         if let Some(absent) = excluded.iter().find(|it| !is_known(it)) {
             return Err(format!("the excluded workload {absent} does not exist, so nothing was restarted"));
@@ -431,7 +431,7 @@ impl Command<'_> {
         tally: &mut Tally,
     ) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, unsynced, inventory } = evidence;
-        let mut members = Member::all(inventory, self.request.probation);
+        let mut members = self.members(inventory);
         let foreign = |test| self.foreign(evidence, members.values(), test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
         let untried = foreign(progress::is_untried);
@@ -461,7 +461,9 @@ impl Command<'_> {
             holders.extend(evaluator.all(self.client, secret.as_ref()).await);
             let times = times(subject);
             for (workload, member) in &mut members {
-                let uses = Vec::from_iter(member.uses().filter(|usage| usage.is_of(input.kind, &input.name)));
+                let named = member.named.contains(input).then(|| Use::implicit(input, ""));
+                let uses = member.uses().filter(|usage| usage.is_of(input.kind, &input.name));
+                let uses = Vec::from_iter(uses.chain(&named));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
                 let all =
                     Vec::from_iter(uses.into_iter().flat_map(|usage| member::key_changes(usage, &times)));
@@ -513,22 +515,30 @@ impl Command<'_> {
             .collect()
     }
 
-    /// Evaluates the holds of earlier commands. A halt of automatic restarts only puts its workload first.
+    /// A workload that has failed on an input which only its annotations name counts as using that.
+    fn members<'e>(&self, inventory: &'e Inventory) -> BTreeMap<&'e ObjectRef, Member<'e>> {
+        let mut members = Member::all(inventory, self.request.probation);
+        for (input, _, cause) in inventory.controllers.values().flat_map(holds::recorded) {
+            let member = members.get_mut(&cause);
+            if let Some(it) = member.filter(|it| it.controller.policy.choice(input, None) == Choice::Named) {
+                it.named.insert(input.clone());
+            }
+        }
+        members
+    }
+
+    /// Evaluates the holds of earlier commands, and the halts of automatic restarts.
     async fn failures(&self, all: &[Evidence]) -> Failures {
-        let members = all.iter().flat_map(|it| Member::all(&it.inventory, self.request.probation));
+        let members = all.iter().flat_map(|it| self.members(&it.inventory));
         let (members, mut failures) = (BTreeMap::from_iter(members), Failures::default());
         for evidence in all {
             let mut recorded = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
-            for (holder, Controller { record, .. }) in &evidence.inventory.controllers {
-                let holds = record.holds.iter().map(|(input, it)| (input, it.clone(), Some(holder)));
-                let halts = record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)));
-                let halts = halts.filter(|(_, it)| !it.is_inherited());
-                for (input, hold, own) in holds.chain(halts.map(|(input, it)| (input, Hold::from(it), None)))
-                {
-                    let cause = hold.cause(holder);
+            for (holder, controller) in &evidence.inventory.controllers {
+                for (input, hold, cause) in holds::recorded(controller) {
                     if !self.excludes(&cause)
                         && (hold.namespace.is_none() || self.request.namespace.is_empty())
                     {
+                        let own = (controller.record.holds.get(input) == Some(&hold)).then_some(holder);
                         recorded.entry(input).or_default().entry((cause, hold)).or_default().extend(own);
                     }
                 }
@@ -544,7 +554,6 @@ impl Command<'_> {
                             failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
                         }
                         Standing::Retried => drop(failures.blamed.insert((cause, input.clone()))),
-                        Standing::Blocks(_) if holders.is_empty() => {}
                         Standing::Blocks(keys) => {
                             let gets = |it: &&ObjectRef| {
                                 members[*it].uses().any(|it| it.is_of(input.kind, &input.name))

@@ -11,6 +11,9 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::ObjectRef;
+
+use super::Controller;
 use super::member::Member;
 use super::onset::Onsets;
 use super::record::{Halt, Hold};
@@ -42,6 +45,17 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
     member.stale.iter().filter_map(hold).collect()
 }
 
+/// The holds in the record of `holder` and the halts of its own namespace, each with the workload that has failed.
+pub(super) fn recorded(holder: &Controller) -> impl Iterator<Item = (&Input, Hold, ObjectRef)> {
+    let holds = holder.record.holds.iter().map(|(input, it)| (input, it.clone()));
+    let halts = holder.record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)));
+    let halts = halts.filter(|(_, it)| !it.is_inherited()).map(|(input, it)| (input, Hold::from(it)));
+    holds.chain(halts).map(|(input, hold)| {
+        let cause = hold.cause(&holder.object);
+        (input, hold, cause)
+    })
+}
+
 /// `times` are the last changes of the keys, if they could be read. `by` is `None` if it has been deleted.
 pub(super) fn standing(
     hold: &Hold,
@@ -51,7 +65,7 @@ pub(super) fn standing(
     is_selected: bool,
 ) -> Standing {
     let by = by.filter(|it| {
-        it.uses().any(|usage| usage.is_of(input.kind, &input.name))
+        (it.named.contains(input) || it.uses().any(|usage| usage.is_of(input.kind, &input.name)))
             && hold.keys.iter().all(|key| it.asks_for(input, key))
     });
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());

@@ -226,13 +226,14 @@ impl<'a> Member<'a> {
             .filter(|pod| pod.health.has_images() && pod.health.trouble(self.now, Duration::ZERO).is_some())
     }
 
-    /// Notes that it has failed on `input`. Its older pods that do not work count as stale, because only a restart
-    /// shows whether a container that has kept crashing since an earlier value works with the present one.
+    /// Notes that it has failed on `input`. Its older pods count as stale, even if they only mount the input, because
+    /// only a restart shows whether it works with the present value.
     pub(super) fn blame(&mut self, input: &Input) {
         let Some(changed) = self.changes.get(input).map(|it| it.changed) else { return };
-        for pod in Vec::from_iter(self.ailing(input).filter(|pod| pod.created <= changed)) {
+        for pod in Vec::from_iter(self.takers(input).filter(|pod| pod.created <= changed)) {
             if self.reason.is_empty() {
-                self.reason = format!("pod {} has not worked since an earlier value of {input}", pod.name);
+                self.reason =
+                    format!("it has failed on {input}, and pod {} is older than its last change", pod.name);
             }
             self.stale.insert(input.clone());
             self.stale_pods.insert(&pod.name, pod);

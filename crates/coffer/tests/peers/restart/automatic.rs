@@ -588,3 +588,30 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     ns.rotate("third");
     ns.wait_for(&["b"], NEW);
 }
+
+pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_as_current(
+    ns: &Namespace<'_>,
+) {
+    deploy(ns, &["b"]);
+    ns.input("secrets/api");
+    let named = json!({"metadata": {"annotations": {"secret.reloader.stakater.com/reload": "db"}}});
+    ns.workload("deployments/a", &["secrets/api/a"], named);
+    let (start, operator) = (ns.settle(), ns.operator(""));
+    // This stands for a program that fails on what it reads from `db` through the API.
+    ns.change("secrets/api", &[("a", BAD)]);
+    ns.rotate(NEW);
+    halt(ns);
+    operator.catch_up();
+    drop(operator);
+    for step in ["get deployment/a", "rollout undo deployment/a", "scale deployment/a --replicas=0"] {
+        assert_eq!(ns.paste(&format!("kubectl -n {} {step}", ns.name)).code, 0);
+        if !step.starts_with("get") {
+            ns.settle();
+        }
+        let actions = ns.actions("secret/db --wait", 1);
+        assert!(actions.contains(&"Deployment/b blocked".to_owned()), "{step}: {actions:?}");
+        assert_eq!(ns.fewest_ready("b", start), 1, "{step}");
+    }
+    ns.restart("secret/db --wait --exclude=deployment/a", 0);
+    ns.wait_for(&["b"], NEW);
+}

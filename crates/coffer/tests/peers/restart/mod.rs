@@ -18,6 +18,7 @@ type Scenario = fn(&Namespace<'_>);
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
     ("unwatched", automatic::an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_value),
+    ("named", automatic::the_command_delivers_no_halted_value_past_a_workload_that_it_sees_as_current),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),

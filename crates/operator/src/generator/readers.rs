@@ -1,7 +1,8 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
 //! It sends no request, and where two places cannot be told apart, they count as one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use coffer_model::eso::template::SourceKind;
@@ -20,7 +21,7 @@ use crate::view::View;
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
 pub(crate) const READ_DELAY: i64 = 60;
 
-/// The characters of a reader's UID that are recorded. An annotation then has room for 20,000 readers.
+/// The characters of a reader's UID that are recorded. An annotation then has room for 10,000 readers.
 const ID_LENGTH: usize = 10;
 
 /// Where a credential was delivered.
@@ -128,9 +129,11 @@ pub(super) enum Lag<'a> {
 
 /// An object that may have a copy.
 struct Reader {
-    /// The end of the UID of the Secret, or of the ExternalSecret of a generic target. A collision only keeps a
+    /// `SECRET:WRITER`, with the ends of their UIDs. A generic target has no first part. A collision only keeps a
     /// credential valid for longer.
     id: String,
+    /// Whether it replaces what an earlier writer has left in the Secret.
+    succeeds: bool,
     target: ObjectKey,
     /// The start of its last successful refresh, in seconds since 1970.
     read: i64,
@@ -148,10 +151,11 @@ impl Reader {
     /// `None` unless `object` has written a target that may still exist.
     fn of(view: &View, object: &ExternalSecret, places: &[Place]) -> Option<Self> {
         let (read, target) = (object.status.refresh_time?.as_second(), object.target());
-        let id = match object.targets_secret(&target) {
-            true => id(&view.caches.secrets.get(&target)?.uid).to_owned(),
-            false => id(&object.uid).to_owned(),
+        let secret = match object.targets_secret(&target) {
+            true => view.caches.secrets.get(&target)?.uid.clone(),
+            false => String::new(),
         };
+        let id = format!("{}:{}", id(&secret), id(&object.uid));
         let keeps_target =
             [Ending::Retained, Ending::ImmutableKept].iter().any(|it| machine::says(&object.status, *it));
         let is_current = object.status.ready() == "True" && !keeps_target;
@@ -162,7 +166,17 @@ impl Reader {
         // While it keeps its target, only its first sync is certain to have read anything.
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
-        Some(Self { id, target, read, is_current, declared_until })
+        let replaces = object.spec.as_ref().is_ok_and(|it| !it.target.creation.keeps_foreign_keys());
+        let succeeds = !secret.is_empty() && (is_declared || replaces);
+        Some(Self { id, succeeds, target, read, is_current, declared_until })
+    }
+
+    /// Those of the `recorded` readers that it is, or has taken the place of.
+    fn among<'r>(&self, recorded: &'r BTreeSet<String>) -> impl Iterator<Item = &'r String> {
+        let prefix = self.id.split_inclusive(':').next().filter(|_| self.succeeds).unwrap_or(&self.id);
+        recorded
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
+            .take_while(move |it| it.starts_with(prefix))
     }
 }
 
@@ -172,16 +186,18 @@ pub(super) struct Readers(Vec<Reader>);
 impl Readers {
     /// Leaves out the ExternalSecret with the UID `issuer`. A `recorded` Secret that no ExternalSecret has written
     /// any more, as after a rename or under `Orphan`, keeps what it has.
-    pub(super) fn of(view: &View, places: &[Place], issuer: &str, recorded: &BTreeSet<&str>) -> Self {
+    pub(super) fn of(view: &View, places: &[Place], issuer: &str, recorded: &BTreeSet<String>) -> Self {
         let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
         let mut readers = Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places)));
-        let mut left = recorded.clone();
-        readers.iter().for_each(|reader| _ = left.remove(reader.id.as_str()));
+        let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
+        let left = recorded.iter().filter(|it| !continued.contains(it));
+        let left: BTreeMap<&str, &String> = left.filter_map(|it| Some((it.split_once(':')?.0, it))).collect();
         if !left.is_empty() {
             readers.extend(view.caches.secrets.select("", |key, secret| {
-                let id = (*left.get(id(&secret.uid))?).to_owned();
+                let id = (*left.get(id(&secret.uid))?).clone();
                 Some(Reader {
                     id,
+                    succeeds: true,
                     target: key.clone(),
                     read: i64::MAX,
                     is_current: false,
@@ -201,7 +217,7 @@ impl Readers {
     fn of_credential<'a>(&'a self, state: Option<&State>) -> impl Iterator<Item = &'a Reader> {
         self.0.iter().filter(move |reader| {
             Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
-                || state.is_some_and(|state| state.readers.contains(&reader.id))
+                || state.is_some_and(|state| reader.among(&state.readers).next().is_some())
         })
     }
 

@@ -498,11 +498,11 @@ async fn a_deleted_version_in_vault_is_not_taken_for_an_existing_value() {
 async fn two_entries_with_one_address_and_different_values_fail() {
     let test = Pushing::new();
     test.start().await;
-    test.provider("readable", json!({"flat": true}));
+    test.provider("readable", json!({"flat": true, "unsure": true}));
     test.apply("p", push_secret(&["a>k#a", "b>k#b"])).await;
     test.expect_message("p", "both lead to k at main");
     assert_eq!(test.backends.shown(), "");
-    test.provider("readable", json!({"flat": true, "unsure": true}));
+    test.provider("readable", json!({"flat": true, "fingerprint": "f"}));
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
 }

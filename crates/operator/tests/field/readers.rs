@@ -162,6 +162,25 @@ async fn a_template_from_the_secret_of_a_token_is_a_reader() {
     assert_eq!((shown(test.world.secret("copy")).as_str(), live(&tokens)), ("token=1", vec![1, 5, 6]));
 }
 
+#[tokio::test]
+async fn another_writer_of_a_shared_secret_neither_keeps_nor_releases_a_token() {
+    let merging = |interval, entry| {
+        with(
+            external_secret("r", interval, &[entry]),
+            "target",
+            json!({"name": "reader", "creationPolicy": "CreateOrMerge"}),
+        )
+    };
+    let (test, tokens) = world(Route::Pushed, merging("10m", "token=es#token")).await;
+    test.world.api.put(ES, "app", "other", merging("24h", "other=other#token"));
+    test.world.pass(seconds(5 * HOUR + 1200)).await;
+    assert_eq!(live(&tokens), [4, 5, 6]);
+    test.world.api.delete_object(ES, "app", "reader");
+    test.world.api.edit(ES, "app", "other", |it| it["spec"]["refreshInterval"] = "10m".into());
+    test.world.pass(seconds(4 * HOUR)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("other=x token=6", vec![4, 5, 6, 9, 10]));
+}
+
 fn held(test: &Pushing) -> String {
     shown(test.world.api.get(SECRETS, "app", "reader").as_ref().map(data))
 }

@@ -35,7 +35,7 @@ impl Run {
         }
         let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
         let present = secret_of(&self.holder);
-        let recorded = earlier.iter().flat_map(|it| &it.state.readers).map(String::as_str).collect();
+        let recorded = earlier.iter().flat_map(|it| &it.state.readers).cloned().collect();
         let mut readers = BTreeMap::from([(present, self.readers(&copies, present, &recorded))]);
         let ids = readers[&present].ids(None);
         for name in own.iter().filter(|_| !ids.is_empty()) {
@@ -75,7 +75,7 @@ impl Run {
     }
 
     /// The readers of `secret` and its pushed copies, or without one, of what the owner pushes.
-    fn readers(&self, copies: &Copies, secret: Option<&str>, recorded: &BTreeSet<&str>) -> Readers {
+    fn readers(&self, copies: &Copies, secret: Option<&str>, recorded: &BTreeSet<String>) -> Readers {
         let mut places = copies.places(&self.shared, secret, &self.owner.uid);
         places.extend(secret.map(|name| Place::Secret(ObjectKey::new(&self.owner.namespace, name))));
         Readers::of(&self.shared, &places, &self.owner.uid, recorded)

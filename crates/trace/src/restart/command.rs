@@ -515,10 +515,19 @@ impl Command<'_> {
             .collect()
     }
 
-    /// A workload that has failed on an input which only its annotations name counts as using that.
+    /// A workload that has failed on or is trying an input which only its annotations name counts as using that.
     fn members<'e>(&self, inventory: &'e Inventory) -> BTreeMap<&'e ObjectRef, Member<'e>> {
         let mut members = Member::all(inventory, self.request.probation);
-        for (input, _, cause) in inventory.controllers.values().flat_map(holds::recorded) {
+        let failed =
+            inventory.controllers.values().flat_map(holds::recorded).map(|(input, _, by)| (input, by));
+        let trying = inventory.controllers.values().flat_map(|it| {
+            it.record
+                .attempt
+                .iter()
+                .flat_map(|attempt| &attempt.inputs)
+                .map(|input| (input, it.object.clone()))
+        });
+        for (input, cause) in failed.chain(trying) {
             let member = members.get_mut(&cause);
             if let Some(it) = member.filter(|it| it.controller.policy.choice(input, None) == Choice::Named) {
                 it.named.insert(input.clone());

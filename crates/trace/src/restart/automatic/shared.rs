@@ -16,17 +16,18 @@ fn is_due(member: &Member<'_>, record: &Record) -> bool {
     !member.stale.is_empty() && record.attempt.is_none()
 }
 
-/// The inputs that a restart has delivered without being for them, and that a workload uses which is due.
+/// The inputs that a restart has delivered without being for them, if it is in trouble or a workload that is due uses them.
 pub(super) fn inputs(members: &[Member<'_>], records: &[Record]) -> BTreeSet<Input> {
     let all = || members.iter().zip(records);
     let mut inputs = BTreeSet::new();
     for (member, attempt) in all().filter_map(|(member, record)| Some((member, record.attempt.as_ref()?))) {
-        inputs.extend(member.uses().map(|it| it.input()).filter(|it| !attempt.inputs.contains(it)));
+        let is_troubled = progress::doubt(member, attempt).is_some();
+        inputs.extend(member.uses().map(|it| it.input()).filter(|input| {
+            InputKind::ALL.contains(&input.kind)
+                && !attempt.inputs.contains(input)
+                && (is_troubled || all().any(|(it, record)| is_due(it, record) && uses(it, input)))
+        }));
     }
-    inputs.retain(|input| {
-        InputKind::ALL.contains(&input.kind)
-            && all().any(|(it, record)| is_due(it, record) && uses(it, input))
-    });
     inputs
 }
 

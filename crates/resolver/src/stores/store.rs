@@ -132,12 +132,7 @@ impl Store {
         if !self.restricts_namespaces() {
             return Ok(true);
         }
-        for admission in &self.admits {
-            if admission.matches(labels, namespace)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        any_matches(self.admits.iter().map(|admission| admission.matches(labels, namespace)))
     }
 }
 
@@ -199,21 +194,28 @@ fn admission(meter: &Meter, condition: store::Namespaces) -> Admission {
 
 impl Admission {
     fn matches(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, String> {
-        self.selector.as_ref().map(Selector::valid).transpose()?;
-        if self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
-            || self.namespaces.iter().any(|name| labels.get("kubernetes.io/metadata.name") == Some(name))
-        {
-            return Ok(true);
-        }
-        for (regex, source) in &self.regexes {
-            let regex =
-                regex.as_ref().map_err(|error| format!("failed to compile regex {source}: {error}"))?;
-            if regex.is_match(namespace) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let selected =
+            self.selector.iter().map(|selector| selector.valid().map(|_| selector.matches(labels)));
+        let named =
+            self.namespaces.iter().map(|name| Ok(labels.get("kubernetes.io/metadata.name") == Some(name)));
+        let matched = self.regexes.iter().map(|(regex, source)| match regex {
+            Ok(regex) => Ok(regex.is_match(namespace)),
+            Err(error) => Err(format!("failed to compile regex {source}: {error}")),
+        });
+        any_matches(selected.chain(named).chain(matched))
     }
+}
+
+/// An invalid condition is an error only for the namespaces that no other admits, so that it stops no other tenant.
+fn any_matches(results: impl Iterator<Item = Result<bool, String>>) -> Result<bool, String> {
+    let mut outcome = Ok(false);
+    for result in results {
+        match result {
+            Ok(true) => return result,
+            _ => outcome = outcome.and(result),
+        }
+    }
+    outcome
 }
 
 #[cfg(test)]
@@ -263,6 +265,16 @@ mod tests {
         for (interval, expected) in cases {
             let found = store(json!({"refreshInterval": interval})).refresh_interval;
             assert_eq!(found.map_err(String::from), expected.map_err(str::to_owned), "{interval}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_condition_stops_no_namespace_that_another_admits() {
+        let selector = json!({"matchExpressions": [{"key": "a", "operator": "Typo"}]});
+        for invalid in [json!({"namespaceRegexes": ["("]}), json!({"namespaceSelector": selector})] {
+            let store = store(json!({"conditions": [invalid, {"namespaceRegexes": ["^prod$"]}]}));
+            assert_eq!(store.admits(&BTreeMap::new(), "prod"), Ok(true), "{invalid}");
+            assert!(store.admits(&BTreeMap::new(), "dev").is_err(), "{invalid}");
         }
     }
 

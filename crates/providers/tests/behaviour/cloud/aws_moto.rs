@@ -156,7 +156,8 @@ impl Aws {
         }
         push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await.unwrap();
         self.call("secretsmanager.DeleteSecret", json!({"SecretId": "app/gone"}));
-        assert_fails(push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await, "restore-secret");
+        push_secret(&clients, "app/gone", &[("k", "w")], json!({})).await.unwrap();
+        assert_eq!(read(&clients, "app/gone", "k").await.unwrap(), "w");
     }
 
     async fn pushed_parameters_follow_their_metadata(&self) {

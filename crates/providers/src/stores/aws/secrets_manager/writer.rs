@@ -82,11 +82,11 @@ impl SecretWriter for SecretsManager {
             return Err(cloud::not_managed(NOT_MANAGED, &desired.name));
         }
         if !secret["DeletedDate"].is_null() {
-            return Err(config(format!(
-                "secret {} is scheduled for deletion, and takes no value until that is over; to push sooner, restore \
-                 it with `aws secretsmanager restore-secret`, or use another remote key",
-                desired.name
-            )));
+            // Its name stays taken until the recovery window is over.
+            let restored = self.api.call("RestoreSecret", &json!({"SecretId": desired.name})).await;
+            restored.map_err(|failure| {
+                ProviderError::from(failure).context("cannot cancel the scheduled deletion of the secret")
+            })?;
         }
         let stored = self.get_value(desired.name.clone(), "").await?;
         let current = stored.as_ref().map(payload).transpose()?;

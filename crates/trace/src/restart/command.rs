@@ -31,6 +31,8 @@ use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
 
 /// The shortest pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The rounds after the end of a rollout that repeat a failed write of a record.
+const REWRITES: u32 = 3;
 /// The time for which requests may fail, or a disruption budget may refuse, before the rollout ends.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// Seconds for which a wait goes on after the grace period of an old pod has ended.
@@ -253,16 +255,20 @@ impl Command<'_> {
         };
         let engine = Engine::new(Api::new(self.client.clone()), clock.clone(), rules);
         let (mut tally, mut shown, mut unhindered) = (Tally::default(), BTreeMap::new(), begun);
-        let (mut error, mut round_began) = (None, begun);
+        let (mut error, mut round_began, mut rewrites) = (None, begun, 0);
         let end = loop {
             if error.is_none() {
-                self.round(&engine, &evidence, &mut tally).await;
+                let is_recorded = self.round(&engine, &evidence, &mut tally).await;
                 if request.dry_run || !tally.continues(request.wait) {
-                    break None;
+                    // The next command depends on the records, and a controller's own update can get in their way.
+                    if is_recorded || rewrites == REWRITES {
+                        break None;
+                    }
+                    rewrites += 1;
                 }
                 let open = tally.statuses.iter().filter(|(_, it)| **it != Status::Idle);
                 let open: BTreeSet<_> = open.filter_map(|(it, _)| it.namespace.as_ref()).collect();
-                scope.retain(|namespace, _| open.contains(namespace));
+                scope.retain(|namespace, _| !is_recorded || open.contains(namespace));
                 self.show(&tally, &mut shown, progress);
             }
             let now = clock.monotonic();
@@ -359,7 +365,8 @@ impl Command<'_> {
         Ok(problems)
     }
 
-    async fn round(&self, engine: &Engine, evidence: &[Evidence], tally: &mut Tally) {
+    /// Returns whether every workload has its record.
+    async fn round(&self, engine: &Engine, evidence: &[Evidence], tally: &mut Tally) -> bool {
         let (mut members, failures) = (Vec::new(), self.failures(evidence).await);
         for evidence in evidence {
             members.extend(self.survey(evidence, &failures, tally).await);
@@ -421,6 +428,7 @@ impl Command<'_> {
                 .extend(member.suspect.iter().filter(|_| !member.stale.is_empty()).map(|(_, by)| by.clone()));
             tally.statuses.insert(object.clone(), status);
         }
+        !round.is_unrecorded
     }
 
     /// Returns the selected workloads that can be rolled, and notes the advice of a trace for all that are selected.

@@ -603,9 +603,9 @@ pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_
     halt(ns);
     operator.catch_up();
     drop(operator);
-    for step in ["rollout undo deployment/a", "scale deployment/a --replicas=0"] {
+    for (step, left) in [("rollout undo deployment/a", 1), ("scale deployment/a --replicas=0", 0)] {
         assert_eq!(ns.paste(&format!("kubectl -n {} {step}", ns.name)).code, 0);
-        ns.settle();
+        until("the failed pod to go", || (ns.pods("a").len() == left).then_some(()));
         let actions = ns.actions("secret/db --wait", 1);
         assert!(actions.contains(&"Deployment/b blocked".to_owned()), "{step}: {actions:?}");
         assert_eq!(ns.fewest_ready("b", start), 1, "{step}");

@@ -33,6 +33,8 @@ const UNFOUND_IN_HISTORY: &str = "the Secret's history has other earlier values,
 const UNFOUND_LATER: &str =
     "that is normal once the Secret's history has ended, so confirm the file by logging in with it";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
+/// No list of forms is complete, so every search for a given value names this as not checked.
+pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";
 pub(crate) const AT_REST: &str = "encryption at rest";
 
 pub(crate) struct Judge<'a> {

@@ -23,14 +23,14 @@ const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service")
 pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
-pub(crate) const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS];
+pub(crate) const WORKLOADS: &[Resource] =
+    &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS, REPLICA_SETS];
 
 /// The kinds that can be restarted.
 pub(crate) const CONTROLLERS: [Resource; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS];
 
 /// What a restart reads.
-pub(crate) const RESTARTABLE: &[Resource] =
-    &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS, REPLICA_SETS];
+pub(crate) const RESTARTABLE: &[Resource] = WORKLOADS;
 
 /// Pods and the objects whose templates start them.
 pub(crate) const PROGRAMS: [Resource; 6] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, CRON_JOBS, JOBS, PODS];

@@ -8,7 +8,7 @@ use coffer_model::eso::{self, push_secret};
 use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 
-use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS};
+use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS, owner_kind};
 use super::object::{Object, filled, items, members, second, string};
 use crate::consumers::uses;
 use crate::holders::{Confidence, words};
@@ -182,7 +182,7 @@ impl Mention {
 
 /// Every mention in `object`. Of a pod template, only those of `inputs`.
 pub(super) fn of(resource: &Resource, object: &Object, inputs: &[InputKind]) -> Vec<Mention> {
-    let mut found = Finder { kind: resource.kind, object, mentions: Vec::new() };
+    let mut found = Finder { kind: owner_kind(resource), object, mentions: Vec::new() };
     let spec = &object.spec;
     match resource.kind {
         "ServiceAccount" => {

@@ -112,6 +112,7 @@ fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
         Some(Doubt::Deleted) => format!("it has the values of the deleted {object}"),
         Some(Doubt::Absent) => format!("the absent {object} may have existed when it started"),
         Some(Doubt::Changed) => format!("it may have earlier values of the changed {object}"),
+        Some(Doubt::Rewritten) => format!("a variable may have an earlier value of its {}", usage.secret),
         Some(Doubt::Undated { .. }) => format!("{object} may have lost a key since it started"),
         Some(Doubt::Cached(_)) => format!("node {} may cache an immutable predecessor of {object}", pod.node),
     }
@@ -120,7 +121,7 @@ fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
 fn remedy(check: &Check<'_>) -> &'static str {
     match check.doubt {
         None | Some(Doubt::Deleted) => "",
-        Some(Doubt::Changed) => "; restart it",
+        Some(Doubt::Changed | Doubt::Rewritten) => "; restart it",
         Some(Doubt::Absent | Doubt::Undated { .. }) => "; restart it while a wait runs",
         Some(Doubt::Cached(_)) => {
             "; while a wait runs, stop all pods there that use it before you start another"

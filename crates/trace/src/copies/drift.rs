@@ -10,12 +10,13 @@ use coffer_runtime::api::ObjectKey;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::ledger::{Cache, Content, Entry, Ledger, Name, Nodes};
+use crate::cluster::object::{Object, items, string};
 use crate::consumers::pod::{Pod, Run};
 use crate::consumers::timing::START_MARGIN;
 use crate::consumers::uses::{OtherKeys, Use};
 use crate::gather::Subject;
 use crate::secret::{Secret, Timeline};
-use crate::{InputKind, Options, Search, SearchResult, UseKind, judge};
+use crate::{Input, InputKind, Options, Search, SearchResult, UseKind, judge};
 
 /// Every pod mounts this ConfigMap, which has only the cluster's certificate.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -31,6 +32,8 @@ pub(super) enum Doubt {
     Absent,
     /// The object was written after it was read.
     Changed,
+    /// The pod's own annotation or label was written after a variable took its value.
+    Rewritten,
     /// A key may have been removed after it was read. If `is_brief`, then only during the pod's start-up.
     Undated { is_brief: bool },
     /// The node may serve an immutable predecessor.
@@ -42,6 +45,8 @@ pub(super) enum Doubt {
 pub(crate) struct Drift {
     objects: HashMap<Name, Content>,
     pods: Vec<Pod>,
+    /// The variables that are [`Doubt::Rewritten`]. The name of each use is the path of its field.
+    pub(super) rewritten: Vec<(Pod, Use)>,
     /// By revision, once concluded.
     writes: Vec<Write>,
     ledger: Ledger,
@@ -74,6 +79,22 @@ impl Drift {
         self.writes.extend(pod.revision.map(|revision| Write { revision, time, is_exact }));
         pod.uses.retain(|it| !it.is_of(InputKind::ConfigMap, ROOT_CA));
         self.pods.extend((!pod.uses.is_empty()).then_some(pod));
+    }
+
+    /// Notes the variables that the downward API filled before the last write of their field.
+    pub(super) fn add_variables(&mut self, pod: &Pod, object: &Object) {
+        let lists = ["initContainers", "containers", "ephemeralContainers"];
+        for container in lists.into_iter().flat_map(|list| items(&object.spec[list])) {
+            let name = string(&container["name"]);
+            let Some(Run::Running(at) | Run::Initialized(at)) = pod.run(name) else { continue };
+            let read = Some(pod.created.max(at - START_MARGIN));
+            let mut paths =
+                items(&container["env"]).iter().map(|it| string(&it["valueFrom"]["fieldRef"]["fieldPath"]));
+            if let Some(path) = paths.find(|path| read < object.metadata.written_at(path)) {
+                self.rewritten
+                    .push((pod.clone(), Use::implicit(&Input::new(InputKind::ConfigMap, path), name)));
+            }
+        }
     }
 
     /// Joins it with the earlier attempts in `ledger`. The lists in `searched` were read within `period`.

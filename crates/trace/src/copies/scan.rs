@@ -117,6 +117,12 @@ pub(super) async fn each(
     searched
 }
 
+/// An object that may hold any value, because a part of it was not searched.
+pub(crate) fn unsearched(object: ObjectRef) -> Match {
+    let usage = format!("its gzipped values exceed {}", views::limits());
+    Match { object, usage, confidence: Confidence::Possible, holds: Holds::Possibly }
+}
+
 fn metadata(Secret { metadata, .. }: &Secret) -> Parts {
     Parts::new(&json!(metadata.labels), &json!(metadata.annotations), [])
 }
@@ -228,7 +234,11 @@ impl Scan {
             for (index, (needles, contained)) in needles.iter().zip(&mut scan.contained).enumerate() {
                 let mut found = needles.search(&entries);
                 if found.old.is_empty() && needles.knows_old_value() {
-                    found.old = needles.search(&Views::of(&rest.settings)).old;
+                    let settings = Views::of(&rest.settings);
+                    if settings.iter().any(|(_, views)| views.is_cut) {
+                        scan.cut.insert(ObjectRef::new(kind, &key.namespace, &key.name));
+                    }
+                    found.old = needles.search(&settings).old;
                     for part in needles.search(&Views::of(&rest.records)).old {
                         let object = ObjectRef::new(kind, &key.namespace, &key.name);
                         scan.records.insert((index, literals::find(object, &part, Holds::Record)));
@@ -250,6 +260,7 @@ impl Scan {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
                 readers.iter_mut().for_each(|it| it.add_pod(&pod, object));
+                drift.lock().add_variables(&pod, object);
                 drift.lock().add_pod(pod, object.metadata.written());
             }
         };
@@ -270,7 +281,9 @@ impl Scan {
         *newest = number.max(*newest);
         let counts = !matches!(label("status"), Some("superseded" | "uninstalled"));
         let text = LazyCell::new(|| stored.data.get("release").and_then(unpack_release));
-        let may_have = |it: &Needles| counts && text.as_ref().is_none_or(|text| it.finds_old(text.expose()));
+        let may_have = |it: &Needles| {
+            counts && text.as_ref().is_none_or(|text| it.has_old(text.expose()) != Some(false))
+        };
         for (index, _) in needles.iter().enumerate().filter(|(_, it)| may_have(it)) {
             let (secret, is_deployed) = (stored.key(), label("status") == Some("deployed"));
             let holds = if text.is_some() { Holds::OldValue } else { Holds::Possibly };
@@ -373,12 +386,7 @@ impl Scan {
 
     /// The objects that may hold any value, because a part of them was not searched.
     pub(crate) fn unsearched(&self) -> impl Iterator<Item = Match> {
-        self.cut.iter().map(|object| Match {
-            object: object.clone(),
-            usage: format!("its gzipped values exceed {}", views::limits()),
-            confidence: Confidence::Possible,
-            holds: Holds::Possibly,
-        })
+        self.cut.iter().cloned().map(unsearched)
     }
 
     /// Whether the Secrets of all namespaces were read.

@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
-use flate2::read::GzDecoder;
-use memchr::memchr;
+use flate2::bufread::GzDecoder;
+use memchr::{memchr, memmem};
 
 use super::values::MIN_BYTES;
 
@@ -17,6 +17,8 @@ pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 const MAX_NESTED: usize = 256 << 20;
 /// The encodings that are undone one inside another, as for a URL in JSON in base64.
 const MAX_DEPTH: usize = 3;
+/// The start of a gzip stream.
+const GZIP: [u8; 3] = [0x1f, 0x8b, 8];
 /// Each decoder of escapes, with the byte that starts them.
 const ESCAPES: [(u8, Decoder); 3] = [(b'\\', unescaped), (b'%', without_percents), (b'&', without_entities)];
 
@@ -57,10 +59,11 @@ impl<'a> Views<'a> {
     }
 
     fn within(plain: &'a [u8], budget: &mut Budget) -> Self {
-        let unpacked = gunzipped(plain, budget.unpacked + 1);
-        let size = unpacked.as_ref().map_or(0, |it| it.len() as u64);
-        let mut views = Self { plain, decoded: Vec::from_iter(unpacked), is_cut: budget.unpacked < size };
-        budget.unpacked = budget.unpacked.saturating_sub(size);
+        let (mut views, mut streams) = (Self { plain, decoded: Vec::new(), is_cut: false }, Vec::new());
+        if plain.starts_with(&GZIP) {
+            let unpacked = views.unpack(plain, &mut streams, budget);
+            views.decoded.extend(unpacked);
+        }
         // Positions in `all`.
         let mut layer = views.decoded.len()..views.decoded.len() + 1;
         for depth in 0..MAX_DEPTH {
@@ -73,7 +76,8 @@ impl<'a> Views<'a> {
                     match budget.nested.checked_sub(if 0 < depth { view.len() } else { 0 }) {
                         Some(left) => {
                             budget.nested = left;
-                            views.decoded.push(view);
+                            let unpacked = views.unpack(view.expose(), &mut streams, budget);
+                            views.decoded.extend([view].into_iter().chain(unpacked));
                         }
                         None => views.is_cut = true,
                     }
@@ -94,6 +98,29 @@ impl<'a> Views<'a> {
         views.decoded.extend(trimmed);
         views.is_cut = is_cut;
         views
+    }
+
+    /// The content of the gzip streams in `bytes`. Several views can have one stream, so those in `seen` are skipped.
+    fn unpack(
+        &mut self,
+        bytes: &[u8],
+        seen: &mut Vec<SecretBytes>,
+        budget: &mut Budget,
+    ) -> Option<SecretBytes> {
+        let mut all = Vec::new();
+        for stream in memmem::find_iter(bytes, &GZIP).map(|at| &bytes[at..]) {
+            if self.is_cut || seen.iter().any(|it| stream.starts_with(it.expose())) {
+                continue;
+            }
+            let (mut rest, start) = (stream, all.len());
+            let read = GzDecoder::new(&mut rest).take(budget.unpacked + 1).read_to_end(&mut all);
+            let size = (all.len() - start) as u64;
+            self.is_cut = budget.unpacked < size;
+            budget.unpacked = budget.unpacked.saturating_sub(size);
+            seen.extend(read.ok().map(|_| stream[..stream.len() - rest.len()].to_vec().into()));
+            all.extend((0 < size).then_some(b'\n'));
+        }
+        (!all.is_empty()).then(|| all.into())
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &[u8]> {
@@ -143,9 +170,7 @@ fn from_base64(text: &[u8]) -> SecretBytes {
 /// The first `limit` bytes of a gzip stream, or as many as are intact.
 pub(super) fn gunzipped(bytes: &[u8], limit: u64) -> Option<SecretBytes> {
     let mut plain = Vec::new();
-    let read = bytes
-        .starts_with(&[0x1f, 0x8b])
-        .then(|| GzDecoder::new(bytes).take(limit).read_to_end(&mut plain))?;
+    let read = bytes.starts_with(&GZIP).then(|| GzDecoder::new(bytes).take(limit).read_to_end(&mut plain))?;
     (read.is_ok() || !plain.is_empty()).then(|| plain.into())
 }
 
@@ -192,6 +217,11 @@ pub(super) fn unindented(text: &[u8]) -> SecretBytes {
     Vec::from_iter(lines(text).map(<[u8]>::trim_ascii)).join(&b'\n').into()
 }
 
+/// The byte of the `\xHH` that `text` starts with.
+fn hex_byte(text: &[u8]) -> Option<u8> {
+    u8::from_str_radix(str::from_utf8(text.strip_prefix(b"\\x")?.get(..2)?).ok()?, 16).ok()
+}
+
 /// Undoes the escapes of JSON and of YAML's double quotes.
 pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
     let mut bytes = Vec::with_capacity(rest.len());
@@ -200,14 +230,36 @@ pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
             |digits: &[u8]| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?);
         let (byte, length) = match rest {
             [] => return bytes.into(),
-            [b'\\', b'u', tail @ ..] => match tail.get(..4).and_then(code) {
-                Some(character) => {
-                    bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
-                    rest = &tail[4..];
-                    continue;
+            [b'\\', b'x', ..] if hex_byte(rest).is_some() => {
+                let run = SecretBytes::new(rest.chunks(4).map_while(hex_byte).collect());
+                // YAML escapes characters, and shells escape the bytes of UTF-8.
+                match str::from_utf8(run.expose()) {
+                    Ok(text) => bytes.extend(text.bytes()),
+                    Err(_) => {
+                        for byte in run.expose() {
+                            bytes.extend(char::from(*byte).encode_utf8(&mut [0; 4]).bytes());
+                        }
+                    }
                 }
-                None => (b'u', 2),
-            },
+                rest = &rest[4 * run.len()..];
+                continue;
+            }
+            [b'\\', letter @ (b'u' | b'U'), tail @ ..] => {
+                let digits = if *letter == b'u' { 4 } else { 8 };
+                match tail.get(..digits).and_then(code) {
+                    Some(character) => {
+                        bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
+                        rest = &tail[digits..];
+                        continue;
+                    }
+                    None => (*letter, 2),
+                }
+            }
+            // YAML folds a long line.
+            [b'\\', b'\n', tail @ ..] => {
+                rest = tail.trim_ascii_start();
+                continue;
+            }
             [b'\\', b'n', ..] => (b'\n', 2),
             [b'\\', b'r', ..] => (b'\r', 2),
             [b'\\', b't', ..] => (b'\t', 2),
@@ -222,6 +274,34 @@ pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gzip_inside_base64_is_unpacked_once_and_within_the_limit() {
+        let packed = |text: &[u8]| {
+            let mut bytes = Vec::new();
+            flate2::read::GzEncoder::new(text, flate2::Compression::fast()).read_to_end(&mut bytes).unwrap();
+            base64::engine::general_purpose::STANDARD.encode(bytes)
+        };
+        let bundle =
+            serde_json::json!([{"content": packed(b"kind: A\n")}, {"content": packed(b"pw: old%40one")}]);
+        let text = crate::holders::literals::text(&bundle);
+        let within = |unpacked| Views::within(text.expose(), &mut Budget { unpacked, ..Budget::FULL });
+        assert!(!within(21).is_cut && within(21).all().any(|it| memmem::find(it, b"old@one").is_some()));
+        assert!(within(20).is_cut);
+    }
+
+    #[test]
+    fn the_escapes_of_yaml_and_shells_are_undone() {
+        for (text, expected) in [
+            (r"Gr\xF6\xDFe9", "Größe9"),
+            (r"Gr\xc3\xb6\xc3\x9fe9", "Größe9"),
+            (r"\U0001F511\u00f6", "🔑ö"),
+            ("one\\\n  \\ two", "one two"),
+            (r"\xZ\U1\x4", "xZU1x4"),
+        ] {
+            assert_eq!(unescaped(text.as_bytes()).expose(), expected.as_bytes(), "{text}");
+        }
+    }
 
     #[test]
     fn nested_encodings_beyond_the_limit_are_reported() {

@@ -462,6 +462,9 @@ impl Tracer<'_> {
         facts.copies.extend(in_containers);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
+        facts
+            .not_checked
+            .extend(needles.filter(|it| it.has_given_value()).map(|_| judge::UNRECOGNIZED.to_owned()));
         facts.copies.extend(secret.and_then(|secret| manifests::last_applied(secret, options)));
         let (releases, search) = manifests::helm(client, options, key, secret).await;
         facts.copies.extend(releases);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::{ObjectKey, Resource};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResourceList};
@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::literals::OldValues;
+use super::mentions::Texts;
 use super::rbac::Grants;
 use super::table::ReferenceTable;
 use super::{Holds, Match, Matches, Wanted, arguments, fields};
@@ -51,10 +52,13 @@ pub(crate) fn search<'a>(
             values,
             matches: Mutex::default(),
             grants: Mutex::default(),
+            revokes: values.iter().any(|it| it.needles.has_given_value()),
+            mentions: Mutex::default(),
         };
         let (mut custom, undiscovered) = discover(client, table).await;
         let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
         custom.retain(|it| knows_old_value || !has_known_references(it));
+        let annotated = kinds::ANNOTATED.into_iter().filter(|_| searcher.revokes);
         let groups = [
             (
                 "custom resources",
@@ -66,6 +70,7 @@ pub(crate) fn search<'a>(
                 Vec::new(),
                 kinds::PROGRAMS.map(|it| searcher.programs(it).boxed()).into(),
             ),
+            ("annotations", Vec::new(), annotated.map(|it| searcher.annotations(it).boxed()).collect()),
             ("RBAC rules", Vec::new(), GRANTS.map(|it| searcher.grants(it).boxed()).into()),
         ];
         let (mut searched, mut gaps) = (Vec::new(), Vec::new());
@@ -82,6 +87,7 @@ pub(crate) fn search<'a>(
         }
         let mut matches = Matches { searched, gaps, ..searcher.matches.into_inner() };
         searcher.grants.into_inner().resolve(wanted, &mut matches);
+        matches.add_mentions(searcher.mentions.into_inner());
         matches
     })
 }
@@ -103,10 +109,14 @@ pub(crate) async fn each_custom(
     searched
 }
 
-/// Whether the inventory has the references of this kind, or of the objects that it creates.
+/// Whether the inventory has the references of this kind, or of the objects that it creates. Of a Rollout it has
+/// only the pod template.
 fn has_known_references(resource: &Resource) -> bool {
     resource.group == kinds::ESO
-        || kinds::all().iter().any(|it| (it.group, it.plural) == (resource.group, resource.plural))
+        || kinds::all()
+            .iter()
+            .filter(|it| **it != kinds::ROLLOUTS)
+            .any(|it| (it.group, it.plural) == (resource.group, resource.plural))
 }
 
 fn full_name(resource: &Resource) -> &'static str {
@@ -187,20 +197,23 @@ struct Searcher<'a> {
     values: &'a [OldValues<'a>],
     matches: Mutex<Matches>,
     grants: Mutex<Grants>,
+    /// Whether a person is about to revoke a value.
+    revokes: bool,
+    mentions: Mutex<BTreeSet<(ObjectKey, ObjectRef)>>,
 }
 
 impl Searcher<'_> {
     async fn custom(&self, resource: Resource) -> Vec<Search> {
         let (name, rules) = (full_name(&resource), self.table.fields_of(&resource));
         let (mut found, is_known) = (Vec::new(), has_known_references(&resource));
-        let revokes = self.values.iter().any(|it| it.needles.has_given_value());
         let (any, mut needs) =
             (Wanted { all_in: Some(self.namespace.to_owned()), ..Wanted::default() }, Vec::new());
         let mut visit = |object: Json| {
             if !is_known {
                 found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
                 let has_ended = matches!(string(&object["status"]["phase"]), "Succeeded" | "Completed");
-                if revokes && !has_ended {
+                if self.revokes && !has_ended {
+                    self.note_mentions(&fields::reference(&resource, &object), &Texts::of_custom(&object));
                     let all = fields::candidates(&resource, &object, &rules, &any);
                     needs.extend(all.into_iter().filter(fields::Candidate::may_be_needed));
                 }
@@ -234,11 +247,16 @@ impl Searcher<'_> {
     async fn programs(&self, resource: Resource) -> Vec<Search> {
         let mut visit = |object: Object| {
             let Some(spec) = object.live_pod_spec(&resource) else { return };
+            let workload = || {
+                let controller = object.controller().filter(|_| resource == kinds::PODS);
+                controller.unwrap_or_else(|| object.reference(resource.kind))
+            };
+            if self.revokes {
+                self.note_mentions(&workload(), &Texts::of_containers(spec));
+            }
             for argument in arguments::of(spec, self.wanted) {
                 let arguments::Argument { namespace, name, usage, confidence } = argument;
-                let controller = object.controller().filter(|_| resource == kinds::PODS);
-                let workload: ObjectRef = controller.unwrap_or_else(|| object.reference(resource.kind));
-                let found = Match { object: workload, usage, confidence, holds: Holds::Possibly };
+                let found = Match { object: workload(), usage, confidence, holds: Holds::Possibly };
                 self.matches.lock().add(
                     self.wanted,
                     namespace.unwrap_or(&object.metadata.namespace),
@@ -252,6 +270,19 @@ impl Searcher<'_> {
             if resource == kinds::PODS { OTHER_PODS } else { "" },
         );
         list::everywhere(self.client, name, &resource, self.namespace, filter, &mut visit).await
+    }
+
+    async fn annotations(&self, resource: Resource) -> Vec<Search> {
+        let mut visit = |object: Object| {
+            let texts = Texts::of_annotations(&object.metadata.annotations);
+            self.note_mentions(&object.reference(resource.kind), &texts);
+        };
+        list::everywhere(self.client, resource.plural, &resource, self.namespace, "", &mut visit).await
+    }
+
+    fn note_mentions(&self, object: &ObjectRef, texts: &Texts<'_>) {
+        let keys = texts.mentioned(object.namespace.as_deref().unwrap_or_default(), self.wanted);
+        self.mentions.lock().extend(keys.into_iter().map(|key| (key, object.clone())));
     }
 
     async fn grants(&self, resource: Resource) -> Vec<Search> {

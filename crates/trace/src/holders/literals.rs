@@ -10,6 +10,7 @@ use super::{Confidence, Holds, Match, fields};
 use crate::cluster::kinds;
 use crate::cluster::object::{filled, items, members, string};
 use crate::copies::manifests::LAST_APPLIED;
+use crate::copies::scan;
 use crate::copies::values::Needles;
 use crate::source::External;
 
@@ -32,16 +33,16 @@ impl OldValues<'_> {
         let Parts { settings, records } = Parts::of(reduced.as_ref().unwrap_or(object));
         // A running workflow keeps its template in its status.
         let is_running = matches!(string(&object["status"]["phase"]), "Pending" | "Running");
-        let found = settings.iter().chain(&records).filter(|(_, text)| self.needles.finds_old(text.expose()));
-        let holder = |(part, _): (&String, _)| {
+        let holder = |(part, text): (&String, &SecretBytes)| {
             let is_read = settings.contains_key(part) || is_running && part == STATUS;
-            find(
-                fields::reference(resource, object),
-                part,
-                if is_read { Holds::OldValue } else { Holds::Record },
-            )
+            let (object, holds) =
+                (fields::reference(resource, object), if is_read { Holds::OldValue } else { Holds::Record });
+            match self.needles.has_old(text.expose()) {
+                Some(is_found) => is_found.then(|| find(object, part, holds)),
+                None => is_read.then(|| scan::unsearched(object)),
+            }
         };
-        found.map(holder).collect()
+        settings.iter().chain(&records).filter_map(holder).collect()
     }
 
     /// A `fake` store without the versions of the keys that the Secret reads from it. They are the source's history,

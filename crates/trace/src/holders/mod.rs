@@ -2,12 +2,14 @@
 //! arguments, RBAC rules and conventions. Only the names of wanted Secrets are kept.
 //!
 //! `lists` makes the requests. `fields`, `arguments` and `rbac` interpret the objects, with the special cases of
-//! `table`. `literals` finds values instead of names. `unchecked` reports the objects that may hold the value.
+//! `table`. `mentions` finds vaguer references, and `literals` values instead of names.
+//! `unchecked` reports the objects that may hold the value.
 
 mod arguments;
 mod fields;
 mod lists;
 pub(crate) mod literals;
+mod mentions;
 mod rbac;
 pub(crate) mod table;
 pub(crate) mod unchecked;
@@ -138,6 +140,22 @@ impl Matches {
         }
         for key in wanted.named(namespace, name) {
             self.by_secret.entry(key).or_default().insert(found.clone());
+        }
+    }
+
+    /// Adds the objects that only mention a Secret, unless a better match makes them holders.
+    fn add_mentions(&mut self, mentions: BTreeSet<(ObjectKey, ObjectRef)>) {
+        for (key, object) in mentions {
+            let known = self.by_secret.entry(key).or_default();
+            if !known.iter().any(|it| it.object == object && Holds::Possibly <= it.holds) {
+                let usage = mentions::USAGE.to_owned();
+                known.insert(Match {
+                    object,
+                    usage,
+                    confidence: Confidence::Possible,
+                    holds: Holds::Possibly,
+                });
+            }
         }
     }
 

@@ -6,6 +6,10 @@ fields:
 # Istio reads the Secret in the namespace of the gateway's pods.
 - {group: networking.istio.io, kind: Gateway, path: "spec.servers[].tls.credentialName", anyNamespace: true}
 - {group: networking.istio.io, kind: Gateway, path: "spec.servers[].tls.credentialName", anyNamespace: true, suffix: -cacert}
+- {group: networking.istio.io, kind: DestinationRule, path: "spec.trafficPolicy.tls.credentialName", anyNamespace: true}
+- {group: networking.istio.io, kind: DestinationRule, path: "spec.trafficPolicy.portLevelSettings[].tls.credentialName", anyNamespace: true}
+- {group: networking.istio.io, kind: DestinationRule, path: "spec.subsets[].trafficPolicy.tls.credentialName", anyNamespace: true}
+- {group: networking.istio.io, kind: DestinationRule, path: "spec.subsets[].trafficPolicy.portLevelSettings[].tls.credentialName", anyNamespace: true}
 - {group: monitoring.coreos.com, kind: Alertmanager, path: metadata.name, prefix: alertmanager-}
 - {group: keda.sh, kind: TriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
 - {group: keda.sh, kind: ClusterTriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}

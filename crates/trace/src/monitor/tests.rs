@@ -393,6 +393,7 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
     for (workload, controller) in [
         (DEPLOYMENTS, owned_by("apps/v1", "ReplicaSet", "web-h")),
         (CRON_JOBS, owned_by("batch/v1", "Job", "web-29970000")),
+        (kinds::ROLLOUTS, owned_by("apps/v1", "ReplicaSet", "web-h")),
         (REPLICA_SETS, owned_by("apps/v1", "ReplicaSet", "web-h")),
     ] {
         for (name, key) in [("db2", "a"), ("db", "b")] {
@@ -405,8 +406,13 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
             }
             assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"]);
             let spec = json!({"replicas": 2, "template": with_variable(name, key)});
+            let metadata = json!({"ownerReferences": owned_by("argoproj.io/v1alpha1", "Rollout", "web")});
+            if workload == kinds::ROLLOUTS {
+                // It is paused, so no ReplicaSet has its template.
+                assert!(kinds::all().contains(&workload));
+                cluster.put(&REPLICA_SETS, "web-h", json!({"metadata": metadata, "spec": {"replicas": 2}}));
+            }
             if workload == REPLICA_SETS {
-                let metadata = json!({"ownerReferences": owned_by("argoproj.io/v1alpha1", "Rollout", "web")});
                 cluster.put(&workload, "web-h", json!({"metadata": metadata, "spec": {"replicas": 0}}));
                 cluster.put(&workload, "web-i", json!({"metadata": metadata, "spec": spec}));
             } else {

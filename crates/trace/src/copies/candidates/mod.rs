@@ -158,6 +158,18 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
             candidate.checks.push(Check { usage, doubt, paths, former, best, tolerated });
         }
     }
+    for (pod, usage) in drift.rewritten.iter().filter(|_| scope.has_given_value) {
+        let container = usage.container.as_str();
+        let new = || Candidate { pod, container, is_traced: false, checks: Vec::new() };
+        candidates.entry((&pod.namespace, &pod.name, container)).or_insert_with(new).checks.push(Check {
+            usage,
+            doubt: Some(Doubt::Rewritten),
+            paths: [ENVIRONMENT].into_iter().chain(ENTRYPOINT).map(str::to_owned).collect(),
+            former: Vec::new(),
+            best: Sighting::Absent,
+            tolerated: Sighting::Absent,
+        });
+    }
     candidates.into_values().collect()
 }
 
@@ -170,7 +182,9 @@ fn counts(doubt: Doubt, is_traced: bool, scope: &Scope<'_>) -> bool {
     match doubt {
         // Most changes are unrelated, and the consumers of the Secret and its copies have verdicts of their own.
         _ if !scope.has_given_value => doubt == Doubt::Deleted && !is_traced,
-        Doubt::Deleted | Doubt::Absent | Doubt::Changed | Doubt::Cached(Cache::Likely) => true,
+        Doubt::Deleted | Doubt::Absent | Doubt::Changed | Doubt::Rewritten | Doubt::Cached(Cache::Likely) => {
+            true
+        }
         // The first pod of most objects has this doubt.
         Doubt::Undated { is_brief: true } => false,
         // Nothing shows that these have happened, and only reading could show that they have not.

@@ -114,7 +114,9 @@ impl Cluster {
         }
         for pod in self.pods.values() {
             let object: Object = serde_json::from_value(pod.clone()).unwrap();
-            drift.add_pod(Pod::new(&object, &InputKind::ALL), object.metadata.written());
+            let pod = Pod::new(&object, &InputKind::ALL);
+            drift.add_variables(&pod, &object);
+            drift.add_pod(pod, object.metadata.written());
         }
         drift.conclude(&mut self.ledger, &[&subject], &[Search::new("secrets", "", Ok(()))], now..now + 2);
         let scope = Scope {
@@ -432,4 +434,29 @@ fn a_rotation_waits_for_the_pods_of_a_secret_that_a_person_has_replaced() {
     assert_eq!(cluster.unreadable(DAY), NONE);
     cluster.retired_since = Some(0);
     assert_eq!(cluster.unreadable(DAY), ["namesake Changed", "edited Changed", "recreated Changed"]);
+}
+
+#[test]
+fn a_variable_keeps_the_value_of_a_field_that_was_corrected_in_place() {
+    let mut cluster = Cluster::default();
+    cluster.create("db", 0);
+    for (name, map, key, written) in [
+        ("far/annotated", "annotations", "pw", 200),
+        ("far/labelled", "labels", "pw", 200),
+        ("far/unrelated", "annotations", "other", 200),
+        ("far/untouched", "annotations", "pw", 100),
+    ] {
+        let (pod, path) = (cluster.start(name, 100, &[]), format!("metadata.{map}['pw']"));
+        pod["spec"]["containers"][0]["env"] =
+            json!([{"name": "PW", "valueFrom": {"fieldRef": {"fieldPath": path}}}]);
+        let fields = json!({"f:metadata": {format!("f:{map}"): {format!("f:{key}"): {}}}});
+        pod["metadata"]["managedFields"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({"time": time(written), "fieldsV1": fields}));
+    }
+    assert_eq!(cluster.unreadable(300), ["annotated Rewritten", "labelled Rewritten"]);
+    assert_eq!(cluster.holders(300, Sighting::Absent), NONE);
+    cluster.is_plain_wait = true;
+    assert_eq!(cluster.unreadable(300), NONE);
 }

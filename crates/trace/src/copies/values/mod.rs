@@ -564,7 +564,14 @@ impl Needles {
 
     /// Whether `text` has an old value.
     pub(crate) fn finds_old(&self, text: &[u8]) -> bool {
-        self.knows_old_value() && !self.search(&[("", Views::new(text))]).old.is_empty()
+        self.knows_old_value() && self.has_old(text) == Some(true)
+    }
+
+    /// The same, or `None` if that depends on a part that is too large to unpack.
+    pub(crate) fn has_old(&self, text: &[u8]) -> Option<bool> {
+        let entries = [("", Views::new(text))];
+        let is_found = !self.search(&entries).old.is_empty();
+        (is_found || !entries[0].1.is_cut).then_some(is_found)
     }
 
     /// `entries` are those of one object.

@@ -17,12 +17,13 @@ fn a_revocation_waits_for_indirect_holders() {
     base.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(base.operator("--install-crds"));
     define(&base, "example.com", "App");
-    let scenarios: [(&str, Scenario); 5] = [
+    let scenarios: [(&str, Scenario); 6] = [
         ("renamed", objects_that_name_a_deleted_predecessor),
         ("named", annotations_and_texts_that_name_the_secret),
         ("literal", a_value_anywhere_in_an_object),
         ("found", a_found_value_needs_its_own_acknowledgement),
         ("remote", other_readers_of_the_store),
+        ("vague", references_in_an_unknown_syntax),
     ];
     for (name, scenario) in scenarios {
         let ns = Namespace { name, ..base.clone() };
@@ -155,4 +156,38 @@ fn other_readers_of_the_store(ns: &Namespace<'_>) {
     let report = revoke(ns, "--skip-source --acknowledge Pod/*");
     assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["Pod/agent", "Pod/bank", "Pod/csi"]);
     assert!(report["summary"].to_string().contains("other readers of its store"), "{report}");
+}
+
+fn references_in_an_unknown_syntax(ns: &Namespace<'_>) {
+    let far = Namespace { name: "default", ..ns.clone() };
+    app(ns, "camel", json!({"spec": {"configs": ["secret:db"]}}));
+    app(&far, "emissary", json!({"spec": {"secret": "db.vague"}}));
+    app(&far, "quiet", json!({"spec": {"configs": ["secret:db"]}}));
+    let arguments = ["--secret-name=db", "--secret-namespace=vague"];
+    far.pod(
+        json!({"name": "flags"}),
+        &json!({"containers": [{"name": "c", "image": "app", "args": arguments}]}),
+    );
+    ns.apply(&json!({"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 443}]},
+        "metadata": {"name": "balancer", "annotations": {"example.com/tls-secret": "vague/db"}}}));
+    define(ns, "networking.istio.io", "DestinationRule");
+    far.apply(&json!({"apiVersion": "networking.istio.io/v1", "kind": "DestinationRule",
+        "metadata": {"name": "egress"}, "spec": {"trafficPolicy": {"tls": {"credentialName": "db"}}}}));
+    let flags = ["App", "DestinationRule", "Pod", "Service"].map(|kind| format!("--acknowledge *:{kind}/*"));
+    let report = revoke(ns, &flags.join(" "));
+    assert_eq!(
+        rows(&report["uncheckedHolders"], &["object"]),
+        [
+            "App.example.com/emissary",
+            "App.example.com/camel",
+            "DestinationRule.networking.istio.io/egress",
+            "Pod/flags",
+            "Service/balancer"
+        ]
+    );
+    let leaked = file_with("nowhere-001");
+    let located = ns.json(&format!("trace --value-file {}", leaked.path().display()), 0);
+    for summary in [&report["summary"], &located["summary"]] {
+        assert!(summary.to_string().contains("unrecognized references and encodings"), "{summary}");
+    }
 }

@@ -22,8 +22,9 @@ fn a_revocation_waits_for_indirect_holders() {
         ("named", annotations_and_texts_that_name_the_secret),
         ("literal", a_value_anywhere_in_an_object),
         ("found", a_found_value_needs_its_own_acknowledgement),
-        ("remote", other_readers_of_the_store),
         ("vague", references_in_an_unknown_syntax),
+        // Last, because its ExternalSecret blocks every wait.
+        ("remote", other_readers_of_the_store),
     ];
     for (name, scenario) in scenarios {
         let ns = Namespace { name, ..base.clone() };
@@ -185,6 +186,7 @@ fn references_in_an_unknown_syntax(ns: &Namespace<'_>) {
             "Service/balancer"
         ]
     );
+    far.kubectl("delete destinationrule egress");
     let leaked = file_with("nowhere-001");
     let located = ns.json(&format!("trace --value-file {}", leaked.path().display()), 0);
     for summary in [&report["summary"], &located["summary"]] {

@@ -179,8 +179,8 @@ fn references_in_an_unknown_syntax(ns: &Namespace<'_>) {
     assert_eq!(
         rows(&report["uncheckedHolders"], &["object"]),
         [
-            "App.example.com/emissary",
             "App.example.com/camel",
+            "App.example.com/emissary",
             "DestinationRule.networking.istio.io/egress",
             "Pod/flags",
             "Service/balancer"

@@ -5,6 +5,7 @@ namespace:
   "": [secrets, pods, events, replicationcontrollers, serviceaccounts]
   apps: [deployments, statefulsets, daemonsets, replicasets]
   batch: [jobs, cronjobs]
+  argoproj.io: [rollouts]
   networking.k8s.io: [ingresses]
   gateway.networking.k8s.io: [gateways]
   secrets-store.csi.x-k8s.io: [secretproviderclasses]

@@ -167,8 +167,14 @@ impl Reader {
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
         let replaces = object.spec.as_ref().is_ok_and(|it| !it.target.creation.keeps_foreign_keys());
-        let succeeds = !secret.is_empty() && (is_declared || replaces);
+        let succeeds = !secret.is_empty() && replaces;
         Some(Self { id, succeeds, target, read, is_current, declared_until })
+    }
+
+    /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
+    fn departed(id: &str, target: &ObjectKey) -> Self {
+        let (id, target) = (id.to_owned(), target.clone());
+        Self { id, succeeds: false, target, read: i64::MAX, is_current: false, declared_until: None }
     }
 
     /// Those of the `recorded` readers that it is, or has taken the place of.
@@ -190,20 +196,16 @@ impl Readers {
         let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
         let mut readers = Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places)));
         let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
-        let left = recorded.iter().filter(|it| !continued.contains(it));
-        let left: BTreeMap<&str, &String> = left.filter_map(|it| Some((it.split_once(':')?.0, it))).collect();
+        let mut left = BTreeMap::<&str, Vec<_>>::new();
+        for reader in recorded.iter().filter(|it| !continued.contains(it)) {
+            left.entry(reader.split(':').next().unwrap_or_default()).or_default().push(reader);
+        }
         if !left.is_empty() {
-            readers.extend(view.caches.secrets.select("", |key, secret| {
-                let id = (*left.get(id(&secret.uid))?).clone();
-                Some(Reader {
-                    id,
-                    succeeds: true,
-                    target: key.clone(),
-                    read: i64::MAX,
-                    is_current: false,
-                    declared_until: None,
-                })
-            }));
+            let secrets =
+                view.caches.secrets.select("", |key, it| Some((left.get(id(&it.uid))?, key.clone())));
+            readers.extend(
+                secrets.iter().flat_map(|(ids, target)| ids.iter().map(|id| Reader::departed(id, target))),
+            );
         }
         Self(readers)
     }

@@ -176,9 +176,11 @@ async fn another_writer_of_a_shared_secret_neither_keeps_nor_releases_a_token() 
     test.world.pass(seconds(5 * HOUR + 1200)).await;
     assert_eq!(live(&tokens), [4, 5, 6]);
     test.world.api.delete_object(ES, "app", "reader");
-    test.world.api.edit(ES, "app", "other", |it| it["spec"]["refreshInterval"] = "10m".into());
+    test.world
+        .api
+        .edit(ES, "app", "other", |it| it["spec"] = merging("10m", "other=es#token")["spec"].take());
     test.world.pass(seconds(4 * HOUR)).await;
-    assert_eq!((held(&test).as_str(), live(&tokens)), ("other=x token=6", vec![4, 5, 6, 9, 10]));
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("other=10 token=6", vec![4, 5, 6, 8, 9, 10]));
 }
 
 fn held(test: &Pushing) -> String {

@@ -206,7 +206,7 @@ impl Rehearsal<'_> {
                 }
             }
         }
-        colliding_sources(&items, !self.survey.object.seeds())
+        colliding_sources(&remote, &items, !self.survey.object.seeds())
     }
 
     async fn owns_generator(&self, spec: &Spec) -> Result<bool, String> {

@@ -319,7 +319,7 @@ impl<'a> Attempt<'a> {
                 Ok(remote) => {
                     let _charge = Budget::current().temporary();
                     let mut items = self.items(store, &remote, secrets, &mut errors).await;
-                    match colliding_sources(&items, !self.survey.object.seeds()) {
+                    match colliding_sources(&remote, &items, !self.survey.object.seeds()) {
                         Some(message) => errors.push(message),
                         None => {
                             turn.iter().for_each(|turn| turn.select(&mut items));
@@ -723,7 +723,7 @@ fn set_failed(error: &str) -> String {
 
 /// The first address at which two writes undo each other. One source may be a pushed copy of the other.
 /// Unless each push `repeats` its writes, a whole secret erases only the properties before it.
-pub(super) fn colliding_sources(items: &[Item<'_>], repeats: bool) -> Option<String> {
+pub(super) fn colliding_sources(remote: &Remote, items: &[Item<'_>], repeats: bool) -> Option<String> {
     let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
     // A source without the key brings no value, and gets an error of its own.
     for item in items.iter().filter(|item| item.write.check_key().is_ok()) {
@@ -739,9 +739,9 @@ pub(super) fn colliding_sources(items: &[Item<'_>], repeats: bool) -> Option<Str
                 other.source.name, item.source.name, item.location.address
             ));
         }
-        // An address with a fingerprint, as of a webhook, does not show all that tells two entries apart.
+        // A webhook's address has a fingerprint, and does not show all that tells two entries apart.
         let twin = earlier.iter().find(|other| {
-            item.location.address.fingerprint.is_empty()
+            (remote.shows_changes() || item.location.address.fingerprint.is_empty())
                 && other.location == item.location
                 && !other.write.has_value_of(&item.write)
         });

@@ -504,5 +504,8 @@ async fn two_entries_with_one_address_and_different_values_fail() {
     assert_eq!(test.backends.shown(), "");
     test.provider("readable", json!({"flat": true, "fingerprint": "f"}));
     test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "");
+    test.provider("readable", json!({"flat": true, "fingerprint": "f", "unsure": true}));
+    test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coffer_model::eso::template::SourceKind;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
-use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::{Store, WINDOW};
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
@@ -151,6 +151,10 @@ impl Reader {
     /// `None` unless `object` has written a target that may still exist.
     fn of(view: &View, object: &ExternalSecret, places: &[Place]) -> Option<Self> {
         let (read, target) = (object.status.refresh_time?.as_second(), object.target());
+        let creation = object.spec.as_ref().ok().map(|spec| spec.target.creation);
+        if creation == Some(CreationPolicy::None) {
+            return None;
+        }
         let secret = match object.targets_secret(&target) {
             true => view.caches.secrets.get(&target)?.uid.clone(),
             false => String::new(),
@@ -166,7 +170,9 @@ impl Reader {
         // While it keeps its target, only its first sync is certain to have read anything.
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
-        let replaces = object.spec.as_ref().is_ok_and(|it| !it.target.creation.keeps_foreign_keys());
+        // An `Orphan` keeps what others merge in, and so may only have been a neighbour.
+        let replaces = creation == Some(CreationPolicy::Owner)
+            || is_declared && creation == Some(CreationPolicy::Orphan);
         let succeeds = !secret.is_empty() && replaces;
         Some(Self { id, succeeds, target, read, is_current, declared_until })
     }

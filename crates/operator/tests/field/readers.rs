@@ -139,16 +139,27 @@ async fn an_immutable_target_that_is_outdated_before_any_record_keeps_its_token(
 
 #[tokio::test]
 async fn a_secret_that_outlasts_its_external_secret_keeps_its_token() {
-    let reader =
-        with(external_secret("r", "24h", &["token=es#token"]), "target", json!({"creationPolicy": "Orphan"}));
-    let (test, tokens) = world(Route::Pushed, reader).await;
-    test.world.pass(seconds(HOUR + 600)).await;
-    test.world.api.delete_object(ES, "app", "reader");
-    test.world.pass(seconds(4 * HOUR)).await;
-    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 2, 5, 6]));
-    test.world.api.delete_object(SECRETS, "app", "reader");
-    test.world.pass(seconds(HOUR)).await;
-    assert_eq!(live(&tokens), [6, 7]);
+    for is_deleted in [true, false] {
+        let reader = with(
+            external_secret("r", "24h", &["token=es#token"]),
+            "target",
+            json!({"creationPolicy": "Orphan"}),
+        );
+        let (test, tokens) = world(Route::Pushed, reader).await;
+        test.world.pass(seconds(HOUR + 600)).await;
+        match is_deleted {
+            true => test.world.api.delete_object(ES, "app", "reader"),
+            false => test.world.api.edit(ES, "app", "reader", |it| {
+                (it["spec"]["target"]["creationPolicy"], it["spec"]["refreshInterval"]) =
+                    ("None".into(), "10m".into());
+            }),
+        }
+        test.world.pass(seconds(4 * HOUR)).await;
+        assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 2, 5, 6]));
+        test.world.api.delete_object(SECRETS, "app", "reader");
+        test.world.pass(seconds(HOUR)).await;
+        assert_eq!(live(&tokens), [6, 7]);
+    }
 }
 
 #[tokio::test]

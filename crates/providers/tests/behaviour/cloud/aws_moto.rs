@@ -154,6 +154,11 @@ impl Aws {
                 .unwrap();
             assert!(inspect("GetSecretValue")[expected].is_string(), "{format}");
         }
+        for metadata in [json!({"description": "new", "kmsKeyId": "alias/new"}), json!({})] {
+            push_secret(&clients, "app/full", &[("k", "1")], metadata).await.unwrap();
+            let secret = inspect("DescribeSecret");
+            assert_eq!([&secret["Description"], &secret["KmsKeyId"]], ["new", "alias/new"]);
+        }
         push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await.unwrap();
         self.call("secretsmanager.DeleteSecret", json!({"SecretId": "app/gone"}));
         push_secret(&clients, "app/gone", &[("k", "w")], json!({})).await.unwrap();

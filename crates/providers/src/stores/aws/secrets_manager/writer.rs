@@ -18,6 +18,7 @@ use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names
 use crate::stores::cloud::{self, Tags, list, string};
 
 const FIRST_VERSION: &str = "00000000-0000-0000-0000-000000000001";
+const DEFAULT_KEY: &str = "alias/aws/secretsmanager";
 const TAG_ACTIONS: tags::Actions =
     tags::Actions { add: "TagResource", remove: "UntagResource", removes_pairs: false };
 
@@ -104,6 +105,11 @@ impl SecretWriter for SecretsManager {
             input["SecretId"] = json!(desired.name);
             input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
             self.api.call("PutSecretValue", &input).await?;
+        }
+        // Last, so that a login without this permission still delivers the value.
+        if let Some(mut input) = changed_details(&desired, &secret) {
+            input["ClientRequestToken"] = json!(self.request_token()?);
+            self.api.call("UpdateSecret", &input).await?;
         }
         Ok(())
     }
@@ -247,7 +253,7 @@ impl SecretsManager {
 
     async fn create(&self, desired: &Desired, value: &SecretBytes) -> Result<()> {
         let metadata = &desired.metadata;
-        let kms_key = cloud::or(&metadata.kms_key_id, "alias/aws/secretsmanager");
+        let kms_key = cloud::or(&metadata.kms_key_id, DEFAULT_KEY);
         let mut input = value_input(&metadata.secret_push_format, value)?;
         input["Name"] = json!(desired.name);
         input["ClientRequestToken"] = json!(FIRST_VERSION);
@@ -303,6 +309,23 @@ impl SecretsManager {
         }
         Ok(())
     }
+}
+
+/// The input of `UpdateSecret`, if the metadata states another description or key than `secret` has.
+fn changed_details(Desired { name, metadata, .. }: &Desired, secret: &Json) -> Option<Json> {
+    let mut input = serde_json::Map::new();
+    if !metadata.description.is_empty() && secret["Description"] != metadata.description {
+        input.insert("Description".to_owned(), json!(metadata.description));
+    }
+    // AWS omits its own key, and either side may be an ARN.
+    let (wanted, key) = (&metadata.kms_key_id, secret["KmsKeyId"].as_str().unwrap_or(DEFAULT_KEY));
+    if !key.ends_with(wanted) && !wanted.ends_with(key) {
+        input.insert("KmsKeyId".to_owned(), json!(wanted));
+    }
+    (!input.is_empty()).then(|| {
+        input.insert("SecretId".to_owned(), json!(name));
+        input.into()
+    })
 }
 
 /// A description omits the versions without a stage, so only the ID of a push's first version shows that there are none.

@@ -129,8 +129,8 @@ pub(super) enum Lag<'a> {
 
 /// An object that may have a copy.
 struct Reader {
-    /// `SECRET:WRITER`, with the ends of their UIDs. A generic target has no first part. A collision only keeps a
-    /// credential valid for longer.
+    /// `SECRET:WRITER` with the ends of their UIDs, or `SECRET+WRITER` if it merges, which nothing succeeds. A generic
+    /// target has no first part. A collision only keeps a credential valid for longer.
     id: String,
     /// Whether it replaces what an earlier writer has left in the Secret.
     succeeds: bool,
@@ -159,7 +159,8 @@ impl Reader {
             true => view.caches.secrets.get(&target)?.uid.clone(),
             false => String::new(),
         };
-        let id = format!("{}:{}", id(&secret), id(&object.uid));
+        let merges = creation.is_some_and(CreationPolicy::keeps_foreign_keys);
+        let id = format!("{}{}{}", id(&secret), if merges { '+' } else { ':' }, id(&object.uid));
         let keeps_target =
             [Ending::Retained, Ending::ImmutableKept].iter().any(|it| machine::says(&object.status, *it));
         let is_current = object.status.ready() == "True" && !keeps_target;
@@ -170,10 +171,7 @@ impl Reader {
         // While it keeps its target, only its first sync is certain to have read anything.
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
-        // An `Orphan` keeps what others merge in, and so may only have been a neighbour.
-        let replaces = creation == Some(CreationPolicy::Owner)
-            || is_declared && creation == Some(CreationPolicy::Orphan);
-        let succeeds = !secret.is_empty() && replaces;
+        let succeeds = !secret.is_empty() && creation.is_some() && !merges;
         Some(Self { id, succeeds, target, read, is_current, declared_until })
     }
 
@@ -204,7 +202,7 @@ impl Readers {
         let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
         let mut left = BTreeMap::<&str, Vec<_>>::new();
         for reader in recorded.iter().filter(|it| !continued.contains(it)) {
-            left.entry(reader.split(':').next().unwrap_or_default()).or_default().push(reader);
+            left.entry(reader.split([':', '+']).next().unwrap_or_default()).or_default().push(reader);
         }
         if !left.is_empty() {
             let secrets =

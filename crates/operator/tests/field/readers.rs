@@ -194,6 +194,19 @@ async fn another_writer_of_a_shared_secret_neither_keeps_nor_releases_a_token() 
     assert_eq!((held(&test).as_str(), live(&tokens)), ("other=10 token=6", vec![4, 5, 6, 8, 9, 10]));
 }
 
+#[tokio::test]
+async fn a_successor_that_replaces_the_secret_releases_its_token() {
+    let orphan =
+        |entry| with(external_secret("r", "24h", &[entry]), "target", json!({"creationPolicy": "Orphan"}));
+    let (test, tokens) = world(Route::Pushed, orphan("token=es#token")).await;
+    test.world.pass(seconds(3 * HOUR + 600)).await;
+    test.world.api.delete_object(ES, "app", "reader");
+    test.world.settle().await;
+    test.world.api.put(ES, "app", "reader", orphan("token=other#token"));
+    test.world.pass(seconds(HOUR)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=x", vec![3, 4, 5]));
+}
+
 fn held(test: &Pushing) -> String {
     shown(test.world.api.get(SECRETS, "app", "reader").as_ref().map(data))
 }

@@ -183,10 +183,13 @@ impl Reader {
 
     /// Those of the `recorded` readers that it is, or has taken the place of.
     fn among<'r>(&self, recorded: &'r BTreeSet<String>) -> impl Iterator<Item = &'r String> {
-        let prefix = self.id.split_inclusive(':').next().filter(|_| self.succeeds).unwrap_or(&self.id);
-        recorded
-            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
-            .take_while(move |it| it.starts_with(prefix))
+        let (secret, writer) = self.id.split_once([':', '+']).unwrap_or_default();
+        let from = recorded.range::<str, _>((Bound::Included(secret), Bound::Unbounded));
+        from.map_while(move |it| Some((it, it.strip_prefix(secret)?)))
+            .filter(move |(_, rest)| {
+                rest.strip_prefix([':', '+']) == Some(writer) || self.succeeds && rest.starts_with(':')
+            })
+            .map(|(it, _)| it)
     }
 }
 

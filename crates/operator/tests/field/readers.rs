@@ -207,6 +207,17 @@ async fn a_successor_that_replaces_the_secret_releases_its_token() {
     assert_eq!((held(&test).as_str(), live(&tokens)), ("token=x", vec![3, 4, 5]));
 }
 
+#[tokio::test]
+async fn a_reader_with_another_creation_policy_is_the_same_reader() {
+    let (test, tokens) = world(Route::Pushed, external_secret("r", "10m", &["token=es#token"])).await;
+    test.world.pass(seconds(2 * HOUR + 1200)).await;
+    test.world
+        .api
+        .edit(ES, "app", "reader", |it| it["spec"]["target"]["creationPolicy"] = "CreateOrMerge".into());
+    test.world.pass(seconds(4 * HOUR)).await;
+    assert_eq!(live(&tokens), [5, 6, 7]);
+}
+
 fn held(test: &Pushing) -> String {
     shown(test.world.api.get(SECRETS, "app", "reader").as_ref().map(data))
 }

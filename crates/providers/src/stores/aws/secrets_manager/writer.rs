@@ -287,7 +287,13 @@ impl SecretsManager {
             self.api.look_up("DeleteResourcePolicy", &id).await?;
         }
         match &desired.metadata.replication_locations {
-            Some(regions) => self.replicate(&desired.name, secret, regions).await,
+            Some(regions) => {
+                let mut secret = secret.clone();
+                if !desired.metadata.kms_key_id.is_empty() {
+                    secret["KmsKeyId"] = json!(desired.metadata.kms_key_id);
+                }
+                self.replicate(&desired.name, &secret, regions).await
+            }
             None => Ok(()),
         }
     }

@@ -220,7 +220,14 @@ impl Readers {
     /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
     /// moved push hides a reader and leaves its Secret as it is.
     pub(super) fn ids(&self, state: Option<&State>) -> BTreeSet<String> {
-        self.of_credential(state).map(|reader| reader.id.clone()).collect()
+        let mut ids = BTreeSet::new();
+        for reader in self.of_credential(state) {
+            // Until it has refreshed, the Secret is as its earlier policy or its predecessor has left it.
+            let earlier =
+                state.filter(|_| !reader.is_current).into_iter().flat_map(|it| reader.among(&it.readers));
+            ids.extend(earlier.chain([&reader.id]).cloned());
+        }
+        ids
     }
 
     fn of_credential<'a>(&'a self, state: Option<&State>) -> impl Iterator<Item = &'a Reader> {

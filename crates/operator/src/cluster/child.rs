@@ -135,6 +135,14 @@ impl Child {
         Some(patch)
     }
 
+    /// Whether its parent would change its spec, labels or annotations, each of which can cause a refresh.
+    pub(super) fn would_be_edited(&self, kind: &Kind, desired: &Json) -> bool {
+        self.patch(kind, desired, "").is_some_and(|patch| {
+            let parts = [&patch["spec"], &patch["metadata"]["labels"], &patch["metadata"]["annotations"]];
+            parts.iter().any(|part| !part.is_null())
+        })
+    }
+
     pub(super) fn has_spec_of(&self, desired: &Json) -> bool {
         canonical(&self.spec, "", &ANY) == canonical(&desired["spec"], "", &ANY)
     }

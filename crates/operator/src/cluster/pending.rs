@@ -62,7 +62,9 @@ async fn of_kind(view: &View, kind: &'static Kind) -> Result<Vec<ChildEntry>, Ap
                 let is_own = changes.remove(&key).is_some();
                 let change = match children.get(&key).as_deref() {
                     None => ChildChange::Create,
-                    Some(Some(child)) if is_own && !child.has_spec_of(&desired) => ChildChange::Update,
+                    Some(Some(child)) if is_own && child.would_be_edited(kind, &desired) => {
+                        ChildChange::Update
+                    }
                     Some(_) => continue,
                 };
                 changes.insert(key, change);

@@ -9,7 +9,7 @@ use serde::Serialize;
 pub enum ChildChange {
     /// It would be created.
     Create,
-    /// It would get another spec.
+    /// It would get another spec, or other labels or annotations.
     Update,
     /// It would be deleted, unless its parent holds it back or passes it on.
     Remove,

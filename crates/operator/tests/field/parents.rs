@@ -922,6 +922,11 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
             rows
         };
         assert_eq!(pending().await, "");
+        let metadata = kind.spec_field.replace("Spec", "Metadata");
+        for (annotations, expected) in [(json!({"team": "a"}), "ns/app update"), (json!({}), "")] {
+            api.edit(kind.parents, "", "app", |it| it["spec"][&metadata]["annotations"] = annotations);
+            assert_eq!(pending().await, expected);
+        }
         api.edit(kind.parents, "", "app", |it| it["spec"][kind.spec_field]["refreshInterval"] = "5h".into());
         assert_eq!(pending().await, "ns/app update");
         test.world.namespace("other", json!({"team": "a"}));

@@ -11,8 +11,8 @@ const READY: Duration = Duration::from_secs(300);
 /// How long a peer may take to end by itself.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// How long anything else may take, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// How long anything else may take. It only ends a hang, so it leaves room for a machine that is many times overloaded.
+const PATIENCE: Duration = Duration::from_secs(600);
 
 /// What a program printed.
 #[derive(Debug, Clone, PartialEq, Eq)]

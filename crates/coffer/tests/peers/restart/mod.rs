@@ -89,8 +89,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("argo", command::an_argo_rollout_is_restarted_through_its_own_field),
 ];
 
-/// With more at once, a step on two cores can outlast a scenario's deadline.
-const AT_ONCE: usize = 36;
+/// Two cores are busy with this many. More would only lengthen each step, and with it the risk of a timeout.
+const AT_ONCE: usize = 20;
 
 /// The scenarios share one server, each in its own namespace.
 #[test]

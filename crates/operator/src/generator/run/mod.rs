@@ -388,7 +388,7 @@ impl Run {
 
     /// Notes that the credential of the GeneratorState `name` was delivered.
     pub(crate) async fn confirm(&self, name: &str) -> Result<(), ApiError> {
-        self.patch(name, &json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await
+        self.patch(name, &confirmation()).await
     }
 
     async fn discard_all(&mut self) {
@@ -447,4 +447,9 @@ impl Issued {
     fn state_name(&self) -> Option<&str> {
         self.state.as_ref().filter(|_| self.recorded)?["metadata"]["name"].as_str()
     }
+}
+
+/// The patch which records that a credential was delivered.
+fn confirmation() -> serde_json::Value {
+    json!({"metadata": {"annotations": {UNCONFIRMED: null}}})
 }

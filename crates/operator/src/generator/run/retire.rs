@@ -27,20 +27,24 @@ impl Run {
     pub(super) async fn confirm_and_retire(&self) -> Result<(), ApiError> {
         let earlier: Vec<_> = self.superseded.iter().flat_map(|key| self.earlier(key)).collect();
         let own: Vec<_> = self.undelivered.issued.values().filter_map(Issued::state_name).collect();
-        for name in &own {
-            self.confirm(name).await?;
-        }
-        if self.is_traced || own.is_empty() && earlier.is_empty() {
-            return Ok(());
-        }
-        let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
+        let copies = match self.is_traced || own.is_empty() && earlier.is_empty() {
+            true => None,
+            false => Some(Copies::read(&self.shared, &self.owner.namespace).await),
+        };
         let present = secret_of(&self.holder);
         let recorded = earlier.iter().flat_map(|it| &it.state.readers).cloned().collect();
-        let mut readers = BTreeMap::from([(present, self.readers(&copies, present, &recorded))]);
-        let ids = readers[&present].ids(None);
-        for name in own.iter().filter(|_| !ids.is_empty()) {
-            self.patch(name, &with_readers(json!({}), &ids)).await?;
+        let mut readers = BTreeMap::from_iter(
+            copies.iter().flatten().map(|copies| (present, self.readers(copies, present, &recorded))),
+        );
+        // One patch, so that no kill leaves a confirmed credential without its readers.
+        let confirmation = match readers.get(&present).map(|it| it.ids(None)).filter(|it| !it.is_empty()) {
+            Some(ids) => with_readers(super::confirmation(), &ids),
+            None => super::confirmation(),
+        };
+        for name in &own {
+            self.patch(name, &confirmation).await?;
         }
+        let Some(copies) = copies.transpose()? else { return Ok(()) };
         for earlier in &earlier {
             let secret = secret_of(earlier.state.holder.as_ref().unwrap_or(&self.holder));
             let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret, &recorded));

@@ -13,32 +13,44 @@ use crate::object::{Meta, kept};
 use crate::plan::{ChildChange, ChildEntry, list};
 use crate::view::View;
 
-/// The changes of both kinds, sorted by kind, namespace and name.
-pub(crate) async fn changes(view: &View) -> Result<Vec<ChildEntry>, ApiError> {
+/// The changes of both kinds in `namespace`, or in all, sorted by kind, namespace and name.
+pub(crate) async fn changes(view: &View, namespace: &str) -> Result<Vec<ChildEntry>, ApiError> {
     let mut entries = Vec::new();
     if view.settings.cluster_external_secrets {
-        entries.extend(of_kind(view, &CLUSTER_EXTERNAL_SECRET).await?);
+        entries.extend(of_kind(view, &CLUSTER_EXTERNAL_SECRET, namespace).await?);
     }
     if view.settings.cluster_push_secrets {
-        entries.extend(of_kind(view, &CLUSTER_PUSH_SECRET).await?);
+        entries.extend(of_kind(view, &CLUSTER_PUSH_SECRET, namespace).await?);
     }
     Ok(entries)
 }
 
-async fn of_kind(view: &View, kind: &'static Kind) -> Result<Vec<ChildEntry>, ApiError> {
+async fn of_kind(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<ChildEntry>, ApiError> {
+    let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
+    let keep = |object: Object| kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object));
     let parents = match all_parents(&view.api, kind).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => Vec::new(),
+        // A tenant cannot read parents, which matters only if its namespace has a child.
+        Err(error) if error.code == 403 && !scope.is_empty() => {
+            return match list(view, &kind.child, scope, &children, keep).await {
+                Err(unlisted) if ![403, 404].contains(&unlisted.code) => Err(unlisted),
+                _ if children.select("", |_, child| child.is_some().then_some(())).is_empty() => {
+                    Ok(Vec::new())
+                }
+                _ => Err(error),
+            };
+        }
         result => result?,
     };
     if parents.is_empty() {
         return Ok(Vec::new());
     }
-    // Only to find the parents' unknown fields.
-    list(view, &kind.parent, "", &Informer::<()>::default(), |_| None).await?;
-    let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
-    let keep = |object: Object| kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object));
-    list(view, &kind.child, "", &children, keep).await?;
+    if scope.is_empty() {
+        // Only to find the parents' unknown fields.
+        list(view, &kind.parent, "", &Informer::<()>::default(), |_| None).await?;
+    }
+    list(view, &kind.child, scope, &children, keep).await?;
     list(view, &NAMESPACES, "", &namespaces, |object| kept(&object.into_json(), |meta, _| meta)).await?;
 
     let mut entries = Vec::new();
@@ -55,8 +67,10 @@ async fn of_kind(view: &View, kind: &'static Kind) -> Result<Vec<ChildEntry>, Ap
             let name = spec.child_name(meta);
             let desired = child::desired(kind, meta, spec, name);
             let wanted = namespaces.select("", |_, namespace| {
-                (spec.selects(namespace) && !namespace.is_deleting())
-                    .then(|| ObjectKey::new(&namespace.name, name))
+                (["", &namespace.name].contains(&scope)
+                    && spec.selects(namespace)
+                    && !namespace.is_deleting())
+                .then(|| ObjectKey::new(&namespace.name, name))
             });
             for key in wanted {
                 let is_own = changes.remove(&key).is_some();

@@ -90,7 +90,7 @@ pub struct Report {
     /// Why the PushSecrets are unknown, if they or their stores could not be listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub push_secrets_unknown: Option<String>,
-    /// What ClusterExternalSecrets and ClusterPushSecrets would change. A plan of one namespace omits them.
+    /// What ClusterExternalSecrets and ClusterPushSecrets would change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub children: Vec<ChildEntry>,
     /// Why those changes are unknown.
@@ -132,8 +132,10 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
         let pushes = push::run(&view, &namespace, config.concurrent.max(1)).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
-        let children =
-            if namespace.is_empty() { cluster::pending::changes(&view).await } else { Ok(Vec::new()) };
+        let children = match has_cluster_stores(&view, &namespace) {
+            true => cluster::pending::changes(&view, &namespace).await,
+            false => Ok(Vec::new()),
+        };
         Ok(Report {
             items,
             push_secrets: pushes.unwrap_or_default(),

@@ -932,6 +932,19 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
         test.world.namespace("other", json!({"team": "a"}));
         api.edit("namespaces", "", "ns", |it| it["metadata"]["labels"]["team"] = "b".into());
         assert_eq!(pending().await, "ns/app remove, other/app create");
+        let limited = async |namespace: &str| {
+            let mut config = test.config("plan");
+            config.namespace = namespace.to_owned();
+            let report = coffer_operator::plan::run(config, test.world.options.clone()).await.unwrap();
+            (
+                Vec::from_iter(report.children.iter().map(|it| it.change.to_string())),
+                report.children_unknown.is_some(),
+            )
+        };
+        assert_eq!(limited("ns").await, (vec!["remove".to_owned()], false));
+        assert_eq!(limited("other").await, (vec!["create".to_owned()], false));
+        api.forbid(kind.parents);
+        assert_eq!([limited("ns").await, limited("other").await], [(vec![], true), (vec![], false)]);
     }
 }
 

@@ -19,6 +19,31 @@ use crate::wire::Detail;
 /// With the value "true", this annotation lets an object overwrite what it did not write.
 pub(crate) const ADOPT: &str = "coffer.dev/adopt";
 
+/// Whether a deployment or backup tool sets the annotation `name` for itself, so that it asks for no new value.
+pub(crate) fn is_bookkeeping(name: &str) -> bool {
+    const DOMAINS: [&str; 13] = [
+        "argocd.argoproj.io",
+        "config.k8s.io",
+        "config.kubernetes.io",
+        "configmanagement.gke.io",
+        "configsync.gke.io",
+        "helm.sh",
+        "internal.config.kubernetes.io",
+        "kapp.k14s.io",
+        "kustomize.toolkit.fluxcd.io",
+        "meta.helm.sh",
+        "objectset.rio.cattle.io",
+        "pulumi.com",
+        "velero.io",
+    ];
+    const NAMES: [&str; 3] = [
+        "kubectl.kubernetes.io/last-applied-configuration",
+        "kubernetes.io/change-cause",
+        "kubernetes.io/description",
+    ];
+    NAMES.contains(&name) || name.split_once('/').is_some_and(|(domain, _)| DOMAINS.contains(&domain))
+}
+
 /// How far the clock of an operator may have been behind the API server's.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
 

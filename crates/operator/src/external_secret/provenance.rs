@@ -510,8 +510,7 @@ fn rotates(spec: &Spec) -> bool {
 fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     let digest = spec.values_digest.as_deref()?;
     let mut annotations = owner.annotations.clone();
-    // `kubectl apply` copies the spec into this annotation, so it changes with the policies.
-    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+    annotations.retain(|name, _| !crate::object::is_bookkeeping(name));
     Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
 }
 

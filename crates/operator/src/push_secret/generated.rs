@@ -199,14 +199,10 @@ fn reads_texts(spec: &Json) -> bool {
 }
 
 fn settings(object: &Json) -> Json {
-    let without = |json: &Json, key: &str| {
-        let mut members = json.as_object().cloned().unwrap_or_default();
-        members.remove(key);
-        members
-    };
-    let annotations =
-        without(&object["metadata"]["annotations"], "kubectl.kubernetes.io/last-applied-configuration");
-    let mut spec = without(&object["spec"], "deletionPolicy");
+    let members = |json: &Json| json.as_object().cloned().unwrap_or_default();
+    let (mut annotations, mut spec) = (members(&object["metadata"]["annotations"]), members(&object["spec"]));
+    annotations.retain(|name, _| !crate::object::is_bookkeeping(name));
+    spec.remove("deletionPolicy");
     spec.insert("refreshInterval".to_owned(), has_interval(&object["spec"]).into());
     json!([spec, annotations])
 }

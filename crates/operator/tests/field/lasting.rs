@@ -313,6 +313,13 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
                 assert!(world.secret("es") == before, "{policy} {template} {value}");
                 assert_eq!(state(&world, "es"), SYNCED, "{policy} {template} {value}");
             }
+            for name in
+                ["argocd.argoproj.io/tracking-id", "meta.helm.sh/release-name", "helm.sh/resource-policy"]
+            {
+                world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"][name] = "x".into());
+                world.pass(seconds(5)).await;
+                assert!(world.secret("es") == before, "{policy} {template} {name}");
+            }
             world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
             world.settle().await;
             assert!(world.secret("es") != before, "{policy} {template}");

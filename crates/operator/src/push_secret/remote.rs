@@ -153,6 +153,14 @@ impl Remote {
         Ok(self.qualify(receipt.address))
     }
 
+    /// Removes the settings that `earlier` has stated for the remote secret of `entry`, and that no longer states.
+    pub(super) async fn withdraw_settings(&self, earlier: &Entry, entry: &Entry) -> Result<(), RemoteError> {
+        self.check()?;
+        let withdrawn = self.writer.withdraw_settings(&destination(earlier), &destination(entry)).await;
+        // Most writers send no request, so success does not show that the store is up.
+        Ok(withdrawn.or_else(|error| self.count(Err(error)))?)
+    }
+
     /// Whether [`Self::deliver_all`] and [`Self::retract`] change several properties in one request.
     pub(super) fn joins_properties(&self) -> bool {
         self.writer.joins_properties()

@@ -146,3 +146,23 @@ async fn a_property_that_stays_beside_a_moved_one_does_not_keep_its_store() {
     assert!(pushing.world.api.get(STORES, "ns", "s").is_none());
     assert_eq!(pushing.finalize("p").await, "main/db#a=1 main/db#b=2");
 }
+
+#[tokio::test]
+async fn a_setting_is_withdrawn_once_when_its_entry_no_longer_states_it() {
+    let pushing = Pushing::new();
+    pushing.start().await;
+    pushing.apply("p", push_secret(&["a>k"])).await;
+    let mut stated = entries(&["a>k"]);
+    stated[0]["metadata"] = json!({"setting": 1});
+    pushing.edit("p", "data", stated).await;
+    pushing.backends.fail(|call| if call.verb == Verb::Delete { Fault::Rejected } else { Fault::None });
+    pushing.edit("p", "data", entries(&["a>k"])).await;
+    source(&pushing, &["a"], "2").await;
+    pushing.world.pass(seconds(600)).await;
+    assert_eq!(pushing.backends.shown(), "main/k=2", "a refusal holds no value back");
+    pushing.expect_message("p", "could not write");
+    assert!(pushing.backends.withdrawn.lock().is_empty());
+    pushing.backends.fail(|_| Fault::None);
+    pushing.world.pass(seconds(4 * 3600)).await;
+    assert_eq!(*pushing.backends.withdrawn.lock(), ["1"]);
+}

@@ -63,6 +63,8 @@ pub(crate) struct Backends {
     /// By `BACKEND/OBJECT`.
     pub(crate) objects: Mutex<BTreeMap<String, Object>>,
     pub(crate) calls: Mutex<Vec<Call>>,
+    /// The values of the metadata `setting` that were withdrawn.
+    pub(crate) withdrawn: Mutex<Vec<String>>,
     faults: Mutex<Option<Faults>>,
     /// By `BACKEND/OBJECT`, each state that a reader has seen.
     versions: Mutex<BTreeMap<String, Vec<BTreeMap<String, String>>>>,
@@ -332,6 +334,12 @@ impl SecretWriter for Writer {
         }
         self.call(Verb::Read, to, |object| (!object.fields.is_empty()).then(|| object.identity.to_string()))
             .await
+    }
+
+    async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<(), ProviderError> {
+        let setting = |it: &Destination| Some(it.metadata.as_ref()?.get("setting")?.to_string());
+        let Some(withdrawn) = setting(earlier).filter(|_| setting(now).is_none()) else { return Ok(()) };
+        self.call(Verb::Delete, now, |_| self.backends.withdrawn.lock().push(withdrawn)).await
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {

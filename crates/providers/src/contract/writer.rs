@@ -78,6 +78,12 @@ pub trait SecretWriter: Send + Sync {
         Ok(None)
     }
 
+    /// Removes the settings that the metadata of `earlier` stated for a remote secret and that of `now` does not, such
+    /// as a tag. A push itself removes none, because it cannot tell them from those that others have added.
+    async fn withdraw_settings(&self, _earlier: &Destination, _now: &Destination) -> Result<()> {
+        Ok(())
+    }
+
     /// Pushes, and returns the receipt.
     async fn deliver(&self, push: &Push<'_>) -> Result<Receipt> {
         let destination = push.destination();

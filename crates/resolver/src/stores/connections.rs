@@ -484,6 +484,10 @@ impl SecretWriter for InvalidatingWriter {
         self.write(self.writer.push_properties(pushes)).await
     }
 
+    async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<(), ProviderError> {
+        self.write(self.writer.withdraw_settings(earlier, now)).await
+    }
+
     async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
         self.write(self.writer.delete(remote)).await
     }

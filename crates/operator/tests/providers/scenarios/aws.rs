@@ -28,10 +28,6 @@ pub(crate) fn scenario() -> Scenario {
         "role": role, "externalID": "external", "sessionTags": [{"key": "a", "value": "b"}], "transitiveTagKeys": ["a"],
     }}));
     operations(&mut scenario, "parameter", "1");
-    scenario.differs(
-        "^coffer: request secretsmanager.DeleteResourcePolicy",
-        "2.9 manages resource policies; 0.16.2 did not",
-    );
     scenario
 }
 

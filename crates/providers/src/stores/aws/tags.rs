@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use crate::contract::Result;
 use crate::credentials::aws::Api;
-use crate::stores::cloud::Tags;
+use crate::stores::cloud::{self, Tags};
 
 /// A service's actions for changing tags.
 pub(super) struct Actions {
@@ -24,18 +24,23 @@ pub(super) fn encode(tags: &Tags) -> Json {
     tags.iter().map(|(key, value)| json!({"Key": key, "Value": value})).collect()
 }
 
-/// Changes the tags of `resource` from `current` to `wanted`. AWS's own tags cannot be removed and stay.
-pub(super) async fn sync(
+/// The tags that `earlier` has and `now` lacks. An entry without tags keeps them all.
+pub(super) fn withdrawn(mut earlier: Tags, now: &Tags) -> Tags {
+    earlier.retain(|key, _| !now.is_empty() && !now.contains_key(key) && key != cloud::MANAGED_BY);
+    earlier
+}
+
+/// Removes those of the `current` tags of `resource` that have a key of `withdrawn`, if it has the marker.
+pub(super) async fn remove(
     api: &Api,
     actions: &Actions,
-    mut resource: Json,
+    mut input: Json,
     current: &Tags,
-    wanted: &Tags,
+    withdrawn: &Tags,
 ) -> Result<()> {
     let mut obsolete = current.clone();
-    obsolete.retain(|key, _| !wanted.contains_key(key) && !key.starts_with("aws:"));
+    obsolete.retain(|key, _| withdrawn.contains_key(key) && cloud::is_managed(current));
     if !obsolete.is_empty() {
-        let mut input = resource.clone();
         if actions.removes_pairs {
             input["Tags"] = encode(&obsolete);
         } else {
@@ -43,6 +48,17 @@ pub(super) async fn sync(
         }
         api.call(actions.remove, &input).await?;
     }
+    Ok(())
+}
+
+/// Gives `resource` the `wanted` tags, and keeps its others.
+pub(super) async fn add(
+    api: &Api,
+    actions: &Actions,
+    mut resource: Json,
+    current: &Tags,
+    wanted: &Tags,
+) -> Result<()> {
     if wanted.iter().any(|(key, value)| current.get(key) != Some(value)) {
         resource["Tags"] = encode(wanted);
         api.call(actions.add, &resource).await?;

@@ -136,12 +136,17 @@ impl Aws {
             "secretPushFormat": "string", "tags": {"old": "1"}, "replicationLocations": ["us-east-2"],
             "resourcePolicy": {"policySourceRef": source},
         });
-        push_secret(&clients, "app/full", &[("k", "<v>")], first).await.unwrap();
+        push_secret(&clients, "app/full", &[("k", "<v>")], first.clone()).await.unwrap();
         let version = inspect("GetSecretValue");
         assert_eq!(version["SecretString"], r#"{"k":"<v>"}"#);
         assert_eq!(inspect("GetResourcePolicy")["ResourcePolicy"], r#"{"Statement":[]}"#);
         let second = json!({"tags": {"env": "prod"}, "replicationLocations": ["us-west-2"]});
-        push_secret(&clients, "app/full", &[("k", "<v>")], second).await.unwrap();
+        push_secret(&clients, "app/full", &[("k", "<v>")], second.clone()).await.unwrap();
+        withdraw(&clients, "app/full", json!({"tags": {"managed-by": "x"}}), second.clone()).await;
+        // Nothing has shown that the policy and the tag are ours.
+        assert_eq!(inspect("GetResourcePolicy")["ResourcePolicy"], r#"{"Statement":[]}"#);
+        assert_eq!(read_metadata(&clients, "app/full", "old").await.unwrap(), "1");
+        withdraw(&clients, "app/full", first, second).await;
         assert_eq!(inspect("GetSecretValue")["VersionId"], version["VersionId"]);
         assert_eq!(inspect("GetResourcePolicy")["ResourcePolicy"], Json::Null);
         assert_eq!(inspect("DescribeSecret")["ReplicationStatus"][0]["Region"], "us-west-2");
@@ -169,7 +174,9 @@ impl Aws {
         let clients = self.open("ParameterStore", json!({})).await;
         push_secret(&clients, "/app/full", &[("k", "<v>")], json!({"tags": {"old": "1"}})).await.unwrap();
         let second = json!({"tags": {"env": "prod"}, "encodeAsDecoded": true, "secretType": "SecureString"});
-        push_secret(&clients, "/app/full", &[("k", "<v>")], second).await.unwrap();
+        push_secret(&clients, "/app/full", &[("k", "<v>")], second.clone()).await.unwrap();
+        assert_eq!(read_metadata(&clients, "/app/full", "old").await.unwrap(), "1");
+        withdraw(&clients, "/app/full", json!({"tags": {"old": "1"}}), second).await;
         assert_eq!(read_version(&clients, "/app/full", "1").await.unwrap(), r#"{"k":"PHY+"}"#);
         assert_eq!(
             self.call("AmazonSSM.GetParameter", json!({"Name": "/app/full"}))["Parameter"]["Type"],
@@ -215,6 +222,21 @@ impl Aws {
             let arn = json!({"CertificateArn": all[0]["CertificateArn"]});
             assert_eq!(self.call("CertificateManager.GetCertificate", arn)["Certificate"], *certificate);
         }
+        let clients = self.open("CertificateManager", json!({})).await;
+        let arn = json!({"CertificateArn": listed()[0]["CertificateArn"]});
+        let has = |tag: &str| {
+            let tags = self.call("CertificateManager.ListTagsForCertificate", arn.clone());
+            tags["Tags"].as_array().unwrap().iter().any(|it| it["Key"] == tag)
+        };
+        self.call(
+            "CertificateManager.AddTagsToCertificate",
+            with(
+                arn.clone(),
+                json!({"Tags": [{"Key": "old", "Value": "1"}, {"Key": "theirs", "Value": "1"}]}),
+            ),
+        );
+        withdraw(&clients, "site", json!({"tags": {"old": "1"}}), json!({"tags": {"new": "1"}})).await;
+        assert_eq!(["old", "new", "theirs"].map(has), [false, true, true]);
         // Unlike AWS, moto drops the tags of a certificate on a second import. A new tag restores them.
         let mut entry = Entry::new(&self.open("CertificateManager", json!({})).await, "site", "")
             .with_metadata(json!({"tags": {"newest": "1"}}));
@@ -266,6 +288,11 @@ impl Aws {
     fn call(&self, target: &str, input: Json) -> Json {
         serde_json::from_str(&self.moto.unchecked(|moto| moto.call(target, &input)).body).unwrap()
     }
+}
+
+async fn withdraw(clients: &Clients, key: &str, earlier: Json, now: Json) {
+    let [earlier, now] = [earlier, now].map(|spec| Entry::new(clients, key, "").with_metadata(spec));
+    now.writer.withdraw_settings(&earlier.destination, &now.destination).await.unwrap();
 }
 
 async fn assert_found(clients: &Clients, key: &str, path: &str) {

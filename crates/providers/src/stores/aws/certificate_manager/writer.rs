@@ -57,9 +57,26 @@ impl SecretWriter for CertificateManager {
             self.api.call("ImportCertificate", &input).await?;
         }
         if declares_tags {
-            tags::sync(&self.api, &TAG_ACTIONS, resource(&arn), &current, &wanted).await?;
+            tags::add(&self.api, &TAG_ACTIONS, resource(&arn), &current, &wanted).await?;
         }
         Ok(())
+    }
+
+    async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<()> {
+        // Invalid metadata has set nothing.
+        let (old, new) =
+            (earlier.metadata_spec::<Metadata>().unwrap_or_default(), now.metadata_spec::<Metadata>()?);
+        let (key, mut withdrawn) = (&now.remote.key, tags::withdrawn(old.tags, &new.tags));
+        for (identifying, _) in self.identifying_tags(key) {
+            withdrawn.remove(&identifying);
+        }
+        if withdrawn.is_empty() {
+            return Ok(());
+        }
+        let Some((arn, current)) = self.locate(key, self.imported.lock().await.get(key)).await? else {
+            return Ok(());
+        };
+        tags::remove(&self.api, &TAG_ACTIONS, resource(&arn), &current, &withdrawn).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {

@@ -60,15 +60,25 @@ impl SecretWriter for ParameterStore {
             return Err(cloud::not_managed(NOT_MANAGED, &name));
         }
         let has_type = metadata.secret_type.is_empty() || current["Type"] == metadata.secret_type;
-        if cloud::string(&current, "Value")?.as_bytes() == value.expose() && has_type {
-            return Ok(());
+        if cloud::string(&current, "Value")?.as_bytes() != value.expose() || !has_type {
+            input["Overwrite"] = json!(true);
+            self.api.call("PutParameter", &input).await?;
         }
-        input["Overwrite"] = json!(true);
-        self.api.call("PutParameter", &input).await?;
         if !metadata.tags.is_empty() {
-            tags::sync(&self.api, &TAG_ACTIONS, resource(&name), &current_tags, &wanted_tags).await?;
+            tags::add(&self.api, &TAG_ACTIONS, resource(&name), &current_tags, &wanted_tags).await?;
         }
         Ok(())
+    }
+
+    async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<()> {
+        // Invalid metadata has set nothing.
+        let (old, new) =
+            (earlier.metadata_spec::<Metadata>().unwrap_or_default(), now.metadata_spec::<Metadata>()?);
+        let (name, withdrawn) = (self.names.of(&now.remote.key), tags::withdrawn(old.tags, &new.tags));
+        if withdrawn.is_empty() || self.get_parameter(&name, false).await?.is_none() {
+            return Ok(());
+        }
+        tags::remove(&self.api, &TAG_ACTIONS, resource(&name), &self.tags(&name).await?, &withdrawn).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {

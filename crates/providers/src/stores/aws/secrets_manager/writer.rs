@@ -114,6 +114,26 @@ impl SecretWriter for SecretsManager {
         Ok(())
     }
 
+    async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<()> {
+        // Invalid metadata has set nothing.
+        let (old, new) =
+            (earlier.metadata_spec::<Metadata>().unwrap_or_default(), now.metadata_spec::<Metadata>()?);
+        let withdrawn = tags::withdrawn(old.tags, &new.tags);
+        let drops_policy = old.resource_policy.is_some() && new.resource_policy.is_none();
+        if withdrawn.is_empty() && !drops_policy {
+            return Ok(());
+        }
+        let name = self.names.of(&now.remote.key);
+        let Some(secret) = self.describe(&name).await?.filter(|it| it["DeletedDate"].is_null()) else {
+            return Ok(());
+        };
+        let (id, current) = (json!({"SecretId": name}), tags::decode(&secret["Tags"]));
+        if drops_policy && cloud::is_managed(&current) {
+            self.api.look_up("DeleteResourcePolicy", &id).await?;
+        }
+        tags::remove(&self.api, &TAG_ACTIONS, id, &current, &withdrawn).await
+    }
+
     async fn delete(&self, remote: &PushRef) -> Result<()> {
         self.delete_at(&remote.destination()).await.map(drop)
     }
@@ -273,7 +293,7 @@ impl SecretsManager {
     async fn update_settings(&self, desired: &Desired, secret: &Json) -> Result<()> {
         let id = json!({"SecretId": desired.name});
         if !desired.metadata.tags.is_empty() {
-            tags::sync(&self.api, &TAG_ACTIONS, id.clone(), &tags::decode(&secret["Tags"]), &desired.tags)
+            tags::add(&self.api, &TAG_ACTIONS, id.clone(), &tags::decode(&secret["Tags"]), &desired.tags)
                 .await?;
         }
         if let Some(policy) = &desired.policy {
@@ -283,7 +303,8 @@ impl SecretsManager {
             if current.is_none() || current != parsed(policy) {
                 self.api.call("PutResourcePolicy", policy).await?;
             }
-        } else {
+        } else if desired.metadata.resource_policy.is_some() {
+            // Its source is empty.
             self.api.look_up("DeleteResourcePolicy", &id).await?;
         }
         match &desired.metadata.replication_locations {

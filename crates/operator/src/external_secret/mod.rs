@@ -10,6 +10,7 @@ pub(crate) mod generic;
 mod idle;
 mod ignored;
 pub(crate) mod machine;
+pub(crate) mod merged;
 pub(crate) mod origin;
 pub(crate) mod own_source;
 mod pending;

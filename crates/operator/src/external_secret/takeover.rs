@@ -21,7 +21,7 @@ use coffer_runtime::informer::Informer;
 use super::own_source::OwnSource;
 use super::provenance::{self, Provenance};
 use super::target::{self, Wanted};
-use super::{origin, placeholder};
+use super::{merged, origin, placeholder};
 use crate::object::ADOPT;
 
 /// The most keys that one list in a message names.
@@ -235,7 +235,11 @@ impl<'a> Write<'a> {
             return None;
         }
         let old = &self.existing.data;
-        let mut keys = if self.is_takeover() { old.keys().cloned().collect() } else { self.foreign_keys()? };
+        let mut keys = if self.is_takeover() {
+            old.keys().cloned().collect()
+        } else {
+            merged::of_others(self.owner, self.existing).or_else(|| self.foreign_keys())?
+        };
         keys.retain(|key| !old[key].expose().is_empty() && wanted.data.get(key) != old.get(key));
         (!keys.is_empty()).then(|| named(&keys))
     }
@@ -302,9 +306,13 @@ impl<'a> Write<'a> {
             && (recorded.is_none() || recorded != self.templates)
     }
 
-    /// The values that a takeover must not replace. For a merge, those of a Secret that has another controller
-    /// or that an edit has made the target. Otherwise, those of a Secret that a person or a living ExternalSecret wrote last.
+    /// The values of others that must not be replaced. For a first merge, those of a Secret that has another controller
+    /// or that an edit has made the target, and for a later one all. For another takeover, those of a Secret that a
+    /// person or a living ExternalSecret wrote last.
     fn others_values(&self) -> Vec<String> {
+        if self.spec.target.creation.keeps_foreign_keys() && !self.is_takeover() {
+            return merged::of_others(self.owner, self.existing).unwrap_or_default();
+        }
         let target = self.owner.target();
         let has_writer = || {
             let writes =

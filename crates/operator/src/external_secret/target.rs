@@ -36,7 +36,7 @@ impl Refusal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Own {
     /// Sorted.
-    keys: Box<[String]>,
+    pub(super) keys: Box<[String]>,
     /// Covers the values of these keys.
     values: u64,
     /// Covers the data-hash annotation.

@@ -299,6 +299,9 @@ impl Controller {
             unmatched.write(object, &mut wanted.secret);
             self.record_credentials(object, refresh.credentials.as_ref(), &mut wanted.secret);
             record_templates(object, templates.clone(), current.as_ref(), &mut wanted.secret);
+            if spec.target.creation.keeps_foreign_keys() {
+                super::merged::record(object, &wanted.own.keys, current.as_ref(), &mut wanted.secret);
+            }
         }
         record_stores(object, stores, &mut wanted.secret);
         let recorded = current.as_ref().filter(|_| self.shared.settings.record_key_changes);

@@ -45,7 +45,14 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
     {
         let entries = map.as_object().into_iter().flatten().filter(|(key, _)| {
             !BOOKKEEPING.contains(&key.as_str())
-                && ![UNMATCHED_PREFIX, STORES_PREFIX, TEMPLATES_PREFIX].iter().any(|it| key.starts_with(it))
+                && ![
+                    UNMATCHED_PREFIX,
+                    STORES_PREFIX,
+                    TEMPLATES_PREFIX,
+                    crate::external_secret::merged::PREFIX,
+                ]
+                .iter()
+                .any(|it| key.starts_with(it))
         });
         fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
     }

@@ -515,17 +515,37 @@ async fn an_edited_template_source_puts_no_random_value_in_place_of_a_hand_made_
 }
 
 #[tokio::test]
-async fn a_later_merge_reports_the_value_of_another_writer() {
-    let world = setting();
-    world.api.track_fields();
-    world.api.put(SECRETS, "ns", "db", json!({"data": {"z": encode("theirs")}}));
-    world.api.put(ES, "ns", "es", reading(json!({"name": "db", "creationPolicy": "Merge"})));
-    let operator = world.start("operator", |_| {}).await;
-    assert!(!world.events("es").contains("values of others"));
-    world.api.edit(ES, "ns", "es", |it| it["spec"]["data"][0]["secretKey"] = "z".into());
-    world.settle().await;
-    assert!(world.events("es").contains("values of others were replaced in secret db: z"));
-    operator.end().await;
+async fn a_later_merge_replaces_no_value_of_another_writer() {
+    for has_record in [true, false] {
+        let world = setting();
+        world.api.track_fields();
+        // An equal value gives the ExternalSecret no managed field.
+        world.api.put(SECRETS, "ns", "db", json!({"data": {"k": encode("v"), "z": encode("theirs")}}));
+        world.api.put(ES, "ns", "es", reading(json!({"name": "db", "creationPolicy": "Merge"})));
+        world.start("operator", |_| {}).await.end().await;
+        world.api.edit(SECRETS, "ns", "db", |it| it["data"]["k"] = encode("placeholder").into());
+        world.api.edit(ES, "ns", "es", |it| it["spec"]["refreshInterval"] = "2h".into());
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(shown(world.secret("db")), "k=v z=theirs", "its own key is repaired");
+        assert!(!world.events("es").contains("values of others"));
+        world.pass(seconds(5)).await;
+        operator.end().await;
+        world.api.edit(SECRETS, "ns", "db", |it| {
+            let annotations = it["metadata"]["annotations"].as_object_mut().unwrap();
+            annotations.retain(|key, _| has_record || !key.starts_with("coffer.dev/"));
+        });
+        world.api.edit(ES, "ns", "es", |it| it["spec"]["data"][0]["secretKey"] = "z".into());
+        let operator = world.start("operator", |_| {}).await;
+        if has_record {
+            assert_eq!(shown(world.secret("db")), "k=v z=theirs");
+            assert!(message(&world, "es").contains("z would be replaced"));
+            adopt(&world).await;
+        }
+        assert_eq!(shown(world.secret("db")), "z=v");
+        let events = world.events("es");
+        assert!(events.contains("values of others were replaced in secret db: z"), "{has_record}: {events}");
+        operator.end().await;
+    }
 }
 
 #[tokio::test]

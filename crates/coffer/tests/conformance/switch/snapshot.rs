@@ -100,6 +100,7 @@ impl Snapshot {
             // The same holds for the texts of a template, and for a takeover.
             annotations.retain(|key, _| !key.starts_with("coffer.dev/templates-"));
             annotations.retain(|key, _| !key.starts_with("coffer.dev/stores-"));
+            annotations.retain(|key, _| !key.starts_with("coffer.dev/merged-"));
             annotations.remove("coffer.dev/taken-over");
         }
         // Only ESO copies the manifest of a source or of a merging ExternalSecret, and it does so at its next write.

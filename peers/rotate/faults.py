@@ -287,7 +287,9 @@ def borrowed(case: Case) -> None:
     time.sleep(2)
     case.kubectl("patch", "secret/copy", "-p", '{"stringData": {"username": "own", "password": "Another-one-1"}}')
     case.run("--wait", code=124, timeout=10 * SETTLING)
-    case.check("the holders", (case.record()["holders"], old in case.users()), (["Pod/borrower"], True))
+    # The copy stays listed for its pod if a search has seen it with the old value.
+    holders = [name for name in case.record()["holders"] if name != "Secret/copy"]
+    case.check("the holders", (holders, old in case.users()), (["Pod/borrower"], True))
     case.kubectl("delete", "pod/borrower")
     case.rotate("--status", "--wait")
     case.check_one_user()

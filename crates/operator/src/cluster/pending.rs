@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coffer_model::Object;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
-use coffer_runtime::informer::Informer;
+use coffer_runtime::informer::{Informer, Kept};
 
 use super::child::{self, Child};
 use super::succession::all_parents;
@@ -25,22 +25,28 @@ pub(crate) async fn changes(view: &View, namespace: &str) -> Result<Vec<ChildEnt
     Ok(entries)
 }
 
+fn keep_child(kind: &Kind, object: Object) -> Option<Kept<Option<Box<Child>>>> {
+    kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object))
+}
+
+/// A tenant cannot list parents or namespaces, which matters only if its namespace has a child.
 async fn of_kind(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<ChildEntry>, ApiError> {
-    let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
-    let keep = |object: Object| kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object));
+    let error = match compare(view, kind, scope).await {
+        Err(error) if error.code == 403 && !scope.is_empty() => error,
+        result => return result,
+    };
+    let children = Informer::default();
+    match list(view, &kind.child, scope, &children, |object| keep_child(kind, object)).await {
+        Err(unlisted) if ![403, 404].contains(&unlisted.code) => Err(unlisted),
+        _ if children.select("", |_, child| child.is_some().then_some(())).is_empty() => Ok(Vec::new()),
+        _ => Err(error),
+    }
+}
+
+async fn compare(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<ChildEntry>, ApiError> {
     let parents = match all_parents(&view.api, kind).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => Vec::new(),
-        // A tenant cannot read parents, which matters only if its namespace has a child.
-        Err(error) if error.code == 403 && !scope.is_empty() => {
-            return match list(view, &kind.child, scope, &children, keep).await {
-                Err(unlisted) if ![403, 404].contains(&unlisted.code) => Err(unlisted),
-                _ if children.select("", |_, child| child.is_some().then_some(())).is_empty() => {
-                    Ok(Vec::new())
-                }
-                _ => Err(error),
-            };
-        }
         result => result?,
     };
     if parents.is_empty() {
@@ -50,7 +56,8 @@ async fn of_kind(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<Ch
         // Only to find the parents' unknown fields.
         list(view, &kind.parent, "", &Informer::<()>::default(), |_| None).await?;
     }
-    list(view, &kind.child, scope, &children, keep).await?;
+    let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
+    list(view, &kind.child, scope, &children, |object| keep_child(kind, object)).await?;
     list(view, &NAMESPACES, "", &namespaces, |object| kept(&object.into_json(), |meta, _| meta)).await?;
 
     let mut entries = Vec::new();

@@ -27,17 +27,24 @@ pub(super) fn record(owner: &ExternalSecret, keys: &[String], current: Option<&S
     let name = annotation(owner);
     let is_due = !super::takeover::has_synced(owner)
         || current.is_none_or(|current| current.data != wanted.data || current.annotation(&name).is_some());
+    // A key that is no longer merged stays in the Secret if it had no managed field, and may be merged again.
+    let earlier = current.and_then(|it| recorded(owner, it)).unwrap_or_default();
+    let staying = wanted.data.keys().map(|key| digest(key)).filter(|it| earlier.contains(it.as_str()));
+    let digests = BTreeSet::from_iter(keys.iter().map(|key| digest(key)).chain(staying));
     let annotations = wanted.metadata.annotations.get_or_insert_default();
     annotations.remove(&name);
-    if is_due && keys.len() <= MAX_KEYS {
-        annotations.insert(name, Vec::from_iter(keys.iter().map(|key| digest(key))).join(","));
+    if is_due && digests.len() <= MAX_KEYS {
+        annotations.insert(name, Vec::from_iter(digests).join(","));
     }
 }
 
-/// The keys with a value in `secret` that the last write of `owner` did not bring, if it has a record.
+fn recorded<'a>(owner: &ExternalSecret, secret: &'a Secret) -> Option<BTreeSet<&'a str>> {
+    Some(secret.annotation(&annotation(owner))?.split(',').collect())
+}
+
+/// The keys with a value in `secret` that `owner` has not merged, if it has a record.
 pub(super) fn of_others(owner: &ExternalSecret, secret: &Secret) -> Option<Vec<String>> {
-    let record = secret.annotation(&annotation(owner))?;
-    let own = BTreeSet::from_iter(record.split(','));
+    let own = recorded(owner, secret)?;
     let filled = secret.data.iter().filter(|(_, value)| !value.expose().is_empty());
     Some(filled.map(|(key, _)| key.clone()).filter(|key| !own.contains(digest(key).as_str())).collect())
 }

@@ -572,3 +572,20 @@ async fn a_merged_password_outlasts_its_external_secret_beside_one_that_replaces
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_key_that_was_merged_over_an_equal_value_can_leave_the_spec_and_return() {
+    let world = setting();
+    world.api.track_fields();
+    world.api.put(SECRETS, "ns", "db", json!({"data": {"k": encode("v")}}));
+    world.api.put(ES, "ns", "es", reading(json!({"name": "db", "creationPolicy": "Merge"})));
+    let operator = world.start("operator", |_| {}).await;
+    for (key, value, expected) in [("other", "v", "k=v other=v"), ("k", "rotated", "k=rotated")] {
+        world.remote.set("k", value);
+        world.pass(seconds(60)).await;
+        world.api.edit(ES, "ns", "es", |it| it["spec"]["data"][0]["secretKey"] = key.into());
+        world.settle().await;
+        assert_eq!(shown(world.secret("db")), expected);
+    }
+    operator.end().await;
+}

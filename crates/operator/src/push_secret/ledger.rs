@@ -96,6 +96,8 @@ pub(super) struct Record {
     pub(super) version: Option<String>,
     /// A store that may not recognize its values has returned this one after the write.
     pub(super) recognized: bool,
+    /// Earlier metadata of the entry, whose settings the remote secret may still have.
+    pub(super) restated: Option<Json>,
     /// The identity of the remote secret at the last write, if the store has one.
     pub(super) identity: Option<String>,
     /// Those of the source Secret when the value was last written or found equal. `None` if they are unknown.
@@ -128,6 +130,7 @@ impl Record {
             input: None,
             version: None,
             recognized: false,
+            restated: None,
             identity: None,
             tokens: None,
             wait: None,
@@ -204,6 +207,8 @@ struct Stored {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     recognized: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    restated: Option<Json>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tokens: Option<Tokens>,
@@ -226,6 +231,7 @@ impl Stored {
             input: record.input.clone(),
             version: record.version.clone(),
             recognized: record.recognized,
+            restated: record.restated.clone(),
             identity: record.identity.clone(),
             tokens: record.tokens.clone(),
             wait: record.wait.clone(),
@@ -246,6 +252,7 @@ impl Stored {
             input,
             version,
             recognized,
+            restated,
             identity,
             tokens,
             wait,
@@ -265,6 +272,7 @@ impl Stored {
             input,
             version,
             recognized,
+            restated,
             identity,
             tokens,
             wait,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use coffer_model::eso::push_secret::{Entry, Spec, UpdatePolicy, store_id};
+use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_resolver::stores::Store;
@@ -96,8 +96,6 @@ struct Due<'i> {
     receipt: Record,
     /// Whether the receipt needs the store's version after the write.
     needs_version: bool,
-    /// The entry as it was last recorded, if its metadata has changed since.
-    restated: Option<Entry>,
 }
 
 /// The result of the checks of one entry, unless they fail.
@@ -513,6 +511,9 @@ impl<'a> Attempt<'a> {
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
         record.recognized = known.as_ref().is_some_and(|known| known.recognized);
+        let stated =
+            known.as_ref().and_then(|known| known.restated.as_ref().or(known.entry.metadata.as_ref()));
+        record.restated = stated.filter(|it| Some(*it) != write.entry.metadata.as_ref()).cloned();
         let earlier = known.as_ref().and_then(|known| known.origin.as_ref());
         let earlier_due = earlier.and_then(|origin| origin.due);
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
@@ -528,8 +529,6 @@ impl<'a> Attempt<'a> {
         // Until its version is read, only an equal source shows that the value is still ours.
         let unread = ((object.writes_once() || is_whole_secret || is_versioned) && remote.compares())
             .then(String::new);
-        let restated =
-            known.as_ref().map(|it| &it.entry).filter(|it| it.metadata != write.entry.metadata).cloned();
         let mut is_equal = false;
         let step = match rules.without_reading(prior).filter(|_| !blanks::may_erase(write, rules)) {
             Some(step) => step,
@@ -613,7 +612,7 @@ impl<'a> Attempt<'a> {
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let needs_version = is_watched || version.is_some();
         let receipt = Record { standing, input: Some(input), version, tokens, ..record };
-        Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version, restated })))
+        Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version })))
     }
 
     /// Writes `all` in one request, and records the result.
@@ -630,9 +629,7 @@ impl<'a> Attempt<'a> {
             [only] => remote.deliver(only.source, &only.write).await.map(Some),
             _ => remote.deliver_all(&items).await.map(|()| None),
         };
-        for Due { item: Item { source, write, location }, intent, mut receipt, needs_version, restated } in
-            all
-        {
+        for Due { item: Item { source, write, location }, intent, mut receipt, needs_version } in all {
             match &delivered {
                 Ok(location) => receipt.location = location.clone().or(receipt.location),
                 Err(error) => {
@@ -650,12 +647,14 @@ impl<'a> Attempt<'a> {
                     continue;
                 }
             }
-            if let Some(earlier) = restated
-                && let Err(error) = remote.withdraw_settings(&earlier, &write.entry).await
-            {
-                // The receipt keeps the earlier metadata, so that the next push tries again.
-                receipt.entry = receipt.entry.with_metadata(earlier.metadata);
-                errors.push(remote.write_failed(write, &error));
+            if receipt.restated.is_some() {
+                match remote
+                    .withdraw_settings(&write.entry.with_metadata(receipt.restated.clone()), &write.entry)
+                    .await
+                {
+                    Ok(()) => receipt.restated = None,
+                    Err(error) => errors.push(remote.write_failed(write, &error)),
+                }
             }
             self.survey.mixture.add(&source.name, location);
             // Without an identity, the receipt would cover any later secret of this name.

@@ -156,7 +156,9 @@ async fn a_setting_is_withdrawn_once_when_its_entry_no_longer_states_it() {
     stated[0]["metadata"] = json!({"setting": 1});
     pushing.edit("p", "data", stated).await;
     pushing.backends.fail(|call| if call.verb == Verb::Delete { Fault::Rejected } else { Fault::None });
+    pushing.edit("p", "updatePolicy", json!("IfNotExists")).await;
     pushing.edit("p", "data", entries(&["a>k"])).await;
+    pushing.edit("p", "updatePolicy", json!("Replace")).await;
     source(&pushing, &["a"], "2").await;
     pushing.world.pass(seconds(600)).await;
     assert_eq!(pushing.backends.shown(), "main/k=2", "a refusal holds no value back");

@@ -415,7 +415,10 @@ impl Controller {
         let retries_move =
             object.status.conditions.iter().any(|condition| condition.message.starts_with(MOVE_FAILED));
         if is_once && retries_move || !has_failed && wait != Some(Duration::ZERO) {
-            let moved = attempt.survey.moved_stores().await;
+            let mut moved = attempt.survey.moved_stores().await;
+            if retries_move || self.followed.has_other_stores(&key, attempt.survey.store_versions(spec)) {
+                moved.extend(attempt.survey.replaced_stores().await);
+            }
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
             }
@@ -436,7 +439,7 @@ impl Controller {
         if due == Some(Duration::ZERO) && !has_failed {
             self.draws.forget(&key);
         }
-        let has_changed = self.followed.begin(&key, started);
+        let has_changed = self.followed.begin(&key, started, attempt.survey.store_versions(spec));
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
         let is_edited = object.status.synced_resource_version != object.version();
         attempt.run.spare(interval, due == Some(Duration::ZERO) && !is_edited);

@@ -51,11 +51,21 @@ impl Location {
         self.overlaps(&other.whole())
     }
 
-    /// Whether the two would overlap if their backends were two names of one server.
+    /// Whether the two would overlap if their backends were two names of one server, or their settings completed
+    /// their names alike.
     pub(super) fn may_alias(&self, other: &Self) -> bool {
         let mut moved = other.clone();
         moved.address.backend.clone_from(&self.address.backend);
-        self.overlaps(&moved)
+        self.overlaps(&moved) || self.may_be_rewritten(other)
+    }
+
+    /// Whether the settings of one may add the text by which their names differ, as the URL of a webhook can.
+    fn may_be_rewritten(&self, other: &Self) -> bool {
+        let (one, two) = (&self.address, &other.address);
+        (&self.provider, &one.backend) == (&other.provider, &two.backend)
+            && one.fingerprint != two.fingerprint
+            && one.object != two.object
+            && (one.object.contains(&two.object) || two.object.contains(&one.object))
     }
 }
 
@@ -411,11 +421,25 @@ impl Ledger {
 
     /// The strongest record for `location`, through any store. What covers a whole secret covers its properties.
     pub(super) fn best(&self, location: &Location) -> Option<&Record> {
-        let applies = |record: &&Record| {
+        self.covering(location).max_by_key(|record| record.standing)
+    }
+
+    /// The records among which [`Self::best`] chooses.
+    pub(super) fn covering<'a, 'l>(
+        &'a self,
+        location: &'l Location,
+    ) -> impl Iterator<Item = &'a Record> + use<'a, 'l> {
+        self.near(location).filter(move |record| {
             let covers = |at: &Location| Standing::Legacy <= record.standing && at.encloses(location);
             record.location.as_ref().is_some_and(|at| at == location || covers(at))
-        };
-        self.near(location).filter(applies).max_by_key(|record| record.standing)
+        })
+    }
+
+    /// [`Self::near`], and the records that [`Location::may_alias`] can take for `location` despite another name.
+    pub(super) fn resembling<'a>(&'a self, location: &'a Location) -> impl Iterator<Item = &'a Record> {
+        let all = (!location.address.fingerprint.is_empty()).then(|| self.records()).into_iter().flatten();
+        self.near(location)
+            .chain(all.filter(|it| it.location.as_ref().is_some_and(|at| at.may_be_rewritten(location))))
     }
 
     /// Adds or replaces a record. It also replaces the unresolved form of the same entry.

@@ -119,7 +119,7 @@ impl Remote {
         self.count(found).map_err(RemoteError::Inspect)
     }
 
-    /// Why `step` may not count as a success, if it skips a Vault secret whose newest version is deleted. Such a secret
+    /// Why `step` may not count as a success, if it skips a secret that is deleted but can be restored. Such a secret
     /// is foreign, although no reader gets a value.
     pub(super) async fn deleted(
         &self,
@@ -128,7 +128,7 @@ impl Remote {
         (step, found): (Step, Found),
     ) -> Result<Option<String>, RemoteError> {
         let is_skipped = matches!((step, found), (Step::Skip(_), Found::Foreign));
-        if !is_skipped || at.provider != "vault" || !self.has_versions() {
+        if !is_skipped || !["aws", "vault"].contains(&at.provider.as_str()) || !self.has_versions() {
             return Ok(None);
         }
         let whole = PushRef { key: entry.route.remote_ref.remote_key.clone(), property: String::new() };

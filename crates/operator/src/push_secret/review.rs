@@ -166,8 +166,10 @@ impl<'a> Review<'a> {
             is_blocked && owner.meta.namespace != *namespace
         };
         others.sort_by_key(is_refused);
-        let own =
-            survey.ledger.near(location).filter(|other| !other.stale && !survey.is_other_class(&other.store));
+        let own = survey
+            .ledger
+            .resembling(location)
+            .filter(|other| !other.stale && !survey.is_other_class(&other.store));
         let mut wanted: Vec<(Holder, &Record)> = own.map(|other| (Holder::Itself, other)).collect();
         let own = wanted.len();
         for Want { owner, record } in &others {
@@ -268,7 +270,7 @@ impl<'a> Review<'a> {
     fn wants(&self, object: &PushSecret, location: &Location) -> Vec<Want> {
         let recorded = self.cache.select("", |_, owner| {
             let records =
-                owner.ledger.near(location).filter(|record| !record.stale && is_rival(object, owner));
+                owner.ledger.resembling(location).filter(|record| !record.stale && is_rival(object, owner));
             let wants: Vec<Want> =
                 records.map(|record| Want { owner: owner.clone(), record: record.clone() }).collect();
             (!wants.is_empty()).then_some(wants)

@@ -42,10 +42,17 @@ pub(super) async fn claim(
     (source, write): (&SourceSecret, &Write<'_>),
     location: &Location,
 ) -> Result<Option<Record>, RemoteError> {
-    let Some(mut record) = survey.ledger.best(location).cloned() else { return Ok(None) };
-    let is_gone = record.identity.is_some() && remote.identity(&record.entry).await? != record.identity;
+    let mut records = Vec::from_iter(survey.ledger.covering(location).cloned());
+    let identity = match records.iter().find(|record| record.identity.is_some()) {
+        Some(record) => remote.identity(&record.entry).await?,
+        None => None,
+    };
+    let is_gone = |record: &Record| record.identity.is_some() && record.identity != identity;
+    // Another store with the same address may have another account, and then its record stays as it is.
+    records.retain(|record| record.store == remote.id || !is_gone(record));
+    let Some(mut record) = records.into_iter().max_by_key(|record| record.standing) else { return Ok(None) };
     let is_doubtful = record.is_restored() && !survey.object.seeds() && !survey.object.adopts();
-    if is_gone || is_doubtful && differs(remote.inspect(source, write).await?) {
+    if is_gone(&record) || is_doubtful && differs(remote.inspect(source, write).await?) {
         (record.standing, record.version, record.identity) = (Standing::Skipped, None, None);
         survey.ledger.put(record.clone());
     }

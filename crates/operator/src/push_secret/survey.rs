@@ -220,6 +220,28 @@ impl<'a> Survey<'a> {
         moved
     }
 
+    /// The stores that have another secret at a recorded address than the one that was written, as in another account.
+    pub(super) async fn replaced_stores(&mut self) -> BTreeSet<String> {
+        let (mut sampled, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+        let samples = self
+            .records()
+            .filter(|it| !it.stale && it.identity.is_some() && sampled.insert(it.store.clone()));
+        for record in Vec::from_iter(samples.cloned()) {
+            if let Ok(remote) = self.open(&record.store).await
+                && remote.identity(&record.entry).await.is_ok_and(|now| now != record.identity)
+            {
+                replaced.insert(record.store);
+            }
+        }
+        replaced
+    }
+
+    /// A digest that changes with the spec of each store that `spec` selects.
+    pub(super) fn store_versions(&self, spec: &Spec) -> u64 {
+        let (stores, _) = self.stores(spec);
+        coffer_model::hash::digest(&Vec::from_iter(stores.iter().map(|it| (&it.uid, it.generation))))
+    }
+
     /// Whether `spec` selects the stores that have records, and each still leads to their addresses.
     pub(super) async fn is_as_recorded(&mut self, spec: &Spec) -> bool {
         let (stores, unresolved) = self.stores(spec);

@@ -201,3 +201,38 @@ async fn an_invalid_external_secret_may_still_read_a_value() {
     test.world.pass(seconds(8000)).await;
     assert_eq!(test.backends.shown(), "");
 }
+
+#[tokio::test]
+async fn a_receipt_covers_no_secret_of_another_account_with_the_same_address() {
+    let account = |name| json!({"backend": name, "alias": "cloud", "identities": true, "marker": true});
+    let test = Pushing::new();
+    test.store("s", account("staging"));
+    test.store("t", account("production"));
+    test.backends.set("production/k", "", "theirs");
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}])).await;
+    test.source("2");
+    test.world.pass(seconds(600)).await;
+    test.expect_message("p", "was not written by this PushSecret");
+    assert_eq!(test.backends.shown(), "production/k=theirs staging/k=2");
+
+    test.edit("p", "secretStoreRefs", json!([{"name": "s"}])).await;
+    test.world.pass(seconds(60)).await;
+    test.store("s", account("empty"));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "empty/k=2 production/k=theirs staging/k=2");
+}
+
+#[tokio::test]
+async fn a_value_stays_if_other_settings_may_lead_a_successor_to_it() {
+    let test = Pushing::new();
+    test.store("s", json!({"fingerprint": "1"}));
+    test.store("t", json!({"fingerprint": "2"}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>team-x", "a>other"])).await;
+    // Where the store completes the name, the successor finds its value there.
+    test.backends.set("main/x", "", "1");
+    test.apply("q", with(push_secret(&["a>x"]), "secretStoreRefs", json!([{"name": "t"}]))).await;
+    assert_eq!(test.finalize("p").await, "main/team-x=1 main/x=1");
+}

@@ -332,8 +332,8 @@ impl SecretWriter for Writer {
         if self.spec["identities"] != true {
             return Ok(None);
         }
-        self.call(Verb::Read, to, |object| (!object.fields.is_empty()).then(|| object.identity.to_string()))
-            .await
+        let identity = |object: &Object| format!("{}{}", self.backend(to), object.identity);
+        self.call(Verb::Read, to, |object| (!object.fields.is_empty()).then(|| identity(object))).await
     }
 
     async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<(), ProviderError> {

@@ -22,6 +22,7 @@ impl Suite<'_> {
         self.an_empty_value_is_not_taken_for_another(&clients).await;
         if self.can_retract() {
             self.a_version_shows_a_later_write(&clients).await;
+            self.a_successor_is_told_from_the_secret_that_was_written(&clients).await;
             self.a_move_destroys_no_earlier_version(&clients).await;
             self.a_property_is_retracted_alone(&clients).await;
             self.moved_properties_stay_or_go_together(&clients).await;
@@ -124,6 +125,27 @@ impl Suite<'_> {
         let gone = fetch(String::new()).await.err();
         assert!(matches!(gone, Some(ProviderError::NotFound | ProviderError::Config(_))), "{gone:?}");
         assert_eq!(entry.inspect(OURS).await, Ok(Found::Absent));
+    }
+
+    /// Most stores number versions from 1 again.
+    async fn a_successor_is_told_from_the_secret_that_was_written(&self, clients: &Clients) {
+        let entry = self.entry(clients, &self.new_name());
+        // Azure's versions are random, and a deleted name stays taken.
+        if entry.writer.version_prefix().is_none() || self.subject.key() == "azurekv" {
+            return;
+        }
+        let mut states = Vec::new();
+        for value in [OURS, b"canary-theirs"] {
+            let receipt = entry.deliver(value).await.unwrap();
+            let identity = entry.writer.identity(&entry.destination).await.unwrap();
+            assert!(identity.is_some(), "{}", self.subject.key());
+            let version = clients.reader.current_version(&entry.destination.remote.key).await.unwrap();
+            states.push((identity.clone(), version));
+            entry.deliver(b"canary-later").await.unwrap();
+            assert_eq!(entry.writer.identity(&entry.destination).await.unwrap(), identity);
+            entry.writer.retract(&receipt).await.unwrap();
+        }
+        assert_ne!(states[0], states[1], "{}", self.subject.key());
     }
 
     async fn a_move_destroys_no_earlier_version(&self, clients: &Clients) {

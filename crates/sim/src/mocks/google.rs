@@ -92,13 +92,14 @@ impl Google {
     }
 
     fn create(&mut self, request: &Request, parent: &str) -> Option<Response> {
-        let (path, secret) = (format!("{parent}/{}", request.parameter("secretId")?), request.json());
+        let (path, mut secret) = (format!("{parent}/{}", request.parameter("secretId")?), request.json());
         if secret["replication"].is_object() != (parent == "secrets") {
             return Some(error(400, "INVALID_ARGUMENT", "only global secrets have, and need, replication"));
         }
         if self.secrets.contains_key(&path) {
             return Some(error(409, "ALREADY_EXISTS", "the secret exists"));
         }
+        secret["createTime"] = json!(super::creation_time());
         let response = Response::json(200, &resource(&path, &secret));
         self.secrets.insert(path, (secret, Vec::new()));
         Some(response)

@@ -90,3 +90,9 @@ fn stable_id(seed: &str) -> String {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, seed.as_bytes());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
+
+/// A time that differs from every earlier result.
+fn creation_time() -> String {
+    static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(1);
+    format!("2000-01-01T00:00:00.{:09}Z", COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed))
+}

@@ -15,6 +15,7 @@ pub struct Ovh {
     pub cas_required: bool,
     /// Expects no token, as if TLS had identified the client.
     pub mutual_tls: bool,
+    created: BTreeMap<String, String>,
 }
 
 impl Ovh {
@@ -25,6 +26,9 @@ impl Ovh {
 
     /// Adds a version.
     pub fn put(&mut self, path: &str, data: Value) {
+        if !self.secrets.contains_key(path) {
+            self.created.insert(path.to_owned(), super::creation_time());
+        }
         self.secrets.entry(path.to_owned()).or_default().push(data);
     }
 
@@ -59,7 +63,7 @@ impl Ovh {
                 let version = json!({"id": id, "state": "active", "data": data});
                 Some(Response::json(
                     200,
-                    &json!({"path": path, "metadata": {"currentVersion": current}, "version": version}),
+                    &json!({"path": path, "metadata": {"currentVersion": current, "createdAt": self.created.get(path)}, "version": version}),
                 ))
             }
             "PUT" if number("cas").map_or(self.cas_required, |cas| cas != current) => Some(error(400, 1)),

@@ -2,7 +2,7 @@
 
 use super::spec::{Spec, StoreService};
 use crate::contract::{Address, ProviderContext};
-use crate::stores::location::backend;
+use crate::stores::location::{backend, fingerprint};
 
 /// What decides which resource a remote key names.
 pub(super) struct Names {
@@ -43,4 +43,9 @@ impl Names {
 /// The account in an ARN.
 pub(super) fn account(arn: &str) -> Option<&str> {
     arn.strip_prefix("arn:")?.split(':').nth(3)
+}
+
+/// A resource's identity, from the members that distinguish it. An ARN can be too long to record.
+pub(super) fn identity(members: &[&serde_json::Value]) -> String {
+    fingerprint(serde_json::json!(members).to_string().as_bytes())
 }

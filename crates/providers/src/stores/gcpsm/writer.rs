@@ -101,6 +101,13 @@ impl SecretWriter for Client {
         ))
     }
 
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        Ok(self
+            .secret(&remote.key)
+            .await?
+            .and_then(|secret| secret["createTime"].as_str().map(str::to_owned)))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let PushRef { key, property } = push.remote;
         let Some(secret) = self.secret(key).await? else { return Ok(Found::Absent) };

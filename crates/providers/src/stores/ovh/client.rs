@@ -130,6 +130,13 @@ impl SecretWriter for Api {
         Ok(Address::new(backend("ovh", &self.base, &[]), &remote.key, &remote.property))
     }
 
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        let Some(response) = self.try_call("GetSecret", self.secret(Method::GET, &remote.key)?).await? else {
+            return Ok(None);
+        };
+        Ok(response.json::<serde_json::Value>()?["metadata"]["createdAt"].as_str().map(str::to_owned))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let current = self.current(&push.remote.key).await?;
         Ok(match current.and_then(|(members, _)| selected(&members, &push.remote.property)) {

@@ -155,6 +155,10 @@ impl SecretWriter for Api {
         Ok(Address::new(backend, path, property_part(&remote.property)?))
     }
 
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        Ok(self.locate(&Name::parse(&remote.key)?).await?.map(|secret| secret.id))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let Some(secret) = self.locate(&Name::parse(&push.remote.key)?).await? else {
             return Ok(Found::Absent);

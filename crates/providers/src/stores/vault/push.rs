@@ -146,6 +146,13 @@ impl SecretWriter for Client {
         Ok(Address::new(backend, path.trim_start_matches('/'), &remote.property))
     }
 
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        if !self.mount.versioned {
+            return Ok(None);
+        }
+        Ok(self.read_metadata(&self.history(&remote.key)?).await?["created_time"].as_str().map(str::to_owned))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let PushRef { key, property } = push.remote;
         let current = self.current(key).await?;

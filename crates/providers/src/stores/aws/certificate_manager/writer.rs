@@ -12,7 +12,7 @@ use super::{CertificateManager, UNIX_LINES, cache, resource};
 use crate::contract::{
     Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, SourceSecret, config,
 };
-use crate::stores::aws::{listed, tags};
+use crate::stores::aws::{listed, names, tags};
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, string};
 
 const NOT_MANAGED: &str = "certificate not managed by external-secrets";
@@ -101,6 +101,11 @@ impl SecretWriter for CertificateManager {
 
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         Ok(self.names.address(&self.names.of(&remote.key), String::new()))
+    }
+
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        let located = self.locate(&remote.key, self.imported.lock().await.get(&remote.key)).await?;
+        Ok(located.map(|(arn, _)| names::identity(&[&arn.into()])))
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

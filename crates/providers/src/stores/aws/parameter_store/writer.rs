@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::{ParameterStore, resource};
 use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretWriter};
 use crate::go_json;
-use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
+use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, names, tags};
 use crate::stores::cloud::{self, Tags};
 
 const TAG_ACTIONS: tags::Actions =
@@ -101,6 +101,20 @@ impl SecretWriter for ParameterStore {
     /// A parameter's ARN is the same with and without a leading slash in its name.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         Ok(self.names.address(self.names.of(&remote.key).trim_start_matches('/'), String::new()))
+    }
+
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        // The ARN has the account, but only the date of the first version tells a parameter from its predecessor.
+        let name = self.names.of(&remote.key);
+        let first = json!({"Name": format!("{name}:1"), "WithDecryption": false});
+        Ok(match self.api.look_up("GetParameter", &first).await {
+            // A parameter keeps 100 versions.
+            Err(failure) if failure.code == "ParameterVersionNotFound" => {
+                self.get_parameter(&name, false).await?.map(|parameter| names::identity(&[&parameter["ARN"]]))
+            }
+            output => output?
+                .map(|it| names::identity(&[&it["Parameter"]["ARN"], &it["Parameter"]["LastModifiedDate"]])),
+        })
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

@@ -175,6 +175,11 @@ impl SecretWriter for SecretsManager {
         Ok(address)
     }
 
+    async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
+        // AWS gives each secret's ARN a random suffix.
+        Ok(self.describe(&self.names.of(&remote.key)).await?.map(|secret| names::identity(&[&secret["ARN"]])))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let name = self.names.of(&push.remote.key);
         match self.describe(&name).await? {

@@ -68,12 +68,14 @@ async fn refusal(
         .map_err(|error| ApiError::unreachable(error.to_string()))?;
     let Err(error) = api.request::<IgnoredAny>(request).await else { return Ok(None) };
     match answer(&error) {
-        Answer::Full
-            if quota::has_room(&error.message, &claims::specs(api, member).await?, controller.wanted) =>
-        {
-            Ok(None)
+        Answer::Full => {
+            let message = without_values(&error.message);
+            match quota::has_room(&error.message, &claims::specs(api, member).await?, controller.wanted) {
+                Some(fits) => Ok((!fits).then_some(message)),
+                None => Err(ApiError { message, ..error }),
+            }
         }
-        Answer::Full | Answer::Refused => Ok(Some(without_values(&error.message))),
+        Answer::Refused => Ok(Some(without_values(&error.message))),
         Answer::Unknown if error.code == 0 => Err(error),
         Answer::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
         Answer::NotAsked => {

@@ -1,54 +1,53 @@
 //! Whether a quota that rejects one more pod has room for all new pods once the old ones are gone. Pure.
 
+use std::collections::BTreeMap;
+
+use coffer_types::codec::quantity::Fixed as Quantity;
 use serde_json::Value as Json;
 
 use crate::cluster::object::{items, string};
 
 /// Whether `wanted` new pods fit, according to the `message` that has refused one, without the pods with the specs `old`.
-pub(super) fn has_room(message: &str, old: &[Json], wanted: usize) -> bool {
-    let lists = || {
-        let (requested, rest) = message.split_once(", requested: ")?.1.split_once(", used: ")?;
-        let (used, limited) = rest.split_once(", limited: ")?;
-        Some([requested, used, limited].map(|list| list.split(',').filter_map(|it| it.split_once('='))))
-    };
-    let Some([requested, used, limited]) = lists() else { return true };
-    let wanted = f64::from(u32::try_from(wanted).unwrap_or(u32::MAX));
-    requested.zip(used).zip(limited).all(|(((name, requested), (_, used)), (_, limited))| {
-        let [Some(requested), Some(used), Some(limited)] = [requested, used, limited].map(amount) else {
-            return true;
-        };
-        let freed: f64 = old.iter().map(|spec| usage(spec, name)).sum();
-        (used - freed).max(0.0) + wanted * requested <= limited * (1.0 + ROUNDING)
+/// `None` if the message does not tell.
+pub(super) fn has_room(message: &str, old: &[Json], wanted: usize) -> Option<bool> {
+    let (requested, rest) = message.split_once(", requested: ")?.1.split_once(", used: ")?;
+    let (used, limited) = rest.split_once(", limited: ")?;
+    let (used, limited, wanted) = (amounts(used)?, amounts(limited)?, i128::try_from(wanted).ok()?);
+    amounts(requested)?.into_iter().try_fold(true, |fits, (name, requested)| {
+        let kept = old.iter().map(|spec| usage(spec, name)).fold(*used.get(name)?, Quantity::minus);
+        let room = limited.get(name)?.minus(kept.max(Quantity::of(0)));
+        Some(fits && requested.thousandths().saturating_mul(wanted) <= room.thousandths())
     })
 }
 
-/// Covers the error of sums of thousandths.
-const ROUNDING: f64 = 1e-9;
+/// Reads `NAME=AMOUNT,...`, which has at least one entry.
+fn amounts(list: &str) -> Option<BTreeMap<&str, Quantity>> {
+    let entries = list.split(',').map(|entry| {
+        let (name, amount) = entry.split_once('=')?;
+        Some((name, Quantity::parse(amount).ok()?))
+    });
+    entries.collect()
+}
 
-/// What a pod counts towards the quota's resource `name`.
-fn usage(spec: &Json, name: &str) -> f64 {
+/// What a pod counts towards the quota's resource `name`. An amount that cannot be read frees nothing.
+fn usage(spec: &Json, name: &str) -> Quantity {
     let (field, resource) = match name.split_once('.') {
-        _ if matches!(name, "pods" | "count/pods") => return 1.0,
+        _ if matches!(name, "pods" | "count/pods") => return Quantity::of(1),
         Some((field @ ("requests" | "limits"), resource)) => (field, resource),
         _ => ("requests", name),
     };
-    let of = |it: &Json| amount(string(&it["resources"][field][resource]));
-    let (mut sidecars, mut peak) = (0.0, 0.0_f64);
+    let (amount, none) = (|it: &Json| Quantity::parse(string(it)).ok(), Quantity::of(0));
+    let of = |it: &Json| amount(&it["resources"][field][resource]);
+    let (mut sidecars, mut peak) = (none, none);
     for container in items(&spec["initContainers"]) {
-        let own = of(container).unwrap_or_default();
-        peak = peak.max(sidecars + own);
-        sidecars += if container["restartPolicy"] == "Always" { own } else { 0.0 };
+        let total = sidecars.plus(of(container).unwrap_or(none));
+        peak = peak.max(total);
+        if container["restartPolicy"] == "Always" {
+            sidecars = total;
+        }
     }
-    let running = sidecars + items(&spec["containers"]).iter().filter_map(of).sum::<f64>();
-    of(spec).unwrap_or(peak.max(running)) + amount(string(&spec["overhead"][resource])).unwrap_or_default()
-}
-
-/// The approximate value of a canonical quantity.
-fn amount(text: &str) -> Option<f64> {
-    let (number, suffix) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
-    let (base, prefix) = suffix.strip_suffix('i').map_or((1000_f64, suffix), |it| (1024.0, it));
-    let powers = [("m", -1), ("", 0), ("k", 1), ("K", 1), ("M", 2), ("G", 3), ("T", 4), ("P", 5), ("E", 6)];
-    Some(number.parse::<f64>().ok()? * base.powi(powers.iter().find(|it| it.0 == prefix)?.1))
+    let running = items(&spec["containers"]).iter().filter_map(of).fold(sidecars, Quantity::plus);
+    of(spec).unwrap_or(peak.max(running)).plus(amount(&spec["overhead"][resource]).unwrap_or(none))
 }
 
 #[cfg(test)]
@@ -79,7 +78,23 @@ mod tests {
                  limited: {name}={limited}"
             );
             let old = Vec::from_iter(old.into_iter().cloned());
-            assert_eq!(has_room(&message, &old, wanted), expected, "{message}");
+            assert_eq!(has_room(&message, &old, wanted), Some(expected), "{message}");
+        }
+    }
+
+    #[test]
+    fn only_a_message_that_is_understood_shows_room() {
+        for (amounts, expected) in [
+            ("requested: cpu=1,pods=1, used: cpu=0,pods=0, limited: cpu=1,pods=1", Some(true)),
+            ("requested: cpu=2e3, used: cpu=0, limited: cpu=1k", Some(false)),
+            ("requested: cpu=2, used: cpu=500u, limited: cpu=1", Some(false)),
+            ("requested: cpu=1,pods=1, used: cpu=0, limited: cpu=1", None),
+            ("requested: cpu=1, used: pods=0, limited: pods=1", None),
+            ("requested: cpu=some, used: cpu=0, limited: cpu=1", None),
+            ("requested: , used: , limited: ", None),
+            ("ask your administrator", None),
+        ] {
+            assert_eq!(has_room(&format!("exceeded quota: q, {amounts}"), &[], 1), expected, "{amounts}");
         }
     }
 }

@@ -96,6 +96,14 @@ async fn a_refusal_names_the_annotation_that_skips_the_check() {
 }
 
 #[tokio::test]
+async fn a_full_quota_without_amounts_leaves_the_workload_alone() {
+    let mut full = failure(403);
+    full.1["message"] = "exceeded quota: q".into();
+    let found = check(&workload(&json!({}), &json!({})), &pod(&Value::Null), &[("dryRun", full)]).await;
+    assert_eq!(found.map(|it| it.0), Some(Hindrance::Unknown));
+}
+
+#[tokio::test]
 async fn a_cordoned_node_blocks_a_restart_if_no_other_can_take_the_pod() {
     let cordoned = |name: &str| list(&json!({"metadata": {"name": name}, "spec": {"unschedulable": true}}));
     let other = list(&json!({"metadata": {"name": "new", "labels": {"disk": "slow"}}}));

@@ -573,7 +573,7 @@ impl Command<'_> {
                         Standing::Retried => drop(failures.blamed.insert((cause, input.clone()))),
                         Standing::Blocks(keys) => {
                             let gets = |it: &&ObjectRef| {
-                                members[*it].uses().any(|it| it.is_of(input.kind, &input.name))
+                                members[*it].has_use_of(input)
                                     && suspects::would_get(&members[*it], input, &keys)
                             };
                             let users = evidence.inventory.controllers.keys().filter(gets);
@@ -615,15 +615,12 @@ impl Command<'_> {
         }
         let mut found = BTreeMap::new();
         for (input, witnesses) in witnesses {
-            let uses = |member: &Member<'_>, input: &Input| {
-                member.uses().any(|it| it.is_of(input.kind, &input.name))
-            };
             let is_concerned = |it: &&Member<'e>| {
-                uses(it, &input)
+                it.has_use_of(&input)
                     && evidence
                         .subjects
                         .iter()
-                        .any(|(named, _)| self.repairs(evidence, it, named) && uses(it, named))
+                        .any(|(named, _)| self.repairs(evidence, it, named) && it.has_use_of(named))
             };
             let users = Vec::from_iter(members.values().filter(is_concerned));
             if users.is_empty() {

@@ -16,7 +16,7 @@ use super::machine::{self, Lane, Order};
 use super::member::Member;
 use super::onset::Onsets;
 use super::progress::Progress;
-use super::record::{self, Attempt, Halt, Hold, Method, Pending, Record};
+use super::record::{self, Attempt, Halt, Hold, Method, Pending, Record, Time};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
 use super::{Controller, RESTARTED_AT, exposure, halts, holds, lanes, progress, refusal};
@@ -146,7 +146,7 @@ impl Engine {
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
         let assessed = self.assess(members);
         let mut seats = lanes::seats(&self.rules, members, &assessed, self.last_halt.lock().as_ref());
-        let mut acted = BTreeMap::new();
+        let (mut acted, mut carried) = (BTreeMap::new(), Vec::new());
         // A workload that turns out to be stuck gives its place to the next.
         let plan = loop {
             let plan = machine::decide(&seats, self.rules.max_parallel);
@@ -155,7 +155,7 @@ impl Engine {
                 break plan;
             };
             let (member, seat) = (&members[index], &mut seats[index]);
-            match self.act(member, &seat.stage, assessed[index].attempt.as_ref()).await {
+            match self.act(member, &seat.stage, assessed[index].attempt.as_ref(), &mut carried).await {
                 Ok(status) => {
                     if matches!(status, Status::Started(..)) {
                         (seat.restarted, seat.doubt) = (Some(member.now), None);
@@ -238,11 +238,15 @@ impl Engine {
     }
 
     /// Starts a restart or evicts a pod. An error is the stage of a workload that was not touched.
+    ///
+    /// `carried` has what the automatic restarts of this round deliver without being for it. No lane orders that, and
+    /// only the next round sees those restarts, so a workload that may lack it waits until then.
     async fn act<'a>(
         &self,
         member: &Member<'_>,
         stage: &Stage<'a>,
         attempt: Option<&Attempt>,
+        carried: &mut Vec<(Input, Time)>,
     ) -> Result<Status, Stage<'a>> {
         let check = async |method| {
             let checked = requirements::check(self.api.client(), member, method).await;
@@ -251,7 +255,10 @@ impl Engine {
         let result = match *stage {
             Stage::Due { method, is_repair, .. } => {
                 let later = || Stage::Due { method, is_repair, deferral: Some(Deferral::Moment) };
-                if !self.has_turn(false) {
+                let may_lack = |(input, Time(changed)): &(Input, Time)| {
+                    member.has_use_of(input) && member.live().any(|pod| pod.created < *changed)
+                };
+                if !self.has_turn(false) || (!is_repair && carried.iter().any(may_lack)) {
                     return Err(later());
                 }
                 let proof = check(method).await?;
@@ -259,6 +266,7 @@ impl Engine {
                 let inputs = member.lacked().chain(earlier).cloned().collect();
                 let attempt = Attempt {
                     versions: proof.versions(&inputs),
+                    carried: proof.carried(&inputs),
                     recreated: proof.recreated.clone(),
                     ..Attempt::new(member.now, method, inputs)
                 };
@@ -273,6 +281,8 @@ impl Engine {
                 // A workload that is refused in every round would otherwise take every turn.
                 if started.as_ref().is_err_and(is_refusal) {
                     *self.last_start.lock() = None;
+                } else if self.rules.asked_at.is_none() {
+                    carried.extend(attempt.carried);
                 }
                 started.map(|()| Status::Started(method == Method::Eviction, proof.skipped))
             }

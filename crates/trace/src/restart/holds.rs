@@ -65,7 +65,7 @@ pub(super) fn standing(
     is_selected: bool,
 ) -> Standing {
     let by = by.filter(|it| {
-        (it.named.contains(input) || it.uses().any(|usage| usage.is_of(input.kind, &input.name)))
+        (it.named.contains(input) || it.has_use_of(input))
             && hold.keys.iter().all(|key| it.asks_for(input, key))
     });
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());

@@ -107,6 +107,10 @@ impl<'a> Member<'a> {
         self.controller.uses.iter().flatten().chain(self.pods.iter().flat_map(|pod| &pod.uses))
     }
 
+    pub(super) fn has_use_of(&self, input: &Input) -> bool {
+        self.uses().any(|it| it.is_of(input.kind, &input.name))
+    }
+
     /// The pods that are not terminating.
     pub(super) fn live(&self) -> impl Iterator<Item = &'a Pod> {
         self.pods.iter().copied().filter(|pod| !pod.terminating)

@@ -43,14 +43,25 @@ pub(super) struct Attempt {
     /// Their resource versions at its start, because nothing dates a write that only removes a key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) versions: BTreeMap<Input, String>,
-    /// One of them that was created again, after a predecessor that may have been immutable.
+    /// The other inputs that it delivers, each with the latest possible change at its start of a key that it takes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) carried: BTreeMap<Input, Time>,
+    /// One of `inputs` that was created again, after a predecessor that may have been immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) recreated: Option<Input>,
 }
 
 impl Attempt {
     pub(super) fn new(started: i64, method: Method, inputs: BTreeSet<Input>) -> Self {
-        Self { started, method, resumed: None, inputs, versions: BTreeMap::new(), recreated: None }
+        Self {
+            started,
+            method,
+            resumed: None,
+            inputs,
+            versions: BTreeMap::new(),
+            carried: BTreeMap::new(),
+            recreated: None,
+        }
     }
 }
 
@@ -223,7 +234,8 @@ mod tests {
     #[test]
     fn the_stored_form_is_stable_and_other_text_is_no_record() {
         let text = concat!(
-            r#"{"attempt":{"started":"2026-01-01T00:00:10Z","method":"template","for":["secret/db"]},"#,
+            r#"{"attempt":{"started":"2026-01-01T00:00:10Z","method":"template","for":["secret/db"],"#,
+            r#""carried":{"configmap/shared":"2026-01-01T00:00:00Z"}},"#,
             r#""pending":{"configmap/app":{"changed":"2026-01-01T00:00:00Z","keys":["a"],"#,
             r#""halt":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","keys":["a"],"reason":"r"}}},"#,
             r#""holds":{"secret/api":{"by":"Deployment/web","started":"2026-01-01T00:00:10Z","keys":["a"]}}}"#

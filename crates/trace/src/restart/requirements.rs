@@ -6,12 +6,12 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use kube::Client;
 
 use super::admission::Skipped;
-use super::member::Member;
-use super::record::Method;
+use super::member::{self, Member};
+use super::record::{Method, Time};
 use super::stage::Hindrance;
 use super::{Controller, admission, claims};
 use crate::consumers::pod::Pod;
-use crate::secret::Secret;
+use crate::secret::{Secret, Timeline};
 use crate::{Input, UseKind, text};
 
 /// Seconds by which a node's clock may be behind the API server's.
@@ -21,6 +21,8 @@ const CLOCK_SKEW: i64 = 2;
 pub(super) struct Startable<'a> {
     controller: &'a Controller,
     versions: BTreeMap<Input, String>,
+    /// The latest possible change of a key that it takes from each input.
+    changed: BTreeMap<Input, Time>,
     /// A stale input whose predecessor may have been immutable.
     pub(super) recreated: Option<Input>,
     pub(super) skipped: Skipped,
@@ -35,6 +37,15 @@ impl<'a> Startable<'a> {
     pub(super) fn versions(&self, inputs: &BTreeSet<Input>) -> BTreeMap<Input, String> {
         inputs.iter().filter_map(|it| Some((it.clone(), self.versions.get(it)?.clone()))).collect()
     }
+
+    /// The last changes of the inputs that are not among `inputs`.
+    pub(super) fn carried(&self, inputs: &BTreeSet<Input>) -> BTreeMap<Input, Time> {
+        self.changed
+            .iter()
+            .filter(|it| !inputs.contains(it.0))
+            .map(|(it, time)| (it.clone(), *time))
+            .collect()
+    }
 }
 
 pub(super) async fn check<'a>(
@@ -43,6 +54,7 @@ pub(super) async fn check<'a>(
     method: Method,
 ) -> Result<Startable<'a>, (Hindrance, String)> {
     let (namespace, mut versions, mut recreated) = (member.controller.key().namespace, BTreeMap::new(), None);
+    let mut changed = BTreeMap::new();
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
             Ok(Some(found)) => {
@@ -60,6 +72,9 @@ pub(super) async fn check<'a>(
                     }
                 }
                 versions.insert(input.clone(), found.version().to_owned());
+                changed.extend(
+                    taken(member, &input, &found).into_values().max().map(|it| (input.clone(), Time(it))),
+                );
                 let absent =
                     Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
                 (!absent.is_empty()).then(|| format!("{} of {input}", text::keys(&absent)))
@@ -81,7 +96,16 @@ pub(super) async fn check<'a>(
         true => admission::check(&api, member).await?,
         false => Skipped::default(),
     };
-    Ok(Startable { controller, versions, recreated, skipped })
+    Ok(Startable { controller, versions, changed, recreated, skipped })
+}
+
+/// The latest possible change of each key that `member` takes from `object`.
+pub(super) fn taken(member: &Member<'_>, input: &Input, object: &Secret) -> BTreeMap<String, i64> {
+    let timeline = Timeline::new(object, &[]);
+    let times = BTreeMap::from_iter(timeline.changes().map(|(key, time)| (key.clone(), time)));
+    let uses = member.uses().filter(|it| it.is_of(input.kind, &input.name));
+    let changes = uses.flat_map(|usage| member::key_changes(usage, &times));
+    changes.flat_map(|it| it.keys.into_iter().map(move |key| (key, it.changed))).collect()
 }
 
 /// What the older pods of a workload have left in their nodes' caches under the name of an object.

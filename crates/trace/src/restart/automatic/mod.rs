@@ -43,7 +43,6 @@ use super::stage::{Deferral, Rules};
 use crate::cluster::object::Object;
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
-use crate::secret::{Secret, Timeline};
 use crate::{Input, InputKind, Options};
 
 /// The pause between two rounds while a rollout moves.
@@ -197,8 +196,6 @@ struct State {
     workloads: Workloads,
     ledger: Ledger,
     open: Open,
-    /// By namespace.
-    sightings: HashMap<String, shared::Sightings>,
 }
 
 /// Those that can be restarted or have a record, by namespace and UID.
@@ -289,22 +286,7 @@ impl Restarter {
         let contents: Contents =
             ordered.filter_map(|it| Some((it.input.clone(), it.hash(&self.hasher)?))).collect();
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
-        let inputs = shared::inputs(&members, &records);
-        let mut sightings = self.state.lock().sightings.remove(namespace).unwrap_or_default();
-        sightings.retain(|input, _| inputs.contains(input));
-        for input in inputs {
-            // Each restart reads its inputs again, and does not begin if that fails.
-            let found =
-                Secret::get(self.api.client(), input.kind, &ObjectKey::new(namespace, &input.name)).await;
-            let Some(timeline) = found.ok().flatten().map(|it| Timeline::new(&it, &[])) else { continue };
-            let times = BTreeMap::from_iter(timeline.changes().map(|(key, time)| (key.clone(), time)));
-            let first = sightings.entry(input.clone()).or_insert_with(|| times.clone());
-            shared::hold(&mut members, &records, &input, [first, &times]);
-        }
-        self.state
-            .lock()
-            .sightings
-            .extend((!sightings.is_empty()).then(|| (namespace.to_owned(), sightings)));
+        shared::hold(self.api.client(), namespace, &mut members, &records).await?;
         let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
         self.copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;

@@ -1,80 +1,101 @@
 //! Keeps a restart from delivering a value that another restart is trying or has failed with, although that object
-//! causes no restarts, as a ConfigMap does by default. Such a value has no lane. Pure.
+//! causes no restarts, as a ConfigMap does by default. Such a value has no lane.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::restart::member::{self, Member};
+use coffer_runtime::api::{ApiError, ObjectKey};
+use kube::Client;
+
+use crate::restart::member::Member;
+use crate::restart::progress::{self, Progress};
 use crate::restart::record::{Attempt, Record};
-use crate::restart::{progress, suspects};
+use crate::restart::{requirements, suspects};
+use crate::secret::{self, Secret};
 use crate::{Input, InputKind};
 
-fn uses(member: &Member<'_>, input: &Input) -> bool {
-    member.uses().any(|it| it.is_of(input.kind, &input.name))
-}
-
-fn is_due(member: &Member<'_>, record: &Record) -> bool {
-    !member.stale.is_empty() && record.attempt.is_none()
-}
-
-/// The inputs that a restart has delivered without being for them, if it is in trouble or a workload that is due uses them.
-pub(super) fn inputs(members: &[Member<'_>], records: &[Record]) -> BTreeSet<Input> {
-    let all = || members.iter().zip(records);
-    let mut inputs = BTreeSet::new();
-    for (member, attempt) in all().filter_map(|(member, record)| Some((member, record.attempt.as_ref()?))) {
-        let is_troubled = progress::doubt(member, attempt).is_some();
-        inputs.extend(member.uses().map(|it| it.input()).filter(|input| {
-            InputKind::ALL.contains(&input.kind)
-                && !attempt.inputs.contains(input)
-                && (is_troubled || all().any(|(it, record)| is_due(it, record) && uses(it, input)))
-        }));
-    }
-    inputs
-}
-
-/// The times of each input's keys as a round of this leader first read them while they mattered.
-pub(super) type Sightings = BTreeMap<Input, BTreeMap<String, i64>>;
-
-/// Holds back the workloads that would get an unproven key of `input`. `times` are the keys' latest possible changes.
-/// A write of any key moves them all, so a key that a restart had delivered at its `first` sighting stays unproven.
-pub(super) fn hold(
+/// Holds back the members that would get an unproven key. `records` has one for each member.
+///
+/// After an error, no member may be restarted: its own read of that input can succeed.
+pub(super) async fn hold(
+    client: &Client,
+    namespace: &str,
     members: &mut [Member<'_>],
     records: &[Record],
-    input: &Input,
-    [first, times]: [&BTreeMap<String, i64>; 2],
-) {
-    for (index, record) in records.iter().enumerate() {
-        let Some(attempt) = record.attempt.as_ref().filter(|it| !it.inputs.contains(input)) else { continue };
-        let trier = &members[index];
-        let unproven = [first, times]
-            .into_iter()
-            .flat_map(|it| unproven(members, trier, attempt, (input, it)))
-            .collect();
-        let is_trying = progress::is_untried(trier, attempt);
-        let name = trier.controller.name(false);
-        for (member, record) in members.iter_mut().zip(records) {
-            if is_due(member, record) && uses(member, input) && suspects::would_get(member, input, &unproven)
-            {
-                member.is_early |= is_trying;
-                member.suspect =
-                    member.suspect.take().or((!is_trying).then(|| (input.clone(), name.clone())));
+) -> Result<(), ApiError> {
+    let due = Vec::from_iter((0..members.len()).filter(|it| is_due(&members[*it], &records[*it])));
+    for (input, triers) in delivered(members, records) {
+        let users = Vec::from_iter(due.iter().copied().filter(|it| members[*it].has_use_of(&input)));
+        if users.is_empty() {
+            continue;
+        }
+        let object = match Secret::get(client, input.kind, &ObjectKey::new(namespace, &input.name)).await {
+            Ok(Some(object)) => object,
+            Ok(None) => continue,
+            // That lasts until somebody repairs it, and must not stop the other changes of the namespace.
+            Err(error) if secret::is_unreadable(&error) => {
+                users.iter().for_each(|it| members[*it].is_early = true);
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        for (index, attempt) in triers {
+            let trier = &members[index];
+            let unproven = unproven(members, trier, attempt, (&input, &object));
+            let (is_trying, name) = (progress::is_untried(trier, attempt), trier.controller.name(false));
+            for user in users.iter().filter(|it| **it != index) {
+                let member = &mut members[*user];
+                if suspects::would_get(member, &input, &unproven) {
+                    member.is_early |= is_trying;
+                    member.suspect =
+                        member.suspect.take().or((!is_trying).then(|| (input.clone(), name.clone())));
+                }
             }
         }
     }
+    Ok(())
+}
+
+/// A complete restart is still on record in the round that starts the next one.
+fn is_due(member: &Member<'_>, record: &Record) -> bool {
+    let is_complete = |it: &Attempt| matches!(progress::of(member, it, false), Progress::Complete);
+    !member.stale.is_empty() && record.attempt.as_ref().is_none_or(is_complete)
+}
+
+/// The inputs that restarts deliver without being for them, each with those restarts and the indexes of their members.
+fn delivered<'r>(
+    members: &[Member<'_>],
+    records: &'r [Record],
+) -> BTreeMap<Input, Vec<(usize, &'r Attempt)>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (index, record) in records.iter().enumerate() {
+        let Some(attempt) = &record.attempt else { continue };
+        for input in BTreeSet::from_iter(members[index].uses().map(|it| it.input())) {
+            if InputKind::ALL.contains(&input.kind) && !attempt.inputs.contains(&input) {
+                all.entry(input).or_default().push((index, attempt));
+            }
+        }
+    }
+    all
 }
 
 /// The changes that `attempt` has delivered to `trier`, and with which no pod works.
+///
+/// A write of any key moves the times of all, so one that no pod of `trier` has followed counts with the time in the
+/// record. Somebody else's restart has none there, and may have delivered a value from just before its start.
 fn unproven(
     members: &[Member<'_>],
     trier: &Member<'_>,
     attempt: &Attempt,
-    (input, times): (&Input, &BTreeMap<String, i64>),
+    (input, object): (&Input, &Secret),
 ) -> BTreeMap<String, i64> {
-    let taken = trier.uses().filter(|it| it.is_of(input.kind, &input.name));
-    let changes = taken.flat_map(|usage| member::key_changes(usage, times));
-    let keys = changes.flat_map(|it| it.keys.into_iter().map(move |key| (key, it.changed)));
-    let works = |key: &str, changed: i64| {
-        let mut takers = members.iter().filter(|it| uses(it, input) && it.asks_for(input, key));
-        takers.any(|it| it.live().any(|pod| changed < pod.created && it.reservation(pod).is_none()))
-    };
-    keys.filter(|(key, changed)| *changed <= attempt.started && !works(key, *changed)).collect()
+    let recorded = attempt.carried.get(input).map_or(attempt.started - 1, |it| it.0);
+    let mut keys = requirements::taken(trier, input, object);
+    for changed in keys.values_mut().filter(|time| trier.live().all(|pod| pod.created < **time)) {
+        *changed = recorded.min(*changed);
+    }
+    keys.retain(|key, changed| {
+        let mut takers = members.iter().filter(|it| it.has_use_of(input) && it.asks_for(input, key));
+        !takers.any(|it| it.live().any(|pod| *changed < pod.created && it.reservation(pod).is_none()))
+    });
+    keys
 }

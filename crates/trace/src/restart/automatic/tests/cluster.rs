@@ -109,6 +109,8 @@ pub(super) struct Cluster {
     pub(super) fault: Option<bool>,
     /// The workloads whose patches are refused.
     pub(super) refusing: Vec<&'static str>,
+    /// The next read of this Secret fails, with this reason.
+    pub(super) unread: Option<(&'static str, &'static str)>,
     serial: u64,
 }
 
@@ -228,7 +230,10 @@ impl Cluster {
     pub(super) fn respond(&mut self, path: &str, body: &Value) -> (u16, Value) {
         let segments = Vec::from_iter(path.split('/').skip_while(|it| *it != "n").skip(1));
         if let ["secrets", name] = segments[..] {
-            return (200, self.secret(name));
+            return match self.unread.take_if(|it| it.0 == name) {
+                Some((_, reason)) => (500, status(500, reason)),
+                None => (200, self.secret(name)),
+            };
         }
         // Without a template, there is no pod to try for admission. No pod has a claim.
         if let ["deployments" | "pods"] = segments[..] {
@@ -244,7 +249,7 @@ impl Cluster {
             _ => 404,
         };
         let code = if fault.is_some() { 500 } else { code };
-        (code, json!({"kind": "Status", "status": "Failure", "code": code, "reason": "", "message": ""}))
+        (code, status(code, ""))
     }
 
     fn evict(&mut self, pod: &str) -> u16 {
@@ -269,4 +274,8 @@ impl Cluster {
         }
         200
     }
+}
+
+fn status(code: u16, reason: &str) -> Value {
+    json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": ""})
 }

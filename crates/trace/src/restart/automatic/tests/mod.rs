@@ -5,6 +5,7 @@
 
 mod cluster;
 mod recovery;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -41,6 +42,8 @@ struct Run {
     options: Options,
     engine: Engine,
     evicts: bool,
+    /// The Secret that causes no restarts.
+    unwatched: Option<&'static str>,
     /// When each Secret had last been written as this leader started.
     listed: BTreeMap<&'static str, i64>,
     /// The changes that this leader knows, from its watch or from the history.
@@ -52,7 +55,7 @@ struct Run {
     log: Vec<String>,
 }
 
-fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration, evict: bool) -> Engine {
+fn client(cluster: &Arc<Mutex<Cluster>>) -> kube::Client {
     let cluster = cluster.clone();
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let cluster = cluster.clone();
@@ -65,9 +68,13 @@ fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration, 
             Ok::<_, Infallible>(response.unwrap())
         }
     });
+    kube::Client::new(service, "n")
+}
+
+fn engine(cluster: &Arc<Mutex<Cluster>>, options: &Options, interval: Duration, evict: bool) -> Engine {
     let rules =
         Rules { evict, max_parallel: 1, cooldown: Duration::from_secs(20), interval, ..Rules::default() };
-    Engine::new(Api::new(kube::Client::new(service, "n")), options.clock.clone(), rules)
+    Engine::new(Api::new(client(cluster)), options.clock.clone(), rules)
 }
 
 impl Run {
@@ -109,6 +116,7 @@ impl Run {
             options,
             engine,
             evicts,
+            unwatched: None,
             listed,
             crashed: BTreeMap::new(),
             seen: BTreeMap::new(),
@@ -240,6 +248,16 @@ impl Run {
         }
     }
 
+    async fn rounds(&mut self, count: usize) {
+        for _ in 0..count {
+            self.round().await;
+        }
+    }
+
+    fn has_restarted(&self, name: &str) -> bool {
+        self.cluster.lock().workloads[name].restarted_at.is_string()
+    }
+
     async fn round(&mut self) {
         self.round_after(TICK).await;
     }
@@ -250,7 +268,7 @@ impl Run {
         for controller in inventory.controllers.values() {
             changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));
         }
-        let members = survey::of(
+        let mut members = survey::of(
             &inventory,
             &changes,
             &self.options,
@@ -259,6 +277,10 @@ impl Run {
             |it| self.engine.record(it),
         )
         .members;
+        let records = Vec::from_iter(members.iter().map(|it| self.engine.record(it.controller)));
+        if let Err(error) = super::shared::hold(&client(&self.cluster), "n", &mut members, &records).await {
+            return self.log.push(format!("{}: {error}", inventory.now.as_second()));
+        }
         let needs = self.needs();
         let round = self.engine.advance(&members).await;
         let line = format!(
@@ -304,7 +326,7 @@ impl Run {
                 false,
             )
         };
-        (inventory, SECRETS.map(proven).into())
+        (inventory, SECRETS.into_iter().filter(|it| self.unwatched != Some(*it)).map(proven).collect())
     }
 
     /// The workloads with a pod that is older than a value, or without all their pods.

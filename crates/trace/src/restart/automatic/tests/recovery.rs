@@ -5,18 +5,6 @@ use serde_json::Value;
 use super::cluster::{REPLICAS, Strategy, Symptom};
 use super::{Run, TICK, failing, sharing};
 
-impl Run {
-    async fn rounds(&mut self, count: usize) {
-        for _ in 0..count {
-            self.round().await;
-        }
-    }
-
-    fn has_restarted(&self, name: &str) -> bool {
-        self.cluster.lock().workloads[name].restarted_at.is_string()
-    }
-}
-
 /// `a` and `e` use the Secret `db`, and `e` has this symptom.
 fn pair(symptom: Symptom) -> Run {
     let run = sharing(&["e"], &[]);

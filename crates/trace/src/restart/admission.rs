@@ -1,5 +1,6 @@
 //! Whether the API server would admit a new pod of a workload, and a node take it. The permissions for this are optional.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
@@ -11,26 +12,33 @@ use super::member::Member;
 use super::refusal::without_values;
 use super::stage::Hindrance;
 use super::{Controller, claims, quota};
+use crate::Input;
 use crate::cluster::kinds::{DAEMON_SETS, NODES, PODS};
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, members, string};
 
 /// The checks that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Skipped(Vec<&'static str>);
+pub(super) struct Skipped {
+    checks: Vec<&'static str>,
+    /// The stale inputs whose predecessor may have been immutable.
+    pub(super) recreated: BTreeSet<Input>,
+}
 
 impl fmt::Display for Skipped {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.is_empty() {
+        let recreated = self.recreated.iter().map(|it| format!("whether {it} replaces an immutable one"));
+        let all = Vec::from_iter(self.checks.iter().map(|it| (*it).to_owned()).chain(recreated));
+        match all.is_empty() {
             true => Ok(()),
-            false => write!(formatter, "; not checked: {}", self.0.join(", ")),
+            false => write!(formatter, "; not checked: {}", all.join(", ")),
         }
     }
 }
 
 pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<Skipped, (Hindrance, String)> {
     let mut skipped = Skipped::default();
-    let (hindrance, why) = match refusal(api, member, &mut skipped).await {
+    let (hindrance, why) = match refusal(api, member, &mut skipped.checks).await {
         Ok(None) => return Ok(skipped),
         Ok(Some(why)) => (Hindrance::Blocked, format!("a restart would leave it without pods: {why}")),
         Err(error) => {
@@ -43,7 +51,7 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<Skipped, (Hi
 async fn refusal(
     api: &Api,
     member: &Member<'_>,
-    Skipped(skipped): &mut Skipped,
+    skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
     let (ObjectKey { namespace, name }, mut found) = (controller.key(), None);

@@ -19,7 +19,7 @@ use super::record::{Attempt, KeyChange};
 use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
-use super::{Action, Report, Step, progress};
+use super::{Action, Report, Step, progress, unverified};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
@@ -173,8 +173,6 @@ struct Tally {
     problems: BTreeMap<String, Vec<String>>,
     /// The reason for each restart of this rollout.
     started: BTreeMap<ObjectRef, String>,
-    /// The workloads whose new pods may have got a predecessor of this input from their node's cache.
-    recreated: BTreeMap<ObjectRef, Input>,
     /// Those of the latest round.
     statuses: BTreeMap<ObjectRef, Status>,
     /// As in [`Reports`], for the latest round.
@@ -412,9 +410,6 @@ impl Command<'_> {
                 };
                 tally.started.insert(object.clone(), reason);
             }
-            let recreated = engine.record(member.controller).attempt.and_then(|it| it.recreated);
-            let recreated = recreated.filter(|it| !self.options.verify && member.changes.contains_key(it));
-            tally.recreated.extend(recreated.map(|input| (object.clone(), input)));
             if let Some(step) = self.step(member, &status, tally) {
                 tally
                     .steps
@@ -509,7 +504,10 @@ impl Command<'_> {
                 }
             }
         }
-        members.values_mut().for_each(|member| member.undone = inventory.revisions.reverted(member));
+        for member in members.values_mut() {
+            member.undone = inventory.revisions.reverted(member);
+            member.unverified = unverified::remaining(member, &holders);
+        }
         let decisions = Planner { inventory, options: self.options, referrers: &[] }.decide(&holders);
         tally.steps.insert(
             namespace.clone(),
@@ -668,15 +666,16 @@ impl Command<'_> {
     /// `None` leaves the advice of a trace.
     fn step(&self, member: &Member<'_>, status: &Status, tally: &Tally) -> Option<Step> {
         let object = &member.controller.object;
-        let is_done = match status {
-            Status::Started(false, _) | Status::Rolling(_, false) => !self.request.wait,
-            _ => *status == Status::Idle,
+        let (is_done, added) = match status {
+            Status::Started(false, skipped) => {
+                (!(self.request.wait || self.request.dry_run), skipped.recreated.first())
+            }
+            Status::Rolling(_, false) => (!self.request.wait, None),
+            _ => (*status == Status::Idle && member.live().next().is_some(), None),
         };
-        if let Some(input) = tally.recreated.get(object).filter(|_| is_done) {
-            let message = format!(
-                "it was restarted, but {input} was created again, and new pods can get the earlier values if it was \
-                 immutable before; check with --verify"
-            );
+        let doubted = added.or(member.unverified.iter().find(|it| member.changes.contains_key(it)));
+        if let Some(input) = doubted.filter(|_| is_done) {
+            let message = unverified::describe(input);
             return Some(Step {
                 name: object.to_string(),
                 action: Action::Unknown,

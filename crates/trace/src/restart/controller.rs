@@ -1,20 +1,20 @@
 //! What a rollout needs to know about a Deployment, StatefulSet, DaemonSet or Argo Rollout. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_runtime::events;
 use serde_json::Value as Json;
 
-use super::claims;
 use super::record::{self, Method, Record};
 use super::reloader::Policy;
 use super::schedule::Schedule;
+use super::{claims, unverified};
 use crate::cluster::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
 use crate::cluster::object::{Object, filled, members, second, string, strings_with};
 use crate::consumers::uses::{self, Use};
-use crate::{InputKind, health};
+use crate::{Input, InputKind, health};
 
 /// The pod template annotation that `kubectl rollout restart` sets.
 pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -85,6 +85,7 @@ pub(crate) struct Controller {
     pub(super) policy: Policy,
     pub(super) schedule: Schedule,
     pub(super) record: Record,
+    pub(super) unverified: BTreeSet<Input>,
 }
 
 impl Controller {
@@ -157,6 +158,7 @@ impl Controller {
             policy,
             schedule: Schedule::new(&metadata.annotations),
             record,
+            unverified: unverified::read(&metadata.annotations),
         }
     }
 

@@ -19,7 +19,7 @@ use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Hold, Method, Pending, Record, Time};
 use super::requirements::{self, Startable};
 use super::stage::{self, Deferral, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, exposure, halts, holds, lanes, progress, refusal};
+use super::{Controller, RESTARTED_AT, exposure, halts, holds, lanes, progress, refusal, unverified};
 use crate::cluster::kinds::PODS;
 use crate::consumers::pod::Pod;
 use crate::{Input, text};
@@ -267,7 +267,6 @@ impl Engine {
                 let attempt = Attempt {
                     versions: proof.versions(&inputs),
                     carried: proof.carried(&inputs),
-                    recreated: proof.recreated.clone(),
                     ..Attempt::new(member.now, method, inputs)
                 };
                 if self.is_refused(&proof, member, &attempt).await {
@@ -276,8 +275,9 @@ impl Engine {
                 if !self.has_turn(true) {
                     return Err(later());
                 }
-                let started =
-                    self.start(&proof, lanes::record(&self.rules, member, Some(&attempt), None, None)).await;
+                let started = self
+                    .start(&proof, member, lanes::record(&self.rules, member, Some(&attempt), None, None))
+                    .await;
                 // A workload that is refused in every round would otherwise take every turn.
                 if started.as_ref().is_err_and(is_refusal) {
                     *self.last_start.lock() = None;
@@ -333,12 +333,15 @@ impl Engine {
         record.holds.extend(holds);
         let is_removed = controller.record.is_empty() && record == self.written(controller);
         let restores = self.written.lock().get(&controller.uid).map_or(0, |it| it.1);
-        if record == controller.record || (is_removed && RESTORES <= restores) {
+        if member.unverified == controller.unverified
+            && (record == controller.record || (is_removed && RESTORES <= restores))
+        {
             self.remember(controller, record);
             return true;
         }
         let mut halted = record.pending.clone();
-        let Err(error) = self.write(controller, record, json!({})).await else {
+        let Err(error) = self.write(controller, record, unverified::patch(member, &BTreeSet::new())).await
+        else {
             self.written
                 .lock()
                 .entry(controller.uid.clone())
@@ -374,21 +377,28 @@ impl Engine {
     }
 
     /// The restart and its record are one write.
-    async fn start(&self, proof: &Startable<'_>, record: Record) -> Result<(), ApiError> {
-        let attempt = record.attempt.as_ref().map(|it| (it.method, text::time(it.started)));
-        let patch = match attempt {
+    async fn start(
+        &self,
+        proof: &Startable<'_>,
+        member: &Member<'_>,
+        record: Record,
+    ) -> Result<(), ApiError> {
+        let mut patch = unverified::patch(member, &proof.skipped.recreated);
+        match record.attempt.as_ref().map(|it| (it.method, text::time(it.started))) {
             Some((Method::Template, time)) => {
-                json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: time}}}}})
+                patch["spec"] = json!({"template": {"metadata": {"annotations": {RESTARTED_AT: time}}}});
             }
-            Some((Method::RestartAt, time)) => json!({"spec": {"restartAt": time}}),
-            Some((Method::Eviction, _)) | None => json!({}),
-        };
+            Some((Method::RestartAt, time)) => patch["spec"] = json!({"restartAt": time}),
+            Some((Method::Eviction, _)) | None => {}
+        }
         self.write(proof.controller(), record, patch).await
     }
 
     async fn write(&self, controller: &Controller, record: Record, mut patch: Json) -> Result<(), ApiError> {
-        patch["metadata"] = json!({"uid": controller.uid, "resourceVersion": controller.version,
-            "annotations": {record::ANNOTATION: record.text()}});
+        let metadata = &mut patch["metadata"];
+        metadata["uid"] = json!(controller.uid);
+        metadata["resourceVersion"] = json!(controller.version);
+        metadata["annotations"][record::ANNOTATION] = json!(record.text());
         self.api
             .merge_patch::<IgnoredAny>(&controller.resource, &controller.key(), "", &patch, FIELD_MANAGER)
             .await

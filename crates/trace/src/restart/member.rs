@@ -30,6 +30,8 @@ pub(super) struct Member<'a> {
     pub(super) suspect: Option<(Input, String)>,
     /// Those of its record, without the ones that a command has found void.
     pub(super) holds: BTreeMap<Input, Hold>,
+    /// The inputs whose predecessor its pods may have, without the ones that a command has verified.
+    pub(super) unverified: BTreeSet<Input>,
     /// For a command, a change that it has failed on, and that it has to work with before any other workload gets it.
     pub(super) blamed: Option<Input>,
     /// When an immutable version of each input was last replaced. Only a watch can know it.
@@ -85,6 +87,7 @@ impl<'a> Member<'a> {
             incidental: BTreeMap::new(),
             suspect: None,
             holds: controller.record.holds.clone(),
+            unverified: controller.unverified.clone(),
             blamed: None,
             frozen: BTreeMap::new(),
             undone: None,

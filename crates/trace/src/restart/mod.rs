@@ -2,7 +2,7 @@
 //!
 //! `command` and [`automatic`] gather the evidence and repeat rounds of `engine`, which does all the writes. Its
 //! decisions are pure: `progress` and `stage` assess one workload, and `lanes`, `halts` and `machine` order them. A rollout's only state
-//! is the annotation of `record`. `plan` is the advice of a trace.
+//! is in the annotations of `record` and `unverified`. `plan` is the advice of a trace.
 
 mod admission;
 pub mod automatic;
@@ -29,6 +29,7 @@ mod stage;
 mod suspects;
 #[cfg(test)]
 mod tests;
+mod unverified;
 
 use futures::future::BoxFuture;
 use kube::{Client, Error};

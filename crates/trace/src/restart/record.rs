@@ -46,22 +46,11 @@ pub(super) struct Attempt {
     /// The other inputs that it delivers, each with the latest possible change at its start of a key that it takes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) carried: BTreeMap<Input, Time>,
-    /// One of `inputs` that was created again, after a predecessor that may have been immutable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) recreated: Option<Input>,
 }
 
 impl Attempt {
     pub(super) fn new(started: i64, method: Method, inputs: BTreeSet<Input>) -> Self {
-        Self {
-            started,
-            method,
-            resumed: None,
-            inputs,
-            versions: BTreeMap::new(),
-            carried: BTreeMap::new(),
-            recreated: None,
-        }
+        Self { started, method, resumed: None, inputs, versions: BTreeMap::new(), carried: BTreeMap::new() }
     }
 }
 

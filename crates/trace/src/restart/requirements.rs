@@ -23,8 +23,6 @@ pub(super) struct Startable<'a> {
     versions: BTreeMap<Input, String>,
     /// The latest possible change of a key that it takes from each input.
     changed: BTreeMap<Input, Time>,
-    /// A stale input whose predecessor may have been immutable.
-    pub(super) recreated: Option<Input>,
     pub(super) skipped: Skipped,
 }
 
@@ -53,7 +51,8 @@ pub(super) async fn check<'a>(
     member: &Member<'a>,
     method: Method,
 ) -> Result<Startable<'a>, (Hindrance, String)> {
-    let (namespace, mut versions, mut recreated) = (member.controller.key().namespace, BTreeMap::new(), None);
+    let (namespace, mut versions, mut recreated) =
+        (member.controller.key().namespace, BTreeMap::new(), BTreeSet::new());
     let mut changed = BTreeMap::new();
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
@@ -61,7 +60,7 @@ pub(super) async fn check<'a>(
                 if member.stale.contains(&input) {
                     match predecessor(client, &input, &found, member).await {
                         Predecessor::Harmless => {}
-                        Predecessor::Unknown => recreated = Some(input.clone()),
+                        Predecessor::Unknown => drop(recreated.insert(input.clone())),
                         Predecessor::Immutable => {
                             let why = format!(
                                 "{input} is or was immutable and was created again, so a node gives new pods the earlier \
@@ -92,11 +91,12 @@ pub(super) async fn check<'a>(
     let (controller, api) = (member.controller, Api::new(client.clone()));
     claims::check(&api, member).await?;
     let stops_all = controller.has_downtime || (method != Method::Template && controller.wanted == 1);
-    let skipped = match stops_all && !controller.skips_pod_checks && member.live().next().is_some() {
+    let mut skipped = match stops_all && !controller.skips_pod_checks && member.live().next().is_some() {
         true => admission::check(&api, member).await?,
         false => Skipped::default(),
     };
-    Ok(Startable { controller, versions, changed, recreated, skipped })
+    skipped.recreated = recreated;
+    Ok(Startable { controller, versions, changed, skipped })
 }
 
 /// The latest possible change of each key that `member` takes from `object`.

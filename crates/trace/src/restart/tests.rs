@@ -9,11 +9,12 @@ use super::member::Member;
 use super::onset::Onsets;
 use super::record::{KeyChange, Method};
 use super::stage::{self, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, exposure, progress, requirements};
+use super::{Controller, RESTARTED_AT, exposure, progress, requirements, unverified};
 use crate::cluster::kinds::DEPLOYMENTS;
+use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
 use crate::text::time;
-use crate::{Input, InputKind};
+use crate::{Consumer, Evidence, Input, InputKind, State, UseKind};
 
 const NOW: i64 = 1000;
 
@@ -168,5 +169,35 @@ fn a_rolling_update_that_may_stop_all_pods_has_downtime() {
         workload["spec"]["replicas"] = replicas.into();
         workload["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": limit}});
         assert_eq!(parse(&workload, &pod(&Value::Null)).0.has_downtime, expected, "{replicas} {limit}");
+    }
+}
+
+#[test]
+fn only_values_that_were_seen_in_every_pod_end_the_doubt_about_a_predecessor() {
+    let input = Input::new(InputKind::Secret, "db");
+    for (replicas, state, evidence, left) in [
+        (1, State::Current, Evidence::Exec, Value::Null),
+        (1, State::Current, Evidence::NodeReport, Value::Null),
+        (1, State::Current, Evidence::ManagedFields, json!("secret/db")),
+        (1, State::Stale, Evidence::Exec, json!("secret/db")),
+        (2, State::Current, Evidence::Exec, json!("secret/db")),
+    ] {
+        let mut workload = workload(&json!({"coffer.dev/unverified": "secret/db,secret/unused"}), &json!({}));
+        workload["spec"]["replicas"] = replicas.into();
+        let (controller, mut pod) = parse(&workload, &pod(&Value::Null));
+        pod.workload = controller.object.clone();
+        let mut member = Member::new(&controller, NOW);
+        member.pods.push(&pod);
+        let consumer = Consumer { state, evidence, ..Consumer::default() };
+        let holder = Holder {
+            pod: &pod,
+            kind: UseKind::Environment,
+            input: input.clone(),
+            consumer,
+            may_be_cached: false,
+        };
+        member.unverified = unverified::remaining(&member, &[holder]);
+        let expected = json!({"metadata": {"annotations": {"coffer.dev/unverified": left}}});
+        assert_eq!(unverified::patch(&member, &[].into()), expected, "{replicas} {state:?} {evidence:?}");
     }
 }

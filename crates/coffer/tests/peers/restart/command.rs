@@ -521,6 +521,11 @@ pub(super) fn a_mutable_successor_of_an_immutable_secret_is_no_success(ns: &Name
     ns.cluster.compact();
     assert_eq!(ns.actions("secret/db --wait", 4), ["Deployment/a unknown"]);
     ns.wait_for(&["a"], NEW);
+    assert_eq!(ns.actions("secret/db", 4), ["Deployment/a unknown"]);
+    // This user may not run anything in a container.
+    assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db --verify", 4), ["Deployment/a unknown"]);
+    ns.patch("deployments/a", &json!({"metadata": {"annotations": {"coffer.dev/unverified": null}}}));
+    assert_eq!(ns.actions("secret/db", 0), ["Deployment/a notNeeded"]);
 }
 
 pub(super) fn a_successor_of_a_mutable_secret_is_rolled_out(ns: &Namespace<'_>) {

@@ -5,6 +5,9 @@ use std::convert::Infallible;
 use kube::client::Body;
 use serde_json::{Value, json};
 
+use super::admission::Skipped;
+use super::automatic::{Reason, news};
+use super::engine::Status;
 use super::member::Member;
 use super::onset::Onsets;
 use super::record::{KeyChange, Method};
@@ -53,6 +56,15 @@ async fn check(
     pod: &Value,
     answers: &[(&'static str, (u16, Value))],
 ) -> Option<(Hindrance, String)> {
+    skipped(workload, pod, answers).await.err()
+}
+
+/// As [`check`], with the checks that could not be run.
+async fn skipped(
+    workload: &Value,
+    pod: &Value,
+    answers: &[(&'static str, (u16, Value))],
+) -> Result<Skipped, (Hindrance, String)> {
     let mut answers = answers.to_vec();
     answers.extend([("/deployments?", list(workload)), ("/pods?label", list(pod)), ("", list(&json!({})))]);
     let service = tower::service_fn(move |request: http::Request<Body>| {
@@ -64,7 +76,9 @@ async fn check(
     let (controller, pod) = parse(workload, pod);
     let mut member = Member::new(&controller, NOW);
     member.pods.push(&pod);
-    requirements::check(&kube::Client::new(service, "n"), &member, Method::Template).await.err()
+    requirements::check(&kube::Client::new(service, "n"), &member, Method::Template)
+        .await
+        .map(|it| it.skipped)
 }
 
 #[tokio::test]
@@ -102,6 +116,16 @@ async fn a_full_quota_without_amounts_leaves_the_workload_alone() {
     full.1["message"] = "exceeded quota: q".into();
     let found = check(&workload(&json!({}), &json!({})), &pod(&Value::Null), &[("dryRun", full)]).await;
     assert_eq!(found.map(|it| it.0), Some(Hindrance::Unknown));
+}
+
+#[tokio::test]
+async fn the_event_of_a_restart_names_a_dry_run_that_was_forbidden() {
+    let (workload, pod, mut forbidden) = (workload(&json!({}), &json!({})), pod(&Value::Null), failure(403));
+    forbidden.1["message"] = "User \"coffer\" cannot create resource \"pods\"".into();
+    let status = Status::Started(false, skipped(&workload, &pod, &[("dryRun", forbidden)]).await.unwrap());
+    let (reason, message) = news(&Member::new(&parse(&workload, &pod).0, NOW), &status, true).unwrap();
+    assert_eq!(reason, Reason::Restarted);
+    assert!(message.contains("; not checked: the admission of a new pod"), "{message}");
 }
 
 #[tokio::test]

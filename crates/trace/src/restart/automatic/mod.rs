@@ -34,6 +34,8 @@ use tokio_util::sync::CancellationToken;
 use self::copies::{Contents, Copies, Visit};
 use self::ledger::Ledger;
 use self::notices::Notices;
+#[cfg(test)]
+pub(super) use self::notices::news;
 pub use self::notices::{Listener, Notice, Reason};
 use self::survey::{Proven, Survey};
 use super::Controller;

@@ -148,7 +148,11 @@ impl Notices {
     }
 }
 
-fn news(member: &Member<'_>, status: &Status, is_moving: bool) -> Option<(Reason, String)> {
+pub(in crate::restart) fn news(
+    member: &Member<'_>,
+    status: &Status,
+    is_moving: bool,
+) -> Option<(Reason, String)> {
     const RESUME: &str = "a newer value or coffer restart resumes it";
     Some(match status {
         Status::Started(_, skipped) if member.stale.is_empty() => {

@@ -59,8 +59,12 @@ pub(super) fn of<'a>(
     let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
-    // A pod that has worked for long gets the same time for a passing fault.
-    let since = pod.readiness_changed.map_or(reached, |it| it.max(reached));
+    // A pod that has worked for long gets the same time for a passing fault. A second crash with the change is none,
+    // and a pod that is ready between its crashes would get that time anew until its back-off is longer.
+    let loops = verdict == Verdict::Stale
+        && reached == pod.created
+        && pod.health.exits.iter().any(|it| it.is_short() && 0 < it.restarts);
+    let since = pod.readiness_changed.filter(|_| !loops).map_or(reached, |it| it.max(reached));
     let has_failed = since + limit <= member.now && pod.health.is_down();
     let stage = if has_failed { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))

@@ -225,3 +225,25 @@ fn only_values_that_were_seen_in_every_pod_end_the_doubt_about_a_predecessor() {
         assert_eq!(unverified::patch(&member, &[].into()), expected, "{replicas} {state:?} {evidence:?}");
     }
 }
+
+#[test]
+fn a_new_pod_that_has_passed_its_probation_fails_at_its_second_crash() {
+    for (created, restarts, lasted, expected) in
+        [(200, 1, 40, true), (200, 0, 40, false), (200, 1, 700, false), (50, 1, 40, false)]
+    {
+        let run = json!({"exitCode": 1, "startedAt": time(NOW - 2 - lasted), "finishedAt": time(NOW - 2)});
+        let mut pod = pod(&Value::Null);
+        pod["metadata"]["creationTimestamp"] = time(created).into();
+        pod["status"] = json!({
+            "conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": time(NOW - 2)}],
+            "containerStatuses": [{"name": "c", "restartCount": restarts, "lastState": {"terminated": run},
+                "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]});
+        let (controller, pod) = parse(&workload(&json!({}), &json!({})), &pod);
+        let mut member = Member::new(&controller, NOW);
+        member.pods.push(&pod);
+        let change = KeyChange { changed: 100, keys: ["a".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(Input::new(InputKind::Secret, "db"), change);
+        let (stage, _) = exposure::of(&member, |_| true, &mut Onsets::default()).unwrap();
+        assert_eq!(matches!(stage, Stage::Failed(_)), expected, "{created} {restarts} {lasted}");
+    }
+}

@@ -46,7 +46,8 @@ crds:
   createPushSecret: true
   createSecretStore: true
   annotations: {}
-  unsafeServeV1Beta1: false
+  # Whether v1beta1 is served. Without a value, it is served where the installed CRDs serve it.
+  unsafeServeV1Beta1: null
   # Refuses an upgrade that would delete a CRD of ESO's release. The check needs permission to get CRDs.
   checkOnUpgrade: true
   # Keeps the fields of installed CRDs that the chart's lack. Without this, every object loses those fields.

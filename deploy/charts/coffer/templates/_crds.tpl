@@ -57,3 +57,44 @@ Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD ma
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Takes (list ROOT CRD). Not empty if Helm deletes the installed CRD once this release no longer has it. */}}
+{{- define "coffer.wouldDelete" -}}
+{{- $release := (first .).Release -}}
+{{- $live := last . | dig "metadata" "annotations" dict -}}
+{{- $ours := and (eq (get $live "meta.helm.sh/release-name") $release.Name) (eq (get $live "meta.helm.sh/release-namespace") $release.Namespace) -}}
+{{- if and $ours (ne (get $live "helm.sh/resource-policy") "keep") }}true{{ end -}}
+{{- end -}}
+
+{{/*
+Takes (list ROOT FILES). Fails if the release would lose the CRD of a kind that only a newer ESO has. All CRDs are
+listed only if discovery shows such a kind. Without a cluster to read, as under Argo CD, it may belong to the release.
+*/}}
+{{- define "coffer.checkOtherCRDs" -}}
+{{- $root := first . -}}
+{{- $known := list -}}
+{{- range $path, $_ := last . -}}
+{{- $known = append $known ($root.Files.Get $path | regexFind `(?m)^    kind: \w+$` | trimPrefix "    kind: ") -}}
+{{- end -}}
+{{- $others := list -}}
+{{- range $root.Capabilities.APIVersions -}}
+{{- if and (regexMatch `^([^/]+\.)?external-secrets\.io/[^/]+/[^/]+$` .) (not (has (base .) $known)) -}}
+{{- $others = append $others (base .) -}}
+{{- end -}}
+{{- end -}}
+{{- if and $others (or $root.Values.installCRDs $root.Release.IsUpgrade) -}}
+{{- $installed := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "" -}}
+{{- if not $installed -}}
+{{- fail (printf "this chart lacks the CRDs of %s, and pruning them would delete their objects: annotate them with argocd.argoproj.io/sync-options=Prune=false and helm.sh/resource-policy=keep, then set crds.checkOnUpgrade=false" (uniq $others | join ", ")) -}}
+{{- end -}}
+{{- $lost := list -}}
+{{- range $installed.items -}}
+{{- if and (has .spec.names.kind $others) (hasSuffix "external-secrets.io" .spec.group) (include "coffer.wouldDelete" (list $root .)) -}}
+{{- $lost = append $lost .metadata.name -}}
+{{- end -}}
+{{- end -}}
+{{- if $lost -}}
+{{- fail (printf "this upgrade would delete CRDs that this chart lacks, with their objects. To keep them, run: kubectl annotate crd %s helm.sh/resource-policy=keep" (join " " $lost)) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

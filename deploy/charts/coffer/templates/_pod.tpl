@@ -42,6 +42,10 @@ spec: {{- toYaml $pod | nindent 2 }}
 {{- if hasSuffix "external-secrets/external-secrets" $repository -}}
 {{- fail (print $repository " is the image of the External Secrets Operator: name Coffer's image in image.repository, and remove the other repositories and tags") -}}
 {{- end -}}
+{{- $named := .root.Values.image.repository -}}
+{{- if and .root.Values.global.repository (not (has $named (list "coffer" $repository))) (not (hasSuffix "external-secrets/external-secrets" $named)) -}}
+{{- fail (printf "global.repository (%s) would replace image.repository (%s): remove the one that is not Coffer's image" $repository $named) -}}
+{{- end -}}
 {{- $tag := $image.tag | default .root.Chart.AppVersion -}}
 name: {{ .container | default "coffer" }}
 image: {{ print $repository ":" (kindIs "string" $tag | ternary $tag (toJson $tag)) (empty $image.digest | ternary "" (print "@" $image.digest)) | quote }}

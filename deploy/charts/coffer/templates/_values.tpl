@@ -12,7 +12,8 @@ Afterwards a null boolean is false, a null list is empty, and most others are de
 {{- /* Coffer's image takes the place of ESO's in these two, so that it is named once. */ -}}
 {{- range $name := list "webhook" "certController" -}}
 {{- $component := get $.Values $name | default dict -}}
-{{- if hasSuffix "external-secrets/external-secrets" (($component.image).repository | default "") -}}
+{{- $repository := ($component.image).repository | default "" -}}
+{{- if and (eq (base $repository) "external-secrets") (ne $repository ($.Values.image).repository) -}}
 {{- $_ := unset $component "image" -}}
 {{- $_ := set $ignored "paths" (append $ignored.paths (print $name ".image")) -}}
 {{- end -}}

@@ -16,13 +16,18 @@ upgrades, with a policy that makes it keep them.
 {{- fail "files/crds is empty: it is a symbolic link to deploy/crds, so copy the chart with `helm package`" -}}
 {{- end -}}
 
+{{- if $v.checkOnUpgrade -}}
+{{- include "coffer.checkOtherCRDs" (list $ $files) -}}
+{{- end -}}
+
 {{- range $path, $_ := $files -}}
 {{- $groupAndPlural := base $path | trimSuffix ".yaml" | splitList "_" -}}
 {{- if and $.Values.installCRDs (dig (last $groupAndPlural) true $wanted) -}}
 {{- $crd := $.Files.Get $path | fromYaml -}}
 {{- $_ := set $crd.metadata "annotations" $annotations -}}
 {{- $versions := $crd.spec.versions -}}
-{{- if and $v.unsafeServeV1Beta1 (eq (last $versions).name "v1beta1") -}}
+{{- $isServed := $.Capabilities.APIVersions.Has (printf "%s/v1beta1/%s" $crd.spec.group $crd.spec.names.kind) -}}
+{{- if and (kindIs "bool" $v.unsafeServeV1Beta1 | ternary $v.unsafeServeV1Beta1 $isServed) (eq (last $versions).name "v1beta1") -}}
 {{- $schema := toJson (first $versions).schema -}}
 {{- range $field, $default := dict "conversionStrategy" "Default" "decodingStrategy" "None" "metadataPolicy" "None" -}}
 {{- $schema = replace (printf `%q:{` $field) (printf `%q:{"default":%q,` $field $default) $schema -}}
@@ -38,9 +43,7 @@ upgrades, with a policy that makes it keep them.
 {{ toYaml $crd }}
 {{- else if and $.Release.IsUpgrade $v.checkOnUpgrade -}}
 {{- $name := reverse $groupAndPlural | join "." -}}
-{{- $live := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name | dig "metadata" "annotations" dict -}}
-{{- $ours := and (eq (get $live "meta.helm.sh/release-name") $.Release.Name) (eq (get $live "meta.helm.sh/release-namespace") $.Release.Namespace) -}}
-{{- if and $ours (ne (get $live $keep) "keep") -}}
+{{- if include "coffer.wouldDelete" (list $ (lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name)) -}}
 {{- fail (printf "this upgrade would delete the CRD %s and the Secrets of its objects: upgrade once with installCRDs and all crds.create* values on" $name) -}}
 {{- end -}}
 {{- end -}}

@@ -20,7 +20,7 @@ const ATTEMPTS: usize = 5;
 /// The treatment of v1beta1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Old {
-    /// Objects stored as v1beta1 can be read as v1.
+    /// Objects stored as v1beta1 can be read as v1. A CRD that serves v1beta1 goes on serving it.
     Stored,
     /// Clients may also use v1beta1.
     Served,
@@ -105,6 +105,13 @@ async fn try_write(client: &Client, crd: &Json) -> Result<(), Error> {
         read => read?,
     };
     let mut wanted = crd.clone();
+    // Clients may still use it, and Helm cannot upgrade a release that has a version which is not served.
+    let mut versions = installed["spec"]["versions"].as_array().into_iter().flatten();
+    if versions.any(|it| it["name"] == "v1beta1" && it["served"] == true)
+        && let Some(serving) = crd::each(true).find(|it| it["metadata"]["name"] == crd["metadata"]["name"])
+    {
+        wanted = serving;
+    }
     crd::widen(&mut wanted, &installed);
     if ["versions", "names"].iter().all(|part| installed["spec"][part] == wanted["spec"][part]) {
         return Ok(());

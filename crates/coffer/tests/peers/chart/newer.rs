@@ -159,3 +159,62 @@ fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
     ];
     assert_eq!(warnings(), objects.map(|object| format!("{object} 1")));
 }
+
+#[test]
+fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
+    let (etcd, home) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let (kubectl, earlier) = (server.kubectl(), home.path().join("earlier"));
+    let helm = |chart: &str, flags: &str| {
+        let mut helm = Command::new(program("helm"));
+        helm.args(["upgrade", "--install", "eso", chart, "--set=webhook.create=false"])
+            .args(flags.split_whitespace());
+        run(helm.env("KUBECONFIG", server.kubeconfig()).env("HOME", home.path()).current_dir(pages::path("")))
+    };
+    let of_kind =
+        |kind: &str| crd::all_serving_v1beta1().into_iter().find(|it| it["spec"]["names"]["kind"] == kind);
+    let later = of_kind("Password")
+        .expect("a CRD")
+        .to_string()
+        .replace("Password", "Later")
+        .replace("password", "later");
+    std::fs::create_dir_all(earlier.join("templates")).expect("a directory");
+    for (name, content) in [
+        ("Chart.yaml", "{apiVersion: v2, name: earlier, version: 1.0.0}".to_owned()),
+        ("templates/later.yaml", later),
+        ("templates/es.yaml", of_kind("ExternalSecret").expect("a CRD").to_string().replace("{{", "")),
+    ] {
+        std::fs::write(earlier.join(name), content).expect("a file");
+    }
+    succeeds(helm(earlier.to_str().expect("a path"), ""));
+    let is_served = |path: &str| kubectl.run(&["get", &format!("--raw=/apis/{path}")]).code == 0;
+    let (laters, old) =
+        ("generators.external-secrets.io/v1alpha1/laters", "external-secrets.io/v1beta1/externalsecrets");
+    until("the CRDs", || (is_served(laters) && is_served(old)).then_some(()));
+
+    let refusal =
+        until("the refusal", || Some(helm(CHART, "--dry-run=server")).filter(|it| it.code != 0)).stderr;
+    let remedy = refusal.split_once("run: kubectl ").expect(&refusal).1;
+    kubectl.ok(&Vec::from_iter(remedy.lines().next().expect("a line").split(' ')));
+    succeeds(helm(CHART, ""));
+    let served = || {
+        kubectl.ok(&[
+            "get",
+            "crd/externalsecrets.external-secrets.io",
+            "-ojsonpath={.spec.versions[*].served}",
+        ])
+    };
+    assert_eq!((served().as_str(), is_served(laters)), ("true true", true));
+
+    let mut operator = quiet();
+    operator.args(["operator", "--install-crds", "--live-addr=0", "--metrics-addr=0"]);
+    let operator = Process::start("operator", operator.env("KUBECONFIG", server.kubeconfig()), home.path());
+    until("the operator", || operator.log().contains("until Ctrl-C").then_some(()));
+    assert_eq!(served(), "true true");
+    succeeds(helm(CHART, "--set=crds.unsafeServeV1Beta1=false"));
+    assert_eq!(served(), "true false");
+
+    let flags = "--set=installCRDs=true --api-versions=generators.external-secrets.io/v1alpha1/Later";
+    assert!(template(flags).stderr.contains("lacks the CRDs of Later"));
+    succeeds(template(&format!("{flags} --set=crds.checkOnUpgrade=false")));
+}

@@ -70,3 +70,17 @@ fn one_value_gives_the_operator_1passwords_core() {
         assert_eq!(container["securityContext"]["runAsNonRoot"], true);
     }
 }
+
+#[test]
+fn a_mirror_of_esos_image_does_not_replace_coffers() {
+    let refused = template(
+        "--set=global.repository=mirror.example/external-secrets,image.repository=example.com/coffer",
+    );
+    assert!(
+        refused.code == 1 && refused.stderr.contains("would replace image.repository"),
+        "{}",
+        refused.stderr
+    );
+    let manifests = succeeds(template("--set=webhook.image.repository=mirror.example/external-secrets"));
+    assert!(!manifests.contains("mirror.example"));
+}

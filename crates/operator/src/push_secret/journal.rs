@@ -115,7 +115,11 @@ impl<'a> Journal<'a> {
         if heir.deletes() || copies::is_copy(&passed) {
             journal.set_finalizer(true).await?;
         }
-        if known.is_none_or(|known| known.standing < passed.standing) {
+        // With another identity, the heir has written another secret, as in another account.
+        let is_other = |known: &Record| {
+            known.identity.as_ref().zip(passed.identity.as_ref()).is_some_and(|(a, b)| a != b)
+        };
+        if known.is_none_or(|known| known.standing < passed.standing && !is_other(known)) {
             ledger.put(passed);
         }
         // A conflict is not retried here, because the heir may no longer be one.

@@ -132,11 +132,15 @@ impl Remote {
             return Ok(None);
         }
         let whole = PushRef { key: entry.route.remote_ref.remote_key.clone(), property: String::new() };
-        let exists = self.count(until(&self.stop, self.writer.exists(&whole)).await?);
+        let exists = match self.count(until(&self.stop, self.writer.exists(&whole)).await?) {
+            // A login may be allowed to see that another's secret exists, but not to read it.
+            Err(ProviderError::Auth(_)) => Ok(true),
+            exists => exists,
+        };
         Ok((!exists.map_err(RemoteError::Inspect)?).then(|| {
             format!(
                 "{} has no value, because the newest version of a secret that no PushSecret wrote is deleted or \
-                 destroyed; restore it, or delete its metadata so that it can be pushed",
+                 missing; restore it, or remove the secret with its metadata so that it can be pushed",
                 at.address
             )
         }))

@@ -220,17 +220,16 @@ impl<'a> Survey<'a> {
         moved
     }
 
-    /// The stores that have another secret at a recorded address than the one that was written, as in another account.
+    /// The stores that have none of the secrets that were written to them, as in another account.
     pub(super) async fn replaced_stores(&mut self) -> BTreeSet<String> {
-        let (mut sampled, mut replaced) = (BTreeSet::new(), BTreeSet::new());
-        let samples = self
-            .records()
-            .filter(|it| !it.stale && it.identity.is_some() && sampled.insert(it.store.clone()));
-        for record in Vec::from_iter(samples.cloned()) {
-            if let Ok(remote) = self.open(&record.store).await
-                && remote.identity(&record.entry).await.is_ok_and(|now| now != record.identity)
+        let written = Vec::from_iter(self.records().filter(|it| !it.stale && it.identity.is_some()).cloned());
+        let mut replaced = BTreeSet::from_iter(written.iter().map(|it| it.store.clone()));
+        for record in &written {
+            if replaced.contains(&record.store)
+                && !matches!(self.open(&record.store).await, Ok(remote)
+                    if remote.identity(&record.entry).await.is_ok_and(|now| now != record.identity))
             {
-                replaced.insert(record.store);
+                replaced.remove(&record.store);
             }
         }
         replaced

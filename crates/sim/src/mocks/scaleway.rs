@@ -23,6 +23,8 @@ pub struct Secret {
 pub struct Scaleway {
     /// The secrets by name and folder.
     pub secrets: BTreeMap<(String, String), Secret>,
+    /// The name and folder of each deleted one, because a successor gets another ID.
+    deleted: Vec<(String, String)>,
 }
 
 impl Scaleway {
@@ -44,6 +46,15 @@ impl Scaleway {
         secret
     }
 
+    fn current_id(&self, folder: &str, name: &str) -> String {
+        let earlier = self.deleted.iter().filter(|it| (it.0.as_str(), it.1.as_str()) == (name, folder));
+        Self::id(folder, &format!("{name}{}", " ".repeat(earlier.count())))
+    }
+
+    fn resource(&self, folder: &str, name: &str) -> Value {
+        json!({"id": self.current_id(folder, name), "name": name, "path": folder, "region": "fr-par"})
+    }
+
     fn list(&self, request: &Request) -> Option<Response> {
         if request.parameter("project_id")? != Self::PROJECT {
             return Some(error(403, "permissions_denied"));
@@ -57,7 +68,7 @@ impl Scaleway {
         let matching = self.secrets.iter().filter(|((name, folder), secret)| {
             allows("name", name) && allows("path", folder) && tags.iter().all(|tag| secret.tags.contains(tag))
         });
-        let found: Vec<_> = matching.map(|((name, folder), _)| resource(folder, name)).collect();
+        let found: Vec<_> = matching.map(|((name, folder), _)| self.resource(folder, name)).collect();
         let secrets: Vec<_> = found.iter().skip(page * size).take(size).collect();
         Some(Response::json(200, &json!({"secrets": secrets, "total_count": found.len()})))
     }
@@ -69,17 +80,21 @@ impl Scaleway {
             return Some(error(400, "invalid_arguments"));
         }
         self.secrets.insert(key, Secret::default());
-        Some(Response::json(200, &resource(folder, name)))
+        Some(Response::json(200, &self.resource(folder, name)))
     }
 
     fn secret(&mut self, request: &Request, id: &str, path: &[&str]) -> Option<Response> {
-        let Some(key) = self.secrets.keys().find(|(name, folder)| Self::id(folder, name) == id).cloned()
+        let Some(key) =
+            self.secrets.keys().find(|(name, folder)| self.current_id(folder, name) == id).cloned()
         else {
             return Some(error(404, "not_found"));
         };
         let versions = &mut self.secrets.get_mut(&key)?.versions;
         let (wanted, action) = match (request.method.as_str(), path) {
-            ("DELETE", []) => return self.secrets.remove(&key).map(|_| Response::new(204, "")),
+            ("DELETE", []) => {
+                self.deleted.push(key.clone());
+                return self.secrets.remove(&key).map(|_| Response::new(204, ""));
+            }
             ("POST", ["versions"]) => {
                 versions.push((BASE64_STANDARD.decode(request.json()["data"].as_str()?).ok()?, true));
                 ("latest", "")
@@ -143,10 +158,6 @@ impl Mock for Scaleway {
         }
         request.summary()
     }
-}
-
-fn resource(folder: &str, name: &str) -> Value {
-    json!({"id": Scaleway::id(folder, name), "name": name, "path": folder, "region": "fr-par"})
 }
 
 fn error(status: u16, kind: &str) -> Response {

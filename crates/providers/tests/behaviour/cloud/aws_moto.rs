@@ -166,8 +166,20 @@ impl Aws {
         }
         push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await.unwrap();
         self.call("secretsmanager.DeleteSecret", json!({"SecretId": "app/gone"}));
+        assert_eq!(Entry::new(&clients, "app/gone", "").inspect(b"v").await, Ok(Found::Foreign));
         push_secret(&clients, "app/gone", &[("k", "w")], json!({})).await.unwrap();
         assert_eq!(read(&clients, "app/gone", "k").await.unwrap(), "w");
+
+        let forced = json!({"secretsManager": {"forceDeleteWithoutRecovery": true}});
+        let forced = self.open("SecretsManager", forced).await;
+        let (key, crt) = (Entry::new(&clients, "app/pair", "key"), Entry::new(&forced, "app/pair", "crt"));
+        key.writer.retract(&key.deliver(b"1").await.unwrap()).await.unwrap();
+        assert_eq!(crt.inspect(b"2").await, Ok(Found::Absent));
+        let receipt = crt.deliver(b"2").await.unwrap();
+        assert_eq!(key.inspect(b"2").await, Ok(Found::Absent), "the deleted property has not returned");
+        crt.writer.retract(&receipt).await.unwrap();
+        let restored = self.call("secretsmanager.RestoreSecret", json!({"SecretId": "app/pair"}));
+        assert_eq!(restored["Name"], "app/pair");
     }
 
     async fn pushed_parameters_follow_their_metadata(&self) {

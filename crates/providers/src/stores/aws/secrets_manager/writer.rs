@@ -18,6 +18,8 @@ use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names
 use crate::stores::cloud::{self, Tags, list, string};
 
 const FIRST_VERSION: &str = "00000000-0000-0000-0000-000000000001";
+/// The tag with the ID of the version that was current when a PushSecret deleted the secret.
+const DELETED: &str = "coffer.dev/deleted-version";
 const DEFAULT_KEY: &str = "alias/aws/secretsmanager";
 const TAG_ACTIONS: tags::Actions =
     tags::Actions { add: "TagResource", remove: "UntagResource", removes_pairs: false };
@@ -91,7 +93,9 @@ impl SecretWriter for SecretsManager {
         }
         let stored = self.get_value(desired.name.clone(), "").await?;
         let current = stored.as_ref().map(payload).transpose()?;
-        let value = cloud::with_property(current.as_ref(), &push.remote.property, value)?;
+        // A property that a PushSecret has deleted must not return beside the new one.
+        let kept = current.as_ref().filter(|_| !is_retracted(&secret));
+        let value = cloud::with_property(kept, &push.remote.property, value)?;
         let is_string = |json: &Json| json["SecretString"].is_string();
         // The readers of a string would lose it, although this entry has not asked for another format.
         let format = match desired.metadata.secret_push_format.as_str() {
@@ -100,7 +104,7 @@ impl SecretWriter for SecretsManager {
         };
         let mut input = value_input(format, &value)?;
         self.update_settings(&desired, &secret).await?;
-        if current.as_ref() != Some(&value) || stored.is_some_and(|it| is_string(&it) != is_string(&input)) {
+        if kept != Some(&value) || stored.is_some_and(|it| is_string(&it) != is_string(&input)) {
             let token = self.request_token()?;
             input["SecretId"] = json!(desired.name);
             input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
@@ -188,6 +192,8 @@ impl SecretWriter for SecretsManager {
                 let current = self.read(name, "").await?.map(|document| document.content);
                 Ok(cloud::inspect_property(push, current.as_deref(), push.bytes())?.with_marker(true))
             }
+            // Whoever has deleted it can still restore it.
+            Some(secret) if !is_retracted(&secret) => Ok(Found::Foreign),
             _ => Ok(Found::Absent),
         }
     }
@@ -208,15 +214,26 @@ impl SecretsManager {
         if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
             return Ok(None);
         }
-        if moved && self.deletion.force_delete_without_recovery && !has_only_first_version(&secret) {
+        // A secret that a push has restored holds the versions of its earlier writer.
+        let is_forced = self.deletion.force_delete_without_recovery
+            && !tags::decode(&secret["Tags"]).contains_key(DELETED);
+        if moved && is_forced && !has_only_first_version(&secret) {
             return Ok(Some(Leftover::Irrecoverable));
         }
         self.replicate(&name, &secret, &[]).await?;
         let mut input = json!({"SecretId": secret["ARN"]});
-        if self.deletion.force_delete_without_recovery {
+        if is_forced {
             input["ForceDeleteWithoutRecovery"] = json!(true);
-        } else if self.deletion.recovery_window_in_days > 0 {
-            input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
+        } else {
+            let tag = Tags::from([(DELETED.to_owned(), current_version(&secret).to_owned())]);
+            match tags::add(&self.api, &TAG_ACTIONS, input.clone(), &Tags::new(), &tag).await {
+                // Without the tag, a later push takes the deletion for someone else's.
+                Err(ProviderError::Auth(_)) => {}
+                tagged => tagged?,
+            }
+            if self.deletion.recovery_window_in_days > 0 {
+                input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
+            }
         }
         self.api.look_up("DeleteSecret", &input).await?;
         Ok(None)
@@ -358,6 +375,19 @@ fn changed_details(Desired { name, metadata, .. }: &Desired, secret: &Json) -> O
         input.insert("SecretId".to_owned(), json!(name));
         input.into()
     })
+}
+
+/// The ID of the version with the stage `AWSCURRENT`, or "".
+fn current_version(secret: &Json) -> &str {
+    let mut versions = secret["VersionIdsToStages"].as_object().into_iter().flatten();
+    let is_current = |stages: &Json| stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")));
+    versions.find(|(_, stages)| is_current(stages)).map_or("", |(id, _)| id)
+}
+
+/// Whether a PushSecret has scheduled its deletion.
+fn is_retracted(secret: &Json) -> bool {
+    !secret["DeletedDate"].is_null()
+        && tags::decode(&secret["Tags"]).get(DELETED).is_some_and(|it| it == current_version(secret))
 }
 
 /// A description omits the versions without a stage, so only the ID of a push's first version shows that there are none.

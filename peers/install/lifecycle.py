@@ -275,6 +275,7 @@ def crds_from_kubectl_are_adopted_and_kept() -> None:
     kubectl("delete -f deploy/crds --timeout=5m")
     kubectl("create -f deploy/crds")
     values = {"createOperator": False, "webhook": {"create": False}}
+    kubectl("annotate -f deploy/crds helm.sh/resource-policy=keep")
     helm(f"install adopted {CHART} --take-ownership", values)
     nothing_is_deleted_by(f"upgrade adopted {CHART}", values | {"installCRDs": False})
     helm("uninstall adopted")

@@ -4,7 +4,8 @@ use serde_json::{Value as Json, json};
 
 const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
 
-/// Adds to `crd` every field and enumerated value that a served version of `installed` accepts.
+/// Adds to `crd` every field and enumerated value that a served version of `installed` accepts, and the served
+/// versions that it lacks.
 ///
 /// The API server drops from each object the fields that its CRD lacks, so a narrower CRD would lose data.
 pub fn widen(crd: &mut Json, installed: &Json) {
@@ -20,6 +21,14 @@ pub fn widen(crd: &mut Json, installed: &Json) {
                     widen_part(schema, root["properties"].get(part), root);
                 }
             }
+        }
+    }
+    let Some(versions) = crd["spec"]["versions"].as_array_mut() else { return };
+    for theirs in installed["spec"]["versions"].as_array().into_iter().flatten().filter(|it| is_served(it)) {
+        if theirs["name"].is_string() && versions.iter().all(|ours| ours["name"] != theirs["name"]) {
+            let mut kept = theirs.clone();
+            kept["storage"] = false.into();
+            versions.push(kept);
         }
     }
 }

@@ -33,12 +33,13 @@ A parent that keeps unknown fields accepts anything in a part that it lacks. `--
 {{- end -}}
 
 {{- /*
-Widens `crd` by the installed one, because the API server drops from each object the fields that its CRD lacks.
+Widens `crd` by the `installed` one, because the API server drops from each object the fields that its CRD lacks.
+Its other served versions stay too.
 Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD may have any field.
 */ -}}
 {{- define "coffer.keepInstalledFields" -}}
 {{- $crd := .crd -}}
-{{- $installed := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name -}}
+{{- $installed := .installed -}}
 {{- $kind := printf "%s/%s/%s" $crd.spec.group (first $crd.spec.versions).name $crd.spec.names.kind -}}
 {{- $roots := list -}}
 {{- range dig "spec" "versions" list $installed -}}
@@ -54,6 +55,19 @@ Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD ma
 {{- range $part, $ours := pick $version.schema.openAPIV3Schema.properties "spec" "status" -}}
 {{- include "coffer.widen" (dict "ours" $ours "theirs" (dig "properties" $part dict $root) "parent" $root) -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $names := list -}}
+{{- range $crd.spec.versions }}{{ $names = append $names .name }}{{ end -}}
+{{- $others := dig "spec" "versions" list $installed -}}
+{{- range $installed | empty | ternary .root.Capabilities.APIVersions list -}}
+{{- if and (eq (base .) $crd.spec.names.kind) (eq (dir (dir .)) $crd.spec.group) -}}
+{{- $others = append $others (merge (dict "name" (base (dir .))) (first $crd.spec.versions)) -}}
+{{- end -}}
+{{- end -}}
+{{- range $others -}}
+{{- if and .served (not (has .name $names)) -}}
+{{- $_ := set $crd.spec "versions" (append $crd.spec.versions (set (deepCopy .) "storage" false)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

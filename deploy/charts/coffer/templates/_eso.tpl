@@ -38,3 +38,22 @@
 {{- define "external-secrets-cert-controller.selectorLabels" }}{{ include "coffer.forComponent" (list . "-cert-controller" "coffer.selector") }}{{ end -}}
 {{- define "external-secrets-cert-controller.serviceAccountName" }}{{ include "coffer.forComponent" (list . "-cert-controller" "coffer.account") }}{{ end -}}
 {{- define "external-secrets.certControllerPdbName" }}{{ include "coffer.forComponent" (list . "-cert-controller" "coffer.budgetName") }}{{ end -}}
+
+{{/* Takes the operator's component. Fails if a default of this chart would take something from the running operator. */}}
+{{- define "coffer.checkPredecessor" -}}
+{{- $c := . -}}
+{{- $v := .root.Values -}}
+{{- range (lookup "apps/v1" "Deployment" (include "coffer.namespace" $c) "").items -}}
+{{- $pod := .spec.template.spec -}}
+{{- $container := first $pod.containers -}}
+{{- if and (eq $container.name "external-secrets") (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $c.root.Release.Name) -}}
+{{- $name := dig "metadata" "labels" "app.kubernetes.io/name" "" . -}}
+{{- if and (not $v.nameOverride) (ne $name $c.root.Chart.Name) -}}
+{{- fail (printf "this upgrade would rename the operator and its ServiceAccount, which stores and cloud identities may name: put nameOverride: %s in your values, or nameOverride: %s to accept that" $name $c.root.Chart.Name) -}}
+{{- end -}}
+{{- if and $v.scopedRBAC (not $v.scopedNamespace) (not (contains `"--namespace=` (toJson $container.args))) -}}
+{{- fail "the running operator serves all namespaces, and scopedRBAC would limit it to the release's: turn scopedRBAC off, or set scopedNamespace" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

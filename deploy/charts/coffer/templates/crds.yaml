@@ -20,6 +20,7 @@ upgrades, with a policy that makes it keep them.
 {{- include "coffer.checkOtherCRDs" (list $ $files) -}}
 {{- end -}}
 
+{{- $unprotected := list -}}
 {{- range $path, $_ := $files -}}
 {{- $groupAndPlural := base $path | trimSuffix ".yaml" | splitList "_" -}}
 {{- if and $.Values.installCRDs (dig (last $groupAndPlural) true $wanted) -}}
@@ -36,8 +37,16 @@ upgrades, with a policy that makes it keep them.
 {{- $_ := set (last $versions) "additionalPrinterColumns" (first $versions).additionalPrinterColumns -}}
 {{- $_ := set (last $versions) "served" true -}}
 {{- end -}}
+{{- $installed := dict -}}
+{{- if or $v.keepInstalledFields $v.checkOnUpgrade -}}
+{{- $installed = lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name -}}
+{{- end -}}
+{{- /* If the adoption fails before it reaches the CRD, the next upgrade or rollback deletes it. */ -}}
+{{- if and $installed $v.checkOnUpgrade (ne (dig "metadata" "annotations" $keep "" $installed) "keep") (not (include "coffer.wouldDelete" (list $ $installed))) -}}
+{{- $unprotected = append $unprotected $crd.metadata.name -}}
+{{- end -}}
 {{- if $v.keepInstalledFields -}}
-{{- include "coffer.keepInstalledFields" (dict "crd" $crd "root" $) -}}
+{{- include "coffer.keepInstalledFields" (dict "crd" $crd "installed" $installed "root" $) -}}
 {{- end }}
 ---
 {{ toYaml $crd }}
@@ -47,4 +56,7 @@ upgrades, with a policy that makes it keep them.
 {{- fail (printf "this upgrade would delete the CRD %s and the Secrets of its objects: upgrade once with installCRDs and all crds.create* values on" $name) -}}
 {{- end -}}
 {{- end -}}
+{{- end }}
+{{- if $unprotected -}}
+{{- fail (printf "these CRDs exist outside this release, and undoing their adoption could delete them. Set installCRDs=false, or before --take-ownership run: kubectl annotate crd %s helm.sh/resource-policy=keep" (join " " $unprotected)) -}}
 {{- end }}

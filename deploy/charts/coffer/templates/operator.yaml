@@ -18,6 +18,8 @@
 {{- fail "a replicaCount above 1 needs leaderElect, or the replicas would overwrite each other's Secrets" -}}
 {{- end -}}
 
+{{- if .Release.IsUpgrade }}{{ include "coffer.checkPredecessor" $c }}{{ end -}}
+
 {{- $live := $v.livenessProbe.spec -}}
 {{- $port := kindIs "string" ($live.httpGet).port | ternary $live.port (($live.httpGet).port | default $live.port) | int -}}
 {{- $_ := set $c "ports" (dict "live" $port) -}}

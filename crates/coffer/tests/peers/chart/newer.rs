@@ -62,6 +62,11 @@ fn newer_cluster(etcd: &Etcd) -> KubeApiserver {
         let fields = crd.pointer_mut(&format!("{SPEC}{below}")).and_then(Value::as_object_mut).expect(below);
         fields.insert("laterOption".to_owned(), json!({"type": "string"}));
         fields.remove("syncWindows");
+        if crd["spec"]["names"]["kind"] == "Password" {
+            let mut later = crd["spec"]["versions"][0].clone();
+            (later["name"], later["storage"]) = (json!("v1"), json!(false));
+            crd["spec"]["versions"].as_array_mut().expect("versions").push(later);
+        }
     }
     let (kubectl, list) = (server.kubectl(), json!({"apiVersion": "v1", "kind": "List", "items": crds}));
     succeeds(kubectl.run_with_input(&["create", "-f-"], &list.to_string()));
@@ -84,6 +89,16 @@ fn assert_both_fields_work(kubectl: &Kubectl) {
     );
 }
 
+fn assert_serves_the_later_version(kubectl: &Kubectl) {
+    let names = "-ojsonpath={.spec.versions[?(@.served==true)].name}";
+    assert_eq!(kubectl.ok(&["get", "crd/passwords.generators.external-secrets.io", names]), "v1alpha1 v1");
+}
+
+fn follow_remedy(kubectl: &Kubectl, refusal: &str) {
+    let remedy = refusal.split_once("run: kubectl ").expect(refusal).1;
+    kubectl.ok(&Vec::from_iter(remedy.lines().next().expect("a line").split(' ')));
+}
+
 #[test]
 fn the_chart_keeps_the_fields_of_newer_crds() {
     let (etcd, home) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
@@ -91,8 +106,10 @@ fn the_chart_keeps_the_fields_of_newer_crds() {
     let mut helm = Command::new(program("helm"));
     helm.args(["install", "coffer", CHART, "--take-ownership", "--set=webhook.create=false"]);
     helm.env("KUBECONFIG", server.kubeconfig()).env("HOME", home.path());
-    succeeds(run(helm.current_dir(pages::path(""))));
+    follow_remedy(&server.kubectl(), &run(helm.current_dir(pages::path(""))).stderr);
+    succeeds(run(&mut helm));
     assert_both_fields_work(&server.kubectl());
+    assert_serves_the_later_version(&server.kubectl());
 }
 
 #[test]
@@ -100,7 +117,7 @@ fn a_crd_that_the_chart_cannot_read_keeps_any_field() {
     let etcd = Etcd::start();
     let server = newer_cluster(&etcd);
     let kinds = "external-secrets.io/v1/ExternalSecret,external-secrets.io/v1/SecretStore,\
-                 generators.external-secrets.io/v1alpha1/Password";
+                 generators.external-secrets.io/v1alpha1/Password,generators.external-secrets.io/v1/Password";
     let flags = format!("--set=installCRDs=true --api-versions={kinds} --show-only=templates/crds.yaml");
     let manifests = succeeds(template(&flags));
     let kubectl = server.kubectl();
@@ -140,6 +157,7 @@ fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
     let mut operator = Process::start("operator", &mut command, directory.path());
     operator.wait_until(|| kubectl.run(&["get", "secret", "later", "generated", "child"]).code == 0);
     assert_both_fields_work(&kubectl);
+    assert_serves_the_later_version(&kubectl);
     assert!(kubectl.ok(&["get", "es/child", "-o=jsonpath={.spec}"]).contains(r#""laterOption":"""#));
     let warnings = || {
         let shown =
@@ -194,8 +212,7 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
 
     let refusal =
         until("the refusal", || Some(helm(CHART, "--dry-run=server")).filter(|it| it.code != 0)).stderr;
-    let remedy = refusal.split_once("run: kubectl ").expect(&refusal).1;
-    kubectl.ok(&Vec::from_iter(remedy.lines().next().expect("a line").split(' ')));
+    follow_remedy(&kubectl, &refusal);
     succeeds(helm(CHART, ""));
     let served = || {
         kubectl.ok(&[
@@ -213,6 +230,12 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
     assert_eq!(served(), "true true");
     succeeds(helm(CHART, "--set=crds.unsafeServeV1Beta1=false"));
     assert_eq!(served(), "true false");
+
+    assert!(
+        helm(CHART, "--set=scopedRBAC=true").stderr.contains("the running operator serves all namespaces")
+    );
+    succeeds(helm(CHART, "--set=nameOverride=external-secrets"));
+    assert!(helm(CHART, "").stderr.contains("put nameOverride: external-secrets in your values"));
 
     let flags = "--set=installCRDs=true --api-versions=generators.external-secrets.io/v1alpha1/Later";
     assert!(template(flags).stderr.contains("lacks the CRDs of Later"));

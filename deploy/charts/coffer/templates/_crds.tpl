@@ -92,7 +92,7 @@ listed only if discovery shows such a kind. Without a cluster to read, as under 
 {{- end -}}
 {{- $others := list -}}
 {{- range $root.Capabilities.APIVersions -}}
-{{- if and (regexMatch `^([^/]+\.)?external-secrets\.io/[^/]+/[^/]+$` .) (not (has (base .) $known)) -}}
+{{- if and (regexMatch `^(generators\.)?external-secrets\.io/[^/]+/[^/]+$` .) (not (has (base .) $known)) -}}
 {{- $others = append $others (base .) -}}
 {{- end -}}
 {{- end -}}

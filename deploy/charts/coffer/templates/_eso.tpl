@@ -43,7 +43,9 @@
 {{- define "coffer.checkPredecessor" -}}
 {{- $c := . -}}
 {{- $v := .root.Values -}}
-{{- range (lookup "apps/v1" "Deployment" (include "coffer.namespace" $c) "").items -}}
+{{- $namespace := include "coffer.namespace" $c -}}
+{{- $same := lookup "apps/v1" "Deployment" $namespace (include "coffer.name" (list $c "")) -}}
+{{- range empty $same | ternary (lookup "apps/v1" "Deployment" $namespace "").items (list $same) -}}
 {{- $pod := .spec.template.spec -}}
 {{- $container := first $pod.containers -}}
 {{- if and (eq $container.name "external-secrets") (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $c.root.Release.Name) -}}

@@ -27,7 +27,12 @@ upgrades, with a policy that makes it keep them.
 {{- $crd := $.Files.Get $path | fromYaml -}}
 {{- $_ := set $crd.metadata "annotations" $annotations -}}
 {{- $versions := $crd.spec.versions -}}
+{{- $installed := dict -}}
+{{- if or $v.keepInstalledFields $v.checkOnUpgrade -}}
+{{- $installed = lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name -}}
+{{- end -}}
 {{- $isServed := $.Capabilities.APIVersions.Has (printf "%s/v1beta1/%s" $crd.spec.group $crd.spec.names.kind) -}}
+{{- range dig "spec" "versions" list $installed }}{{ $isServed = or $isServed (and .served (eq .name "v1beta1")) }}{{ end -}}
 {{- if and (kindIs "bool" $v.unsafeServeV1Beta1 | ternary $v.unsafeServeV1Beta1 $isServed) (eq (last $versions).name "v1beta1") -}}
 {{- $schema := toJson (first $versions).schema -}}
 {{- range $field, $default := dict "conversionStrategy" "Default" "decodingStrategy" "None" "metadataPolicy" "None" -}}
@@ -36,10 +41,6 @@ upgrades, with a policy that makes it keep them.
 {{- $_ := set (last $versions) "schema" (fromJson $schema) -}}
 {{- $_ := set (last $versions) "additionalPrinterColumns" (first $versions).additionalPrinterColumns -}}
 {{- $_ := set (last $versions) "served" true -}}
-{{- end -}}
-{{- $installed := dict -}}
-{{- if or $v.keepInstalledFields $v.checkOnUpgrade -}}
-{{- $installed = lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name -}}
 {{- end -}}
 {{- /* If the adoption fails before it reaches the CRD, the next upgrade or rollback deletes it. */ -}}
 {{- if and $installed $v.checkOnUpgrade (ne (dig "metadata" "annotations" $keep "" $installed) "keep") (not (include "coffer.wouldDelete" (list $ $installed))) -}}

@@ -383,3 +383,21 @@ async fn another_refresh_policy_alone_keeps_a_password() {
     }
     operator.end().await;
 }
+
+#[tokio::test]
+async fn dropping_the_defaults_of_an_older_crd_keeps_a_password() {
+    let world = setting();
+    world.store("s", json!({}));
+    world.remote.set("k", "v");
+    let entry = |remote: Json| json!([{"secretKey": "k", "remoteRef": remote}]);
+    let defaulted = json!({"key": "k", "conversionStrategy": "Default", "decodingStrategy": "None", "metadataPolicy": "None"});
+    let es = with(with(rotating(json!({})), "refreshPolicy", json!("OnChange")), "data", entry(defaulted));
+    world.api.put(ES, "ns", "es", with(es, "secretStoreRef", json!({"name": "s"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["data"] = entry(json!({"key": "k"})));
+    world.pass(seconds(5)).await;
+    assert!(before.is_some() && world.secret("es") == before);
+    assert_eq!(state(&world, "es"), SYNCED);
+    operator.end().await;
+}

@@ -46,7 +46,10 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
         && raw.target.template.as_deref().is_some_and(|template| calls_random_function(template, engine));
     let has_sources =
         raw.target.template.as_deref().is_some_and(|template| template.sources().next().is_some());
-    let digests = || (json_hash(spec).into(), json_hash(&without_policies(spec)).into());
+    let digests = || {
+        let spec = without_defaults(spec);
+        (json_hash(&spec).into(), json_hash(&without_policies(&spec)).into())
+    };
     let (digest, values_digest) = (generates || renders_random).then(digests).unzip();
     Ok(Spec {
         renders_random,
@@ -77,6 +80,22 @@ fn invalid(message: impl Into<String>) -> Error {
 /// `interval`, raised to the minimum. Zero means never, and stays.
 fn floored(interval: Duration) -> Duration {
     if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
+}
+
+/// The CRDs of ESO 0.16 and of v1beta1 add these defaults, so applying a manifest under others removes them.
+fn without_defaults(spec: &Json) -> Json {
+    const DEFAULTS: [(&str, &str); 3] =
+        [("conversionStrategy", "Default"), ("decodingStrategy", "None"), ("metadataPolicy", "None")];
+    let mut spec = spec.clone();
+    for (list, part) in [("data", "remoteRef"), ("dataFrom", "extract"), ("dataFrom", "find")] {
+        let entries = spec.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten();
+        for fields in entries.filter_map(|entry| entry.get_mut(part)?.as_object_mut()) {
+            fields.retain(|name, value| {
+                !DEFAULTS.iter().any(|default| name == default.0 && value == default.1)
+            });
+        }
+    }
+    spec
 }
 
 fn without_policies(spec: &Json) -> Json {

@@ -230,3 +230,17 @@ async fn a_throttled_push_is_retried() {
     let service = Service::new("bearer");
     crate::retries::assert_throttled_pushes_are_retried(&service.world, &service).await;
 }
+
+#[tokio::test]
+async fn no_request_is_sent_with_a_member_that_it_lacks() {
+    let (service, to) = (Service::new("bearer"), push_ref("new", ""));
+    let is_refused = |error: ProviderError| error.to_string().contains("a member that this request lacks");
+    for changes in
+        [json!({"url": service.url("{{ .remoteRef.key }}")}), json!({"body": "{{ .remoteRef.mistyped }}"})]
+    {
+        assert!(push(&service.open(changes).await, &to, b"v").await.is_err_and(is_refused));
+    }
+    let clients = service.open(json!({"url": service.url("{{ .auth.project }}/{{ .remoteRef.key }}")})).await;
+    assert!(read(&clients, "existing", "").await.is_err_and(is_refused));
+    push(&service.open(json!({"body": "{{ .remoteRef.new }}"})).await, &to, b"<no value>").await.unwrap();
+}

@@ -146,9 +146,10 @@ impl Endpoint {
         };
         // A push may hold a lock on its remote key, so it must not wait for room for data.
         let counts = matches!(operation, Operation::Read | Operation::Generate);
-        let templates = self.templates.clone();
+        let (templates, is_push) = (self.templates.clone(), matches!(operation, Operation::Push(_)));
         let render = move |meter: &Meter| -> Result<Request> {
-            let (request, size) = templates.request(meter, method.clone(), body.clone(), &remote)?;
+            let (request, size) =
+                templates.request(meter, method.clone(), (body.clone(), is_push), &remote)?;
             meter.keep(if counts { size } else { 0 })?;
             Ok(request)
         };
@@ -216,7 +217,7 @@ impl Templates {
         &self,
         meter: &Meter,
         method: Method,
-        body: Option<SecretBytes>,
+        (body, is_push): (Option<SecretBytes>, bool),
         remote: &SecretMap,
     ) -> Result<(Request, usize)> {
         let mut size = 0;
@@ -225,9 +226,25 @@ impl Templates {
             size += output.len();
             if limits::TARGET < size { Err(meter.exceed(Limit::Target).into()) } else { Ok(output) }
         };
-        let body = body.map_or_else(|| render("body", &self.spec.body, remote), Ok)?;
+        let body = match body {
+            Some(body) => body,
+            None => {
+                let body = render("body", &self.spec.body, remote)?;
+                // A read may share the body of a push, and lack its members.
+                if is_push && !remote.values().any(|value| lacks_member(value.expose())) {
+                    require_members("body", body.expose())?;
+                }
+                body
+            }
+        };
         let escaped = remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect();
         let url = render("url", &self.spec.url, &escaped)?;
+        // A query may have the members of both a read and a push. A deletion goes where an earlier push went.
+        let is_shared = self.spec.url.contains("remoteKey") && self.spec.url.contains("remoteRef.key");
+        let selecting = url.expose().split(|byte| is_shared && *byte == b'?').next().unwrap_or_default();
+        if method != Method::DELETE {
+            require_members("url", selecting)?;
+        }
         let mut request = Request::new(method, percent_encode(url.expose(), UNSAFE).to_string()).body(body);
         for (name, template) in &self.spec.headers {
             // Go's client derives these itself and ignores configured ones.
@@ -239,6 +256,23 @@ impl Templates {
         }
         Ok((request, size))
     }
+}
+
+/// Whether it has the text that a template prints for a member that does not exist.
+fn lacks_member(rendered: &[u8]) -> bool {
+    const MISSING: &[u8] = b"<no value>";
+    rendered.windows(MISSING.len()).any(|it| it == MISSING)
+}
+
+/// Such a request would write that text, or take a wrong location's 404 for a deleted secret.
+fn require_members(part: &str, rendered: &[u8]) -> Result<()> {
+    if !lacks_member(rendered) {
+        return Ok(());
+    }
+    Err(config(format!(
+        "the {part} uses a member that this request lacks. Check the keys of the store's Secrets; a read has \
+         .remoteRef.key, and a push has .remoteRef.remoteKey and the value under that key's name"
+    )))
 }
 
 /// The scheme and host of the URL template. The path may contain secrets.

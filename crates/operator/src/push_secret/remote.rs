@@ -120,14 +120,17 @@ impl Remote {
     }
 
     /// Why `step` may not count as a success, if it skips a secret that is deleted but can be restored. Such a secret
-    /// is foreign, although no reader gets a value.
+    /// counts as existing, although no reader gets a value.
     pub(super) async fn deleted(
         &self,
         entry: &Entry,
         at: &Location,
         (step, found): (Step, Found),
     ) -> Result<Option<String>, RemoteError> {
-        let is_skipped = matches!((step, found), (Step::Skip(_), Found::Foreign));
+        // AWS keeps the marker of a secret whose deletion is scheduled.
+        let is_hidden =
+            found == Found::Foreign || found == Found::Marked { equal: false } && at.provider == "aws";
+        let is_skipped = matches!(step, Step::Skip(_)) && is_hidden;
         if !is_skipped || !["aws", "vault"].contains(&at.provider.as_str()) || !self.has_versions() {
             return Ok(None);
         }

@@ -166,7 +166,10 @@ impl Aws {
         }
         push_secret(&clients, "app/gone", &[("k", "v")], json!({})).await.unwrap();
         self.call("secretsmanager.DeleteSecret", json!({"SecretId": "app/gone"}));
-        assert_eq!(Entry::new(&clients, "app/gone", "").inspect(b"v").await, Ok(Found::Foreign));
+        assert_eq!(
+            Entry::new(&clients, "app/gone", "").inspect(b"v").await,
+            Ok(Found::Marked { equal: false })
+        );
         push_secret(&clients, "app/gone", &[("k", "w")], json!({})).await.unwrap();
         assert_eq!(read(&clients, "app/gone", "k").await.unwrap(), "w");
 
@@ -174,6 +177,9 @@ impl Aws {
         let forced = self.open("SecretsManager", forced).await;
         let (key, crt) = (Entry::new(&clients, "app/pair", "key"), Entry::new(&forced, "app/pair", "crt"));
         key.writer.retract(&key.deliver(b"1").await.unwrap()).await.unwrap();
+        let invalid =
+            Entry::new(&clients, "app/pair", "crt").with_metadata(json!({"secretPushFormat": "typo"}));
+        assert!(invalid.deliver(b"2").await.is_err());
         assert_eq!(crt.inspect(b"2").await, Ok(Found::Absent));
         let receipt = crt.deliver(b"2").await.unwrap();
         assert_eq!(key.inspect(b"2").await, Ok(Found::Absent), "the deleted property has not returned");

@@ -91,25 +91,12 @@ impl SecretWriter for SecretsManager {
                 ProviderError::from(failure).context("cannot cancel the scheduled deletion of the secret")
             })?;
         }
-        let stored = self.get_value(desired.name.clone(), "").await?;
-        let current = stored.as_ref().map(payload).transpose()?;
-        // A property that a PushSecret has deleted must not return beside the new one.
-        let kept = current.as_ref().filter(|_| !is_retracted(&secret));
-        let value = cloud::with_property(kept, &push.remote.property, value)?;
-        let is_string = |json: &Json| json["SecretString"].is_string();
-        // The readers of a string would lose it, although this entry has not asked for another format.
-        let format = match desired.metadata.secret_push_format.as_str() {
-            "" if stored.as_ref().is_some_and(is_string) => "string",
-            format => format,
-        };
-        let mut input = value_input(format, &value)?;
-        self.update_settings(&desired, &secret).await?;
-        if kept != Some(&value) || stored.is_some_and(|it| is_string(&it) != is_string(&input)) {
-            let token = self.request_token()?;
-            input["SecretId"] = json!(desired.name);
-            input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
-            self.api.call("PutSecretValue", &input).await?;
+        let updated = self.update(&desired, &secret, &push.remote.property, value).await;
+        if updated.is_err() && is_retracted(&secret) {
+            // Otherwise its old content would count as someone else's.
+            let _ = self.api.call("DeleteSecret", &self.scheduled_deletion(&secret)).await;
         }
+        updated?;
         // Last, so that a login without this permission still delivers the value.
         if let Some(mut input) = changed_details(&desired, &secret) {
             input["ClientRequestToken"] = json!(self.request_token()?);
@@ -151,8 +138,11 @@ impl SecretWriter for SecretsManager {
             return Ok(false);
         }
         let name = self.names.of(key);
-        let is_deletable =
-            |it: Json| it["DeletedDate"].is_null() && cloud::is_managed(&tags::decode(&it["Tags"]));
+        let is_deletable = |it: Json| {
+            it["DeletedDate"].is_null()
+                && cloud::is_managed(&tags::decode(&it["Tags"]))
+                && self.is_deleted_for_good(&it)
+        };
         if !self.describe(&name).await?.is_some_and(is_deletable) {
             return Ok(false);
         }
@@ -193,13 +183,57 @@ impl SecretWriter for SecretsManager {
                 Ok(cloud::inspect_property(push, current.as_deref(), push.bytes())?.with_marker(true))
             }
             // Whoever has deleted it can still restore it.
-            Some(secret) if !is_retracted(&secret) => Ok(Found::Foreign),
+            Some(secret) if !is_retracted(&secret) => Ok(Found::Marked { equal: false }),
             _ => Ok(Found::Absent),
         }
     }
 }
 
 impl SecretsManager {
+    /// Writes `value` and the settings to the existing `secret`, as it was described before any restore.
+    async fn update(
+        &self,
+        desired: &Desired,
+        secret: &Json,
+        property: &str,
+        value: SecretBytes,
+    ) -> Result<()> {
+        let stored = self.get_value(desired.name.clone(), "").await?;
+        let current = stored.as_ref().map(payload).transpose()?;
+        // A property that a PushSecret has deleted must not return beside the new one.
+        let kept = current.as_ref().filter(|_| !is_retracted(secret));
+        let value = cloud::with_property(kept, property, value)?;
+        let is_string = |json: &Json| json["SecretString"].is_string();
+        // The readers of a string would lose it, although this entry has not asked for another format.
+        let format = match desired.metadata.secret_push_format.as_str() {
+            "" if stored.as_ref().is_some_and(is_string) => "string",
+            format => format,
+        };
+        let mut input = value_input(format, &value)?;
+        self.update_settings(desired, secret).await?;
+        if kept != Some(&value) || stored.is_some_and(|it| is_string(&it) != is_string(&input)) {
+            let token = self.request_token()?;
+            input["SecretId"] = json!(desired.name);
+            input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
+            self.api.call("PutSecretValue", &input).await?;
+        }
+        Ok(())
+    }
+
+    /// The input of a `DeleteSecret` that can be undone.
+    fn scheduled_deletion(&self, secret: &Json) -> Json {
+        let mut input = json!({"SecretId": secret["ARN"]});
+        if self.deletion.recovery_window_in_days > 0 {
+            input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
+        }
+        input
+    }
+
+    /// A secret that a push has restored holds the versions of its earlier writer.
+    fn is_deleted_for_good(&self, secret: &Json) -> bool {
+        self.deletion.force_delete_without_recovery && !tags::decode(&secret["Tags"]).contains_key(DELETED)
+    }
+
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
         check_deletion(self.deletion)?;
         let _writing = self.writing.lock().await;
@@ -214,9 +248,7 @@ impl SecretsManager {
         if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
             return Ok(None);
         }
-        // A secret that a push has restored holds the versions of its earlier writer.
-        let is_forced = self.deletion.force_delete_without_recovery
-            && !tags::decode(&secret["Tags"]).contains_key(DELETED);
+        let is_forced = self.is_deleted_for_good(&secret);
         if moved && is_forced && !has_only_first_version(&secret) {
             return Ok(Some(Leftover::Irrecoverable));
         }
@@ -231,9 +263,7 @@ impl SecretsManager {
                 Err(ProviderError::Auth(_)) => {}
                 tagged => tagged?,
             }
-            if self.deletion.recovery_window_in_days > 0 {
-                input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
-            }
+            input = self.scheduled_deletion(&secret);
         }
         self.api.look_up("DeleteSecret", &input).await?;
         Ok(None)

@@ -25,6 +25,7 @@ pub(crate) const READ_DELAY: i64 = 60;
 const ID_LENGTH: usize = 10;
 
 /// Where a credential was delivered.
+#[derive(Clone)]
 pub(crate) enum Place {
     Secret(ObjectKey),
     Remote {
@@ -128,7 +129,7 @@ pub(super) enum Lag<'a> {
 }
 
 /// An object that may have a copy.
-struct Reader {
+pub(crate) struct Reader {
     /// `SECRET:WRITER` with the ends of their UIDs, or `SECRET+WRITER` if it merges, which nothing succeeds. A generic
     /// target has no first part. A collision only keeps a credential valid for longer.
     id: String,
@@ -175,6 +176,25 @@ impl Reader {
         Some(Self { id, succeeds, target, read, is_current, declared_until })
     }
 
+    /// A PushSecret whose template reads the credential. `first` is its creation, if it replaces no value.
+    pub(crate) fn pushing(
+        uid: &str,
+        target: ObjectKey,
+        read: Timestamp,
+        is_current: bool,
+        first: Option<Timestamp>,
+    ) -> Self {
+        let declared_until = Some(first.map_or(i64::MAX, |it| it.as_second().saturating_add(READ_DELAY)));
+        Self {
+            id: format!("+{}", id(uid)),
+            succeeds: false,
+            target,
+            read: read.as_second(),
+            is_current,
+            declared_until,
+        }
+    }
+
     /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
     fn departed(id: &str, target: &ObjectKey) -> Self {
         let (id, target) = (id.to_owned(), target.clone());
@@ -215,6 +235,11 @@ impl Readers {
             );
         }
         Self(readers)
+    }
+
+    pub(super) fn with(mut self, more: impl Iterator<Item = Reader>) -> Self {
+        self.0.extend(more);
+        self
     }
 
     /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a

@@ -416,8 +416,9 @@ impl Controller {
             object.status.conditions.iter().any(|condition| condition.message.starts_with(MOVE_FAILED));
         if is_once && retries_move || !has_failed && wait != Some(Duration::ZERO) {
             let mut moved = attempt.survey.moved_stores().await;
-            if retries_move || self.followed.has_other_stores(&key, attempt.survey.store_versions(spec)) {
-                moved.extend(attempt.survey.replaced_stores().await);
+            let is_edited = self.followed.has_other_stores(&key, attempt.survey.store_versions(spec));
+            if is_edited || retries_move && moved.is_empty() {
+                moved.extend(attempt.survey.replaced_stores(retries_move).await);
             }
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
@@ -442,6 +443,10 @@ impl Controller {
         let has_changed = self.followed.begin(&key, started, attempt.survey.store_versions(spec));
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
         let is_edited = object.status.synced_resource_version != object.version();
+        if is_edited {
+            attempt.run.former_places =
+                super::copies::places_of(&self.shared, object, object.ledger.records());
+        }
         attempt.run.spare(interval, due == Some(Duration::ZERO) && !is_edited);
         attempt.run.resume(earlier, &object.version(), Some(interval).filter(|it| !it.is_zero())).await;
         let outcome = self.push_and_report(&mut attempt, spec, interval, cancelled).await;

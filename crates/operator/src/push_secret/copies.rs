@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::annotations::credentials::Credentials;
+use coffer_model::eso::template::SourceKind;
 use coffer_model::secret::Secret;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::time::Timestamp;
@@ -16,7 +17,7 @@ use super::ownership::Standing;
 use super::remote::destination;
 use super::review::is_rival;
 use super::{PUSH_SECRETS, PushSecret};
-use crate::generator::readers::{Place, READ_DELAY};
+use crate::generator::readers::{Place, READ_DELAY, Reader};
 use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State};
 use crate::object::kept;
 use crate::shared::FIELD_MANAGER;
@@ -83,16 +84,22 @@ impl Copies {
         let mut places = Vec::new();
         for object in &self.0 {
             let pushed: Vec<&Record> = match secret {
+                Some(secret) if renders(object, secret) => object.ledger.records().collect(),
                 Some(secret) => records(object, secret).collect(),
                 None => object.ledger.records().filter(|_| object.meta.uid == issuer).collect(),
             };
-            places.extend(pushed.into_iter().filter_map(|record| {
-                let store = view.store(&object.store_key(&record.store))?;
-                let address = record.location.as_ref().map(|at| &at.address);
-                Some(Place::pushed(view, store, &destination(&record.entry), address))
-            }));
+            places.extend(places_of(view, object, pushed));
         }
         places
+    }
+
+    /// The PushSecrets that have pushed a template which reads the Secret `secret`. No record names its credentials.
+    pub(crate) fn renderers(&self, secret: &str) -> impl Iterator<Item = Reader> {
+        self.0.iter().filter(move |object| renders(object, secret)).filter_map(|object| {
+            let first = object.created.filter(|_| object.seeds());
+            let is_current = !object.has_failed() && !object.seeds();
+            Some(Reader::pushing(&object.meta.uid, object.meta.key(), object.pushed()?, is_current, first))
+        })
     }
 
     /// Whether another PushSecret than `object` wants the address of `record`, and keeps the credential `name` valid.
@@ -106,6 +113,25 @@ impl Copies {
         let mut others = self.0.iter().filter(|it| is_rival(object, it) && it.meta.has_finalizer(FINALIZER));
         others.any(|other| other.ledger.records().any(covers))
     }
+}
+
+/// Where the `records` of `object` lead.
+pub(super) fn places_of<'a>(
+    view: &View,
+    object: &PushSecret,
+    records: impl IntoIterator<Item = &'a Record>,
+) -> Vec<Place> {
+    let place = |record: &Record| {
+        let store = view.store(&object.store_key(&record.store))?;
+        let address = record.location.as_ref().map(|at| &at.address);
+        Some(Place::pushed(view, store, &destination(&record.entry), address))
+    };
+    records.into_iter().filter_map(place).collect()
+}
+
+fn renders(object: &PushSecret, secret: &str) -> bool {
+    let mut sources = object.spec.iter().flat_map(|spec| &spec.template).flat_map(|it| it.sources());
+    sources.any(|(kind, name)| kind == SourceKind::Secret && name == secret)
 }
 
 /// Whether `record` names a credential of its source Secret.

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::push_world::{PUSHES, Pushing, entries, push_secret};
 use crate::world::{ES, SECRETS, STORES, encode, external_secret, seconds, with};
+use crate::writable::{Fault, Verb};
 
 #[tokio::test]
 async fn a_mistyped_remote_key_destroys_no_history() {
@@ -235,4 +236,22 @@ async fn a_value_stays_if_other_settings_may_lead_a_successor_to_it() {
     test.backends.set("main/x", "", "1");
     test.apply("q", with(push_secret(&["a>x"]), "secretStoreRefs", json!([{"name": "t"}]))).await;
     assert_eq!(test.finalize("p").await, "main/team-x=1 main/x=1");
+}
+
+#[tokio::test]
+async fn a_move_to_another_account_is_completed_after_a_failure() {
+    let account = |name| json!({"backend": name, "alias": "cloud", "identities": true});
+    let test = Pushing::new();
+    test.store("s", account("old"));
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>a", "b>b"]), "refreshInterval", json!("0s"))).await;
+    test.world.pass(seconds(60)).await;
+    let fails = |call: &crate::writable::Call| call.verb == Verb::Write && call.path == "new/b";
+    test.backends.fail(move |call| if fails(call) { Fault::Rejected } else { Fault::None });
+    test.store("s", account("new"));
+    test.world.pass(seconds(60)).await;
+    assert!(!test.backends.shown().contains("new/b"));
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(900)).await;
+    assert!(test.backends.shown().starts_with("new/a=1 new/b="), "{}", test.backends.shown());
 }

@@ -221,3 +221,30 @@ async fn a_reader_with_another_creation_policy_is_the_same_reader() {
 fn held(test: &Pushing) -> String {
     shown(test.world.api.get(SECRETS, "app", "reader").as_ref().map(data))
 }
+
+#[tokio::test]
+async fn a_reader_keeps_its_first_token_when_the_issuer_moves_it() {
+    let (test, tokens) = world(Route::Generated, external_secret("r", "24h", &["token=es#token"])).await;
+    test.edit("p", "data", entries(&["token>moved#token"])).await;
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)[0]), ("token=1", 1));
+}
+
+#[tokio::test]
+async fn a_token_stays_valid_while_a_push_has_rendered_it_into_a_store() {
+    let mut test = Pushing::new();
+    let tokens = Tokens::install(&mut test.world);
+    test.start().await;
+    test.world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    test.world.settle().await;
+    let template = json!({"templateFrom": [{"secret": {"name": "es", "items": [{"key": "token"}]}}]});
+    test.apply(
+        "p",
+        with(with(push_secret(&["token>t"]), "template", template), "refreshInterval", json!("24h")),
+    )
+    .await;
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((test.backends.shown().as_str(), live(&tokens)), ("main/t=1", vec![1, 5, 6]));
+    test.world.pass(seconds(22 * HOUR)).await;
+    assert!(!live(&tokens).contains(&1));
+}

@@ -97,6 +97,8 @@ pub(crate) struct Run {
     replaces_all: bool,
     /// How long a credential stays valid after the issue of its successor.
     spared: Duration,
+    /// Where a PushSecret had delivered before this run. After an edit, only they show its earlier readers.
+    pub(crate) former_places: Vec<super::readers::Place>,
     /// Locked from the request for a credential until it is recorded.
     issuing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -111,6 +113,7 @@ impl Run {
             kept: BTreeMap::new(),
             kept_credentials: BTreeMap::new(),
             is_traced: false,
+            former_places: Vec::new(),
             revocable: BTreeSet::new(),
             superseded: Vec::new(),
             replaces_all: false,

@@ -82,14 +82,16 @@ impl Run {
     fn readers(&self, copies: &Copies, secret: Option<&str>, recorded: &BTreeSet<String>) -> Readers {
         let mut places = copies.places(&self.shared, secret, &self.owner.uid);
         places.extend(secret.map(|name| Place::Secret(ObjectKey::new(&self.owner.namespace, name))));
-        Readers::of(&self.shared, &places, &self.owner.uid, recorded)
+        places.extend_from_slice(&self.former_places);
+        let renderers = secret.into_iter().flat_map(|secret| copies.renderers(secret));
+        Readers::of(&self.shared, &places, &self.owner.uid, recorded).with(renderers)
     }
 
     /// The event does not reveal names from other namespaces.
     fn report_lag(&self, state: &str, reader: &ObjectKey) {
         tracing::info!(namespace = self.owner.namespace, state, %reader, "a replaced credential stays valid for a reader");
         let who = if reader.namespace == self.owner.namespace {
-            format!("the target {} of an ExternalSecret", reader.name)
+            format!("the reader {}", reader.name)
         } else {
             "a target in another namespace".to_owned()
         };

@@ -302,6 +302,7 @@ impl Command<'_> {
             self.show(&tally, &mut shown, progress);
         }
         if let (Some(why), Some(namespace)) = (end, scope.into_keys().next()) {
+            tally.cut_short();
             let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
             tally
                 .problems
@@ -757,6 +758,16 @@ impl Command<'_> {
 }
 
 impl Tally {
+    /// The command has waited in vain for the restarts that are under way, so they do not count as done.
+    fn cut_short(&mut self) {
+        for (object, step) in self.steps.values_mut().flatten().filter(|it| it.1.action == Action::Restarted)
+        {
+            if let Some(status @ (Status::Started(..) | Status::Rolling(..))) = self.statuses.get(object) {
+                (step.action, step.message, step.fix) = (Action::InProgress, describe(status), String::new());
+            }
+        }
+    }
+
     fn is_hindered(&self) -> bool {
         let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
         let is_moving = any(|it| matches!(it, Status::Started(..) | Status::Rolling(..)));
@@ -817,4 +828,24 @@ fn complete(inventory: &Inventory) -> Result<(), String> {
     let failed =
         inventory.searched.iter().find(|it| it.result == SearchResult::Failed).map(|it| it.message.as_str());
     inventory.failure(&kinds::PODS).or(failed).map_or(Ok(()), |why| Err(why.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_that_outlasts_the_command_is_in_progress() {
+        let mut tally = Tally::default();
+        for (name, status) in [("a", Status::Idle), ("b", Status::Rolling("0 of 2".to_owned(), false))] {
+            let object = ObjectRef::new("StatefulSet", "n", name);
+            let (name, message) = (object.to_string(), "stale".to_owned());
+            let step = Step { name, action: Action::Restarted, message, fix: String::new() };
+            tally.steps.entry("n".to_owned()).or_default().insert(object.clone(), step);
+            tally.statuses.insert(object, status);
+        }
+        tally.cut_short();
+        let steps = Vec::from_iter(tally.steps["n"].values().map(|it| (it.action, &*it.message)));
+        assert_eq!(steps, [(Action::Restarted, "stale"), (Action::InProgress, "0 of 2")]);
+    }
 }

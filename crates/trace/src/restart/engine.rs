@@ -58,7 +58,7 @@ pub(super) struct Round {
     pub(super) stopped: Option<Halt>,
     /// The indexes of the members that were restarted or lost a pod, or may have.
     pub(super) moved: BTreeSet<usize>,
-    /// Those of the members that can try a value without downtime, and will do so soon.
+    /// Those of the members that can try a value without downtime, and will do so soon or were reverted.
     pub(super) scouts: BTreeSet<usize>,
     /// Whether a record could not be written.
     pub(super) is_unrecorded: bool,
@@ -438,6 +438,13 @@ fn status(member: &Member<'_>, stage: &Stage<'_>, order: Order, attempt: Option<
     match (stage, order) {
         (_, Order::Halt(halt)) => Status::Halted(halt),
         (_, Order::Wait(first)) => Status::Waiting(first),
+        (_, Order::Spare(first)) => Status::Stuck(
+            Hindrance::Blocked,
+            format!(
+                "a restart would stop all its pods for a value that has not worked yet, because the restart of \
+                 {first} was reverted; replace a pod of {first}, or run coffer restart with --exclude {first}"
+            ),
+        ),
         (Stage::Idle, _) => Status::Idle,
         (Stage::Due { deferral, .. }, _) => Status::Deferred(deferral.unwrap_or(Deferral::Moment)),
         (Stage::Rolling(state, _), _) => {

@@ -1,8 +1,9 @@
 //! Which changes may go no further. Pure.
 //!
-//! A halt is recorded on the workloads that wait, so it outlasts the one that caused it. It is provisional from the
-//! first sign of trouble, and only a pod that works with the value ends it. So nobody exposes another workload by
-//! quickly reverting, deleting or scaling down the first. The first row that applies decides.
+//! A halt is recorded on the workloads that wait, and on those that a restart for something else would give the value,
+//! so it outlasts the one that caused it. It is provisional from the first sign of trouble, and only a pod that works
+//! with the value ends it. So nobody exposes another workload by quickly reverting, deleting or scaling down the first.
+//! The first row that applies decides.
 //!
 //! | The workload that caused it | The halt |
 //! |---|---|
@@ -35,7 +36,11 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
     let is_spent = |lane: Lane<'a>, halt: &Halt| {
         let changed = by_name.get(&*halt.by).and_then(|it| it.changed.get(&lane));
         let tried = changed.copied().max(Some(halt.started));
-        let mut waiting = seats.iter().filter(|it| it.name != halt.by && it.wants.contains(&lane)).peekable();
+        let others = || seats.iter().filter(|it| it.name != halt.by);
+        let mut waiting = others().filter(|it| it.wants.contains(&lane)).peekable();
+        if others().any(|it| it.latent.contains(&lane) && it.oldest <= tried) {
+            return false;
+        }
         lane != Lane::Command && waiting.peek().is_some() && waiting.all(|it| tried < it.oldest)
     };
     let mut add = |lane: Lane<'a>, halt: Halt| {
@@ -89,7 +94,7 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
 }
 
 /// The halts that `seat` records. Every slow start causes a provisional one, so only a few workloads record that.
-/// `witnesses` counts them. A record has halts only for the `stale` inputs.
+/// `witnesses` counts them. A record has halts only for the `stale` inputs and the latent ones.
 pub(super) fn share<'a>(
     halts: &BTreeMap<Lane<'a>, Halt>,
     seat: &Seat<'a>,
@@ -97,9 +102,10 @@ pub(super) fn share<'a>(
     witnesses: &mut BTreeMap<Lane<'a>, usize>,
 ) -> BTreeMap<Lane<'a>, Halt> {
     let mut is_witness = |lane: &Lane<'a>, halt: &Halt| {
-        let waits = halt.by != seat.name && matches!(lane, Lane::Input(input) if stale.contains(input));
+        let waits =
+            matches!(lane, Lane::Input(input) if stale.contains(input)) && !matches!(seat.stage, Stage::Idle);
         let count = witnesses.entry(*lane).or_default();
-        let is_needed = waits && !matches!(seat.stage, Stage::Idle) && *count < WITNESSES;
+        let is_needed = halt.by != seat.name && (waits || seat.latent.contains(lane)) && *count < WITNESSES;
         *count += usize::from(is_needed);
         is_needed
     };

@@ -6,6 +6,7 @@ use super::exposure::Exposure;
 use super::halts::Recorded;
 use super::machine::{Lane, Seat};
 use super::member::Member;
+use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Pending, Record};
 use super::stage::{Hindrance, Rules, Stage};
 use super::{plan, progress};
@@ -29,8 +30,9 @@ pub(super) fn seats<'s>(
     last_halt: Option<&Halt>,
 ) -> Vec<Seat<'s>> {
     let attempts = assessed.iter().filter_map(|it| it.attempt.as_ref());
-    let open: BTreeSet<&Input> =
+    let mut open: BTreeSet<&Input> =
         members.iter().flat_map(|it| &it.stale).chain(attempts.flat_map(|it| &it.inputs)).collect();
+    open.extend(assessed.iter().flat_map(|it| it.halts.keys()));
     let mut caused = BTreeMap::<&str, BTreeSet<_>>::new();
     for (input, halt) in assessed.iter().flat_map(|it| &it.halts) {
         caused.entry(&halt.by).or_default().extend(halt.keys.iter().map(|key| (input, key)));
@@ -52,6 +54,9 @@ pub(super) fn seats<'s>(
     let seat =
         |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
             let doubt = attempt.as_ref().and_then(|it| progress::doubt(member, it));
+            let is_reverted = attempt
+                .as_ref()
+                .is_some_and(|it| matches!(progress::of(member, it, false), Progress::Reverted));
             let (controller, exposure) = (member.controller, exposure.as_ref());
             let attempt = attempt.as_ref().or(exposure.map(|it| &it.attempt));
             let mut seat = Seat {
@@ -61,11 +66,13 @@ pub(super) fn seats<'s>(
                 has_downtime: controller.has_downtime,
                 is_troubled: matches!(stage, Stage::Due { is_repair: false, .. })
                     && plan::crash(member.live(), member.now).is_some(),
+                is_reverted,
                 untried: untried(member, attempt),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),
                 oldest: member.live().map(|pod| pod.created).min(),
                 wants: BTreeSet::new(),
+                latent: member.latent.iter().map(Lane::Input).collect(),
                 carries: BTreeMap::new(),
                 now: member.now,
                 proven: BTreeMap::new(),
@@ -186,6 +193,8 @@ pub(super) fn record(
             (input.clone(), Pending { change: change.clone(), halt, delivered })
         };
         pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
+        let latent = member.latent.iter().filter_map(|input| Some(entry((input, member.change(input)?))));
+        pending.extend(latent.filter(|(_, it)| it.halt.is_some()));
     }
     let mut holds = member.holds.clone();
     holds.retain(|input, hold| {

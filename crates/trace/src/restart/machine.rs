@@ -9,6 +9,7 @@
 //! | due, but no repair | has a provisional halt, a repair that is due, or an unfinished workload in a lower wave | wait |
 //! | due | has `max_parallel` workloads that roll or are being repaired | wait |
 //! | due, but no repair, and would stop all its pods for an untried key | has a scout that gets that key | wait |
+//! | such a workload, and not deferred | has a reverted scout that was to get that key | spare |
 //! | due and not deferred | | start |
 //! | rolling, with a pod to evict | | evict |
 //!
@@ -39,6 +40,8 @@ pub(super) struct Seat<'a> {
     pub(super) has_downtime: bool,
     /// Whether a pod crashes or cannot start, so that a failure of its restart would say little about a value.
     pub(super) is_troubled: bool,
+    /// Whether its last restart was undone before it had replaced the pods.
+    pub(super) is_reverted: bool,
     /// The changed keys that its restart delivers, and with which no workload of its namespace has worked.
     pub(super) untried: BTreeSet<(&'a Input, String)>,
     /// When it was last restarted. The oldest goes first, so that frequent changes starve none.
@@ -47,6 +50,8 @@ pub(super) struct Seat<'a> {
     pub(super) oldest: Option<i64>,
     /// The changes that its pods lack, or that a restart would give them.
     pub(super) wants: BTreeSet<Lane<'a>>,
+    /// The changes that its pods lack, and that only a restart for another would give them.
+    pub(super) latent: BTreeSet<Lane<'a>>,
     /// The changes that its attempt delivers, and that its failure halts, each with its keys.
     pub(super) carries: BTreeMap<Lane<'a>, BTreeSet<String>>,
     /// Describes a new pod that does not work, before that counts as a failure.
@@ -74,6 +79,8 @@ pub(super) enum Order {
     Evict,
     /// With the workload that goes first.
     Wait(String),
+    /// With the workload that was to go first, and whose restart was reverted.
+    Spare(String),
     Halt(Halt),
 }
 
@@ -81,7 +88,7 @@ pub(super) struct Plan<'a> {
     /// One for each seat.
     pub(super) orders: Vec<Order>,
     pub(super) halts: BTreeMap<Lane<'a>, Halt>,
-    /// The indexes of the seats that can try a value for others.
+    /// The indexes of the seats that can try a value for others, or were reverted while they did.
     pub(super) scouts: BTreeSet<usize>,
 }
 
@@ -122,6 +129,8 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
     let mut moving = BTreeSet::from_iter(rolling().map(|(_, it)| &*it.name));
     let mut scouts =
         BTreeSet::from_iter(rolling().filter(|(_, it)| !it.has_downtime).map(|(index, _)| index));
+    let reverted =
+        Vec::from_iter(seats.iter().enumerate().filter(|(_, it)| it.is_reverted && !it.has_downtime));
     for (index, seat) in queue {
         let halt = seat.lanes().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);
         let is_repair = is_repair(seat);
@@ -137,11 +146,10 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     .find(|it| (1..=it.len()).contains(&max_parallel));
                 let first =
                     seat.lanes().find_map(|lane| first.get(&lane).copied()).or(earlier.map(|it| &*it.name));
-                let scout = || {
-                    let awaited = (is_risky(seat) && !is_repair && max_parallel != 0).then_some(&scouts)?;
-                    let mut awaited = awaited.iter().map(|index| &seats[*index]);
-                    awaited.find(|it| !it.untried.is_disjoint(&seat.untried)).map(|it| &*it.name)
-                };
+                let needs_scout = is_risky(seat) && !is_repair && max_parallel != 0;
+                let precedes = |it: &&Seat<'_>| needs_scout && !it.untried.is_disjoint(&seat.untried);
+                let scout = || scouts.iter().map(|index| &seats[*index]).find(precedes).map(|it| &*it.name);
+                let undone = reverted.iter().map(|it| it.1).filter(|it| it.wave <= seat.wave).find(precedes);
                 let first = first.filter(|_| !is_repair).or(full.map(|it| it[0])).or_else(scout);
                 if !seat.has_downtime
                     && deferral.is_none_or(Deferral::is_brief)
@@ -150,10 +158,11 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     moving.insert(&seat.name);
                     scouts.insert(index);
                 }
-                match first {
-                    Some(first) => Order::Wait(first.to_owned()),
-                    None if deferral.is_some() && !is_repair => Order::None,
-                    None => {
+                match (first, undone) {
+                    (Some(first), _) => Order::Wait(first.to_owned()),
+                    _ if deferral.is_some() && !is_repair => Order::None,
+                    (None, Some(undone)) => Order::Spare(undone.name.clone()),
+                    (None, None) => {
                         seat.lanes().for_each(|lane| busy.entry(lane).or_default().push(&seat.name));
                         if deferral.is_some() { Order::None } else { Order::Start }
                     }
@@ -162,5 +171,6 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
             _ => Order::None,
         };
     }
+    scouts.extend(reverted.iter().map(|it| it.0));
     Plan { orders, halts, scouts }
 }

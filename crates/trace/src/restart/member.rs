@@ -26,6 +26,8 @@ pub(super) struct Member<'a> {
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
     pub(super) incidental: BTreeMap<Input, KeyChange>,
+    /// The changes that its pods lack without being stale for them, if the controller may restart it for another.
+    pub(super) latent: BTreeSet<Input>,
     /// Another input that it uses, and the workload that has not worked with that.
     pub(super) suspect: Option<(Input, String)>,
     /// Those of its record, without the ones that a command has found void.
@@ -85,6 +87,7 @@ impl<'a> Member<'a> {
             probation: Duration::ZERO,
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
+            latent: BTreeSet::new(),
             suspect: None,
             holds: controller.record.holds.clone(),
             unverified: controller.unverified.clone(),

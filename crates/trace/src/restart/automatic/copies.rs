@@ -77,12 +77,12 @@ impl Copies {
                     trial.claim(namespace, now);
                     continue;
                 }
-                if member.stale.is_empty() || !member.lacked().any(|it| it == input) {
-                    continue;
-                }
                 let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
                 if halt.is_some_and(|it| it.is_inherited() && trial.has_worked(&it.keys)) {
                     member.cured.insert(input.clone());
+                }
+                if member.stale.is_empty() || !member.lacked().any(|it| it == input) {
+                    continue;
                 }
                 let is_risky = member.controller.has_downtime && attempt.is_none();
                 let scout = trial.scout(namespace, &change, now).filter(|_| is_risky).cloned();

@@ -268,7 +268,9 @@ impl Restarter {
             }
             workloads.retain(|it| {
                 !self.engine.record(it).is_empty()
-                    || changes.iter().any(|change| self.choice(it, &change.input) != Choice::Excluded)
+                    || changes.iter().any(|Proven { input, .. }| {
+                        survey::concerns(it, input, recorded.contains(input), self.settings.unannotated)
+                    })
             });
         } else {
             workloads.clear();

@@ -107,14 +107,23 @@ pub(super) fn choice(
     object: Option<&Secret>,
     unannotated: bool,
 ) -> Choice {
-    let is_used =
-        || controller.uses.as_ref().is_none_or(|all| all.iter().any(|it| it.is_of(input.kind, &input.name)));
+    let is_used = || may_use(controller, input);
     match controller.policy.choice(input, object) {
         Choice::Named => Choice::Named,
         Choice::IfUsed if is_used() => Choice::IfUsed,
         Choice::Unstated if unannotated && is_used() => Choice::Unstated,
         _ => Choice::Excluded,
     }
+}
+
+/// Whether a round has to examine the workload for `input`. Once the change `has_begun`, any user may need its halt.
+pub(super) fn concerns(controller: &Controller, input: &Input, has_begun: bool, unannotated: bool) -> bool {
+    choice(controller, input, None, unannotated) != Choice::Excluded
+        || (has_begun && may_use(controller, input))
+}
+
+fn may_use(controller: &Controller, input: &Input) -> bool {
+    controller.uses.as_ref().is_none_or(|all| all.iter().any(|it| it.is_of(input.kind, &input.name)))
 }
 
 pub(super) struct Survey<'a> {
@@ -166,7 +175,12 @@ pub(super) fn of<'a>(
             let Some(last) = KeyChange::latest(all.iter().chain(recorded).cloned()) else { continue };
             let lacked = all.iter().filter(|it| member.live().any(|pod| pod.created <= it.changed));
             let last = last.with_earlier(lacked.chain(recorded).flat_map(KeyChange::all_keys));
+            let is_latent = matches!(choice, Choice::Excluded | Choice::Unstated)
+                && (unannotated || member.controller.policy.is_stated())
+                && member.live().any(|pod| pod.created <= last.changed);
+            member.latent.extend(is_latent.then(|| input.clone()));
             if choice == Choice::Excluded {
+                open.extend(halt.map(|_| input.clone()));
                 member.incidental.insert(input.clone(), last);
                 continue;
             }
@@ -186,6 +200,7 @@ pub(super) fn of<'a>(
                     }
                 }
             }
+            member.latent.retain(|it| !member.stale.contains(it));
             if member.stale.contains(input) || record.inputs().any(|it| it == input) {
                 member.is_early |= is_early;
                 open.insert(input.clone());
@@ -193,6 +208,9 @@ pub(super) fn of<'a>(
             member.changes.insert(input.clone(), last);
         }
     }
-    members.iter_mut().for_each(|member| member.incidental.retain(|input, _| open.contains(input)));
+    for member in &mut members {
+        member.incidental.retain(|input, _| open.contains(input));
+        member.latent.retain(|input| open.contains(input));
+    }
     Survey { members, open }
 }

@@ -83,6 +83,8 @@ pub(super) struct Workload {
     pub(super) strategy: Strategy,
     pub(super) symptom: Symptom,
     pub(super) uses: Vec<&'static str>,
+    /// The only Secret that it is restarted for, instead of all.
+    pub(super) reloads: Option<&'static str>,
     pub(super) wave: u64,
     pub(super) record: Value,
     pub(super) restarted_at: Value,
@@ -139,7 +141,8 @@ impl Workload {
     pub(super) fn object(&self, name: &str) -> Value {
         let updated = self.pods.iter().filter(|it| it.restarted_at == self.restarted_at).count();
         json!({"metadata": {"name": name, "namespace": "n", "uid": name, "resourceVersion": self.version.to_string(),
-                "annotations": {"reloader.stakater.com/auto": "true", "coffer.dev/restart-wave": self.wave.to_string(),
+                "annotations": {"reloader.stakater.com/auto": self.reloads.is_none().to_string(),
+                    "secret.reloader.stakater.com/reload": self.reloads, "coffer.dev/restart-wave": self.wave.to_string(),
                     ANNOTATION: self.record}},
             "spec": {"replicas": REPLICAS, "updateStrategy": {"type": format!("{:?}", self.strategy)},
                 "strategy": {"type": format!("{:?}", self.strategy)},

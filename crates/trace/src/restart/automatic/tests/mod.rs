@@ -3,6 +3,7 @@
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
+mod bystanders;
 mod cluster;
 mod recovery;
 mod shared;
@@ -92,6 +93,7 @@ impl Run {
                 strategy: strategies[random.below(3 + u64::from(evicts)) as usize],
                 symptom: symptoms[random.below(2 + u64::from(name != BROKEN)) as usize],
                 uses: Vec::from_iter(SECRETS.into_iter().filter(|_| random.one_in(2))),
+                reloads: None,
                 wave: random.below(2),
                 record: Value::Null,
                 restarted_at: Value::Null,

@@ -1,0 +1,101 @@
+//! A `Recreate` Deployment whose neighbour was to try a value, and has gone or was reverted.
+
+use serde_json::Value;
+
+use super::cluster::{Strategy, Version};
+use super::{Run, failing, sharing, survey};
+use crate::{Input, InputKind};
+
+/// `a` and `e` use `db`. `e` stops all its pods, and also uses `tls`.
+fn pair(reloads: Option<&'static str>) -> Run {
+    let mut run = sharing(&["e"], &[]);
+    run.evicts = false;
+    run.elect();
+    if let Some(it) = run.cluster.lock().workloads.get_mut("e") {
+        (it.strategy, it.reloads, it.uses) = (Strategy::Recreate, reloads, vec!["db", "tls"]);
+        for (_, values) in it.pods.iter_mut().filter_map(|pod| pod.started.as_mut()) {
+            values.insert("tls", Version { written: 0, is_bad: false });
+        }
+    }
+    run
+}
+
+#[tokio::test]
+async fn a_halt_outlasts_the_failed_workload_for_one_that_restarts_for_another_object() {
+    // After one round, the halt is still provisional.
+    for (rounds, is_waiting, is_deleted) in
+        [(1, false, true), (10, false, true), (10, true, true), (10, true, false)]
+    {
+        let mut run = failing(pair(Some("tls"))).await;
+        if is_waiting {
+            run.write("tls", false);
+        }
+        run.rounds(rounds).await;
+        match is_deleted {
+            true => drop(run.cluster.lock().workloads.remove("a")),
+            false => {
+                let mut cluster = run.cluster.lock();
+                let moved = cluster.workloads.get_mut("a").unwrap();
+                (moved.uses, moved.pods) = (vec!["api"], Vec::new());
+            }
+        }
+        run.rounds(20).await;
+        run.elect();
+        run.write("tls", false);
+        run.rounds(20).await;
+        run.check(!run.has_restarted("e") && run.has_halt(), "the halt has ended");
+        run.write("db", false);
+        run.settle(Run::is_finished, "the correction did not release e").await;
+    }
+}
+
+#[tokio::test]
+async fn a_repair_removes_the_halt_from_a_workload_without_restarting_it() {
+    let mut run = failing(pair(Some("tls"))).await;
+    run.rounds(10).await;
+    run.check(run.cluster.lock().workloads["e"].record.is_string(), "e has no halt");
+    run.write("db", false);
+    run.rounds(40).await;
+    let is_clean = run.cluster.lock().workloads.values().all(|it| it.record.is_null());
+    run.check(is_clean && !run.has_restarted("e"), "e was restarted, or a record is left");
+}
+
+#[tokio::test]
+async fn a_round_examines_every_user_of_a_change_that_has_begun() {
+    let (inventory, _) = pair(Some("tls")).observe();
+    let db = Input::new(InputKind::Secret, "db");
+    let examined = |has_begun| {
+        let all = inventory.controllers.values().filter(|it| survey::concerns(it, &db, has_begun, false));
+        String::from_iter(all.map(|it| &*it.object.name))
+    };
+    assert_eq!([false, true].map(examined), ["a", "ae"]);
+}
+
+#[tokio::test]
+async fn a_reverted_restart_leaves_the_first_try_to_no_workload_that_stops_all_its_pods() {
+    for is_bad in [true, false] {
+        let mut run = pair(None);
+        run.write("db", is_bad);
+        run.round().await;
+        run.check(run.has_restarted("a"), "a is not the first");
+        run.cluster.lock().workloads.get_mut("a").unwrap().restarted_at = Value::Null;
+        run.rounds(10).await;
+        run.elect();
+        run.rounds(100).await;
+        let is_told = run.log.last().is_some_and(|it| it.contains("--exclude Deployment/a"));
+        run.check(!run.has_restarted("e") && is_told, "e has tried the value");
+        run.cluster.lock().workloads.get_mut("a").unwrap().pods.remove(0);
+        run.rounds(20).await;
+        run.check(run.has_restarted("e") != is_bad, "the new pod of a decides");
+    }
+}
+
+#[tokio::test]
+async fn a_rolling_workload_tries_the_value_after_a_reverted_restart() {
+    let mut run = pair(None);
+    run.cluster.lock().workloads.get_mut("e").unwrap().strategy = Strategy::Rolling;
+    run.write("db", false);
+    run.round().await;
+    run.cluster.lock().workloads.get_mut("a").unwrap().restarted_at = Value::Null;
+    run.settle(|run| run.has_restarted("e"), "e waits").await;
+}

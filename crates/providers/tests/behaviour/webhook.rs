@@ -242,5 +242,10 @@ async fn no_request_is_sent_with_a_member_that_it_lacks() {
     }
     let clients = service.open(json!({"url": service.url("{{ .auth.project }}/{{ .remoteRef.key }}")})).await;
     assert!(read(&clients, "existing", "").await.is_err_and(is_refused));
+    let shared = "echo?a={{ .remoteRef.key }}&b={{ .remoteRef.remoteKey }}";
+    for (more, expected) in [("", false), ("&c={{ .auth.project }}", true)] {
+        let clients = service.open(json!({"url": service.url(&format!("{shared}{more}"))})).await;
+        assert_eq!(read(&clients, "existing", "").await.is_err_and(is_refused), expected);
+    }
     push(&service.open(json!({"body": "{{ .remoteRef.new }}"})).await, &to, b"<no value>").await.unwrap();
 }

@@ -239,11 +239,16 @@ impl Templates {
         };
         let escaped = remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect();
         let url = render("url", &self.spec.url, &escaped)?;
-        // A query may have the members of both a read and a push. A deletion goes where an earlier push went.
-        let is_shared = self.spec.url.contains("remoteKey") && self.spec.url.contains("remoteRef.key");
-        let selecting = url.expose().split(|byte| is_shared && *byte == b'?').next().unwrap_or_default();
-        if method != Method::DELETE {
-            require_members("url", selecting)?;
+        // A deletion goes where an earlier push went.
+        if method != Method::DELETE && lacks_member(url.expose()) {
+            // A query may have the members of both a read and a push.
+            let is_shared = self.spec.url.contains("remoteKey") && self.spec.url.contains("remoteRef.key");
+            let mut all = escaped.clone();
+            for name in MEMBERS.into_iter().filter(|_| is_shared) {
+                all.entry(name.to_owned()).or_default();
+            }
+            require_members("url", url.expose().split(|byte| *byte == b'?').next().unwrap_or_default())?;
+            require_members("url", render("url", &self.spec.url, &all)?.expose())?;
         }
         let mut request = Request::new(method, percent_encode(url.expose(), UNSAFE).to_string()).body(body);
         for (name, template) in &self.spec.headers {
@@ -257,6 +262,9 @@ impl Templates {
         Ok((request, size))
     }
 }
+
+/// Those of `.remoteRef` in any request.
+const MEMBERS: [&str; 6] = ["key", "version", "property", "namespace", "remoteKey", "secretKey"];
 
 /// Whether it has the text that a template prints for a member that does not exist.
 fn lacks_member(rendered: &[u8]) -> bool {

@@ -416,9 +416,16 @@ impl Controller {
             object.status.conditions.iter().any(|condition| condition.message.starts_with(MOVE_FAILED));
         if is_once && retries_move || !has_failed && wait != Some(Duration::ZERO) {
             let mut moved = attempt.survey.moved_stores().await;
-            let is_edited = self.followed.has_other_stores(&key, attempt.survey.store_versions(spec));
-            if is_edited || retries_move && moved.is_empty() {
-                moved.extend(attempt.survey.replaced_stores(retries_move).await);
+            if self.followed.has_other_stores(&key, attempt.survey.store_versions(spec)) {
+                let replaced = attempt.survey.replaced_stores().await;
+                moved.extend(replaced.iter().cloned());
+                self.followed.replace(&key, replaced, retries_move);
+            }
+            if retries_move {
+                // The failed push has ended the receipts that showed the move.
+                let unknown =
+                    || if moved.is_empty() { attempt.survey.edited_stores(spec) } else { BTreeSet::new() };
+                moved.extend(self.followed.replaced(&key).unwrap_or_else(unknown));
             }
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();

@@ -220,15 +220,10 @@ impl<'a> Survey<'a> {
         moved
     }
 
-    /// The stores that have none of the secrets that were written to them, as in another account. A move that
-    /// `has_failed` may have renewed some records and dropped the others, so then each edited store counts.
-    pub(super) async fn replaced_stores(&mut self, has_failed: bool) -> BTreeSet<String> {
+    /// The stores that have none of the secrets that were written to them, as in another account.
+    pub(super) async fn replaced_stores(&mut self) -> BTreeSet<String> {
         let written = Vec::from_iter(self.records().filter(|it| !it.stale && it.identity.is_some()).cloned());
         let mut replaced = BTreeSet::from_iter(written.iter().map(|it| it.store.clone()));
-        if has_failed {
-            replaced.retain(|id| self.view.store(&self.key_of(id)).is_some_and(|store| 1 < store.generation));
-            return replaced;
-        }
         for record in &written {
             if replaced.contains(&record.store)
                 && !matches!(self.open(&record.store).await, Ok(remote)
@@ -238,6 +233,11 @@ impl<'a> Survey<'a> {
             }
         }
         replaced
+    }
+
+    /// Those of the stores of `spec` that may have moved, because they were edited at some time.
+    pub(super) fn edited_stores(&self, spec: &Spec) -> BTreeSet<String> {
+        self.stores(spec).0.iter().filter(|it| 1 < it.generation).map(|it| store_id(&it.key)).collect()
     }
 
     /// A digest that changes with the spec of each store that `spec` selects.

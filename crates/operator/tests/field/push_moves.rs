@@ -241,17 +241,35 @@ async fn a_value_stays_if_other_settings_may_lead_a_successor_to_it() {
 #[tokio::test]
 async fn a_move_to_another_account_is_completed_after_a_failure() {
     let account = |name| json!({"backend": name, "alias": "cloud", "identities": true});
-    let test = Pushing::new();
-    test.store("s", account("old"));
-    test.start().await;
-    test.apply("p", with(push_secret(&["a>a", "b>b"]), "refreshInterval", json!("0s"))).await;
-    test.world.pass(seconds(60)).await;
-    let fails = |call: &crate::writable::Call| call.verb == Verb::Write && call.path == "new/b";
-    test.backends.fail(move |call| if fails(call) { Fault::Rejected } else { Fault::None });
-    test.store("s", account("new"));
-    test.world.pass(seconds(60)).await;
-    assert!(!test.backends.shown().contains("new/b"));
-    test.backends.fail(|_| Fault::None);
-    test.world.pass(seconds(900)).await;
-    assert!(test.backends.shown().starts_with("new/a=1 new/b="), "{}", test.backends.shown());
+    for (failing, restarts) in [("new/b", false), ("new/", false), ("new/", true)] {
+        let test = Pushing::new();
+        test.store("s", account("old"));
+        test.store("t", json!({"backend": "other"}));
+        if !restarts {
+            test.store("t", json!({"backend": "other", "identities": true}));
+        }
+        let (_, operator) = test.start().await;
+        let once = with(push_secret(&["a>a", "b>b"]), "refreshInterval", json!("0s"));
+        test.apply("p", with(once, "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}]))).await;
+        test.world.pass(seconds(60)).await;
+        test.backends.set("other/a", "", "rotated");
+        test.backends.fail(move |call| match call.verb == Verb::Write && call.path.starts_with(failing) {
+            true => Fault::Rejected,
+            false => Fault::None,
+        });
+        test.store("s", account("new"));
+        test.world.pass(seconds(60)).await;
+        assert!(!test.backends.shown().contains("new/b"));
+        test.backends.fail(|_| Fault::None);
+        if restarts {
+            operator.abort();
+            test.start().await;
+        }
+        test.world.pass(seconds(900)).await;
+        assert_eq!(
+            test.backends.shown(),
+            "new/a=1 new/b=2 old/a=1 old/b=2 other/a=rotated other/b=2",
+            "{failing}"
+        );
+    }
 }

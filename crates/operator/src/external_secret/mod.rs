@@ -26,4 +26,5 @@ pub(crate) mod status;
 pub(crate) mod takeover;
 pub(crate) mod target;
 mod triggers;
+mod unmarked;
 mod write;

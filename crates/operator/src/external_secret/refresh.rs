@@ -106,7 +106,8 @@ impl Controller {
             Ok(spec) => {
                 // In this order, a wipe that causes a refresh cannot come too late to be put back.
                 let mut decision = self.decide(object, spec, standing, now).await?;
-                let is_put_back = self.put_back(object, spec).boxed().await?;
+                let is_put_back = self.put_back(object, spec).boxed().await?
+                    || self.mark_again(object, spec).boxed().await?;
                 if is_put_back {
                     decision = self.decide(object, spec, standing, now).await?;
                 }

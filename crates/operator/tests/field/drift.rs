@@ -318,3 +318,23 @@ async fn a_merge_leaves_the_last_applied_configuration_of_the_secret() {
         assert_eq!([&annotations[APPLIED], &annotations["note"]], ["of the Secret", "copied"]);
     }
 }
+
+#[tokio::test]
+async fn values_that_were_synced_once_outlast_the_loss_of_their_marks() {
+    for (lost, value, expected) in
+        [("labels", "v", "k=v"), ("annotations", "v", "k=v"), ("annotations", "edited", "k=later")]
+    {
+        let world = setting();
+        world.api.put(ES, "ns", "es", with(reading(json!({})), "refreshPolicy", json!("CreatedOnce")));
+        world.start("operator", |_| {}).await.end().await;
+        world.remote.set("k", "later");
+        world.api.edit(SECRETS, "ns", "es", |it| {
+            (it["metadata"][lost], it["data"]["k"]) = (json!({}), encode(value).into())
+        });
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(60)).await;
+        assert_eq!(shown(world.secret("es")), expected, "{lost} {value}");
+        assert!(world.api.get(SECRETS, "ns", "es").unwrap()["metadata"][lost] != json!({}));
+        operator.end().await;
+    }
+}

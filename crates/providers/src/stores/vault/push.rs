@@ -78,6 +78,11 @@ impl SecretWriter for Client {
         for (property, value) in properties.iter().zip(&values).skip(1) {
             fields = updated(Some(&fields), property, value.expose())?;
         }
+        if !self.mount.versioned && fields.contains_key(METADATA) {
+            return Err(config(format!(
+                "KV v1 keeps the marker in the key {METADATA}, so no value can be pushed there"
+            )));
+        }
         if current.fields.as_ref() == Some(&fields) {
             return Ok(());
         }

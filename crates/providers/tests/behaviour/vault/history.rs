@@ -189,3 +189,12 @@ async fn properties_that_are_retracted_together_make_at_most_one_version() {
         assert_eq!(server.get(&format!("retracted/metadata/{key}"))["current_version"], version, "{key}");
     }
 }
+
+#[tokio::test]
+async fn the_key_of_the_marker_cannot_be_pushed_without_versions() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("marker", 1);
+    let clients = world.open("vault", &server.spec(&world, "marker", 1)).await.unwrap();
+    let error = push(&clients, &push_ref("k", "custom_metadata"), b"1").await.unwrap_err().to_string();
+    assert!(error.contains("KV v1 keeps the marker"), "{error}");
+}

@@ -192,6 +192,10 @@ impl Remote {
         self.compares() && self.writer.recognizes_values()
     }
 
+    pub(super) fn has_exact_addresses(&self) -> bool {
+        self.writer.has_exact_addresses()
+    }
+
     /// Whether the store's versions can show a later write.
     pub(super) fn has_versions(&self) -> bool {
         self.writer.version_prefix().is_some()

@@ -751,9 +751,8 @@ pub(super) fn colliding_sources(remote: &Remote, items: &[Item<'_>], repeats: bo
                 other.source.name, item.source.name, item.location.address
             ));
         }
-        // A webhook's address has a fingerprint, and does not show all that tells two entries apart.
         let twin = earlier.iter().find(|other| {
-            (remote.shows_changes() || item.location.address.fingerprint.is_empty())
+            remote.has_exact_addresses()
                 && other.location == item.location
                 && !other.write.has_value_of(&item.write)
         });

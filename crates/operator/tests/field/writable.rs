@@ -314,6 +314,10 @@ impl SecretWriter for Writer {
         self.spec["versions"].is_string().then_some("")
     }
 
+    fn has_exact_addresses(&self) -> bool {
+        self.recognizes_values() || self.spec["fingerprint"].is_null()
+    }
+
     fn stores_keys(&self) -> bool {
         self.spec["keys"] != "never"
     }

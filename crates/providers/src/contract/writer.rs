@@ -49,6 +49,11 @@ pub trait SecretWriter: Send + Sync {
         false
     }
 
+    /// Whether two pushes to one address certainly replace each other. A webhook's body can tell them apart.
+    fn has_exact_addresses(&self) -> bool {
+        true
+    }
+
     /// Deletes what a push to `destination` wrote, and nothing else, and returns what it left on purpose.
     /// A writer overrides it if it can leave something, or if more than the remote key and property decide
     /// the address.

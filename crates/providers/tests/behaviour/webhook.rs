@@ -249,3 +249,24 @@ async fn no_request_is_sent_with_a_member_that_it_lacks() {
     }
     push(&service.open(json!({"body": "{{ .remoteRef.new }}"})).await, &to, b"<no value>").await.unwrap();
 }
+
+#[tokio::test]
+async fn an_address_follows_the_values_of_secrets_other_than_credentials() {
+    let service = Service::new("bearer");
+    let mut addresses = Vec::new();
+    for (project, token) in [("one", "a"), ("one", "b"), ("two", "b")] {
+        let data = strings(&[("project", project), ("token", token)]);
+        service
+            .world
+            .cluster
+            .secrets
+            .lock()
+            .values_mut()
+            .for_each(|it| *it = data.clone().into_iter().map(|(k, v)| (k, v.into())).collect());
+        let url = service.url("{{ .auth.project }}/{{ .auth.token }}/{{ .remoteRef.remoteKey }}");
+        let entry = Entry::new(&service.open(json!({"url": url})).await, "k", "");
+        assert!(entry.writer.has_exact_addresses());
+        addresses.push(entry.address().await.unwrap());
+    }
+    assert!(addresses[0] == addresses[1] && addresses[1] != addresses[2]);
+}

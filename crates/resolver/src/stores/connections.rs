@@ -464,6 +464,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.version_prefix()
     }
 
+    fn has_exact_addresses(&self) -> bool {
+        self.writer.has_exact_addresses()
+    }
+
     fn stores_keys(&self) -> bool {
         self.writer.stores_keys()
     }

@@ -97,6 +97,10 @@ impl SecretsClient for Client {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn has_exact_addresses(&self) -> bool {
+        !self.endpoint.has_body()
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let value = push.bytes()?;
         // The value comes first, so that a key named `remoteKey` or `secretKey` cannot put it into the URL.

@@ -108,12 +108,16 @@ impl Endpoint {
         })
     }
 
+    pub(super) fn has_body(&self) -> bool {
+        !self.templates.spec.body.is_empty()
+    }
+
     pub(super) fn origin(&self) -> String {
         origin(&self.templates.spec)
     }
 
-    /// A digest of what may select a location: the rendered host, the URL template, and the templates of the
-    /// headers that carry no credential.
+    /// A digest of what may select a location: the rendered host, the URL template, the templates of the
+    /// headers that carry no credential, and the values other than credentials that these take from Secrets.
     pub(super) async fn fingerprint(&self, remote: SecretMap) -> Result<String> {
         let templates = self.templates.clone();
         let render = move |meter: &Meter| templates.render(meter, "url", &templates.spec.url, &remote);
@@ -124,9 +128,18 @@ impl Endpoint {
             host.chain(self.templates.spec.url.splitn(4, '/').nth(3)).map(str::to_owned).collect();
         for (name, template) in &self.templates.spec.headers {
             let name = name.to_ascii_lowercase();
-            if !CREDENTIAL_HEADERS.iter().any(|word| name.contains(word)) {
+            if !is_credential(&name) {
                 parts.push(format!("{name}: {template}"));
             }
+        }
+        let selecting = parts.join("\n");
+        for (secret, values) in &self.templates.secrets {
+            let selects = |key: &&String| {
+                selecting.contains(&format!(".{secret}.{key}")) && !is_credential(&key.to_ascii_lowercase())
+            };
+            parts.extend(
+                values.keys().filter(selects).map(|key| String::from_utf8_lossy(values[key].expose()).into()),
+            );
         }
         Ok(fingerprint(parts.join("\n").as_bytes()))
     }
@@ -261,6 +274,11 @@ impl Templates {
         }
         Ok((request, size))
     }
+}
+
+/// Judges the name of a header or of a Secret's key, in lower case.
+fn is_credential(name: &str) -> bool {
+    CREDENTIAL_HEADERS.iter().any(|word| name.contains(word))
 }
 
 /// Those of `.remoteRef` in any request.

@@ -41,7 +41,10 @@ pub fn listing<'a>(
         let (mut rows, mut absent, mut own) = (Vec::new(), inventory.expected(), BTreeMap::new());
         let mut mirrors = Mirrors::default();
         let mut visit = |secret: Secret| {
-            let (key, outline) = (secret.key(), secret.outline());
+            let (key, mut outline) = (secret.key(), secret.outline());
+            if options.follow_copies {
+                options.copies.date(&key, &mut outline.timeline);
+            }
             let part = Mirroring::of(&secret, &options.reference_table);
             mirrors.replace(&key, part.as_deref(), outline.timeline.last_change());
             absent.remove(&key);

@@ -430,6 +430,24 @@ impl Timeline {
         })
     }
 
+    /// Whether the history has the write that gave `key` its value.
+    pub(crate) fn has_origin(&self, key: &str) -> bool {
+        self.is_complete || self.periods.get(key).is_some_and(|it| 1 < it.len())
+    }
+
+    /// Those of the `earlier` times of change that it has lost. A key can pass to a manager with an older time, and
+    /// the entry that dated its change then disappears.
+    pub(crate) fn forgotten<'a>(
+        &self,
+        earlier: impl Iterator<Item = (&'a String, i64)>,
+    ) -> Vec<(&'a String, i64)> {
+        let is_later = |(key, time): &(&String, i64)| {
+            let since = self.periods.get(*key).and_then(|it| it.first()?.since);
+            since.is_some_and(|since| since < *time) && !self.has_origin(key)
+        };
+        earlier.filter(is_later).collect()
+    }
+
     /// Takes the periods that a watch has seen, unless the history has an earlier or a later one.
     pub(crate) fn note_periods(&mut self, key: &str, seen: &[(i64, bool)]) {
         let periods = self.periods.entry(key.to_owned()).or_default();

@@ -114,6 +114,7 @@ fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
         Some(Doubt::Changed) => format!("it may have earlier values of the changed {object}"),
         Some(Doubt::Rewritten) => format!("a variable may have an earlier value of its {}", usage.secret),
         Some(Doubt::Undated { .. }) => format!("{object} may have lost a key since it started"),
+        Some(Doubt::Reapplied) => format!("server-side apply may hide a change of {object} since it started"),
         Some(Doubt::Cached(_)) => format!("node {} may cache an immutable predecessor of {object}", pod.node),
     }
 }
@@ -122,7 +123,7 @@ fn remedy(check: &Check<'_>) -> &'static str {
     match check.doubt {
         None | Some(Doubt::Deleted) => "",
         Some(Doubt::Changed | Doubt::Rewritten) => "; restart it",
-        Some(Doubt::Absent | Doubt::Undated { .. }) => "; restart it while a wait runs",
+        Some(Doubt::Absent | Doubt::Undated { .. } | Doubt::Reapplied) => "; restart it while a wait runs",
         Some(Doubt::Cached(_)) => {
             "; while a wait runs, stop all pods there that use it before you start another"
         }

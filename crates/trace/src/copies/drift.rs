@@ -36,6 +36,8 @@ pub(super) enum Doubt {
     Rewritten,
     /// A key may have been removed after it was read. If `is_brief`, then only during the pod's start-up.
     Undated { is_brief: bool },
+    /// A key may have changed after it was read, and then passed to a manager with an older time.
+    Reapplied,
     /// The node may serve an immutable predecessor.
     Cached(Cache),
 }
@@ -228,10 +230,11 @@ impl Drift {
         {
             return Some(Doubt::Changed);
         }
-        if !usage.takes_any_key() && !times.contains(&None) {
+        let may_be_newer = bound.values().any(|key| content.may_be_newer(key));
+        if !usage.takes_any_key() && !times.contains(&None) && !may_be_newer {
             return None;
         }
-        // It may have received a key that is gone.
+        // It may have received a key that is gone, or whose change has lost its time.
         if content.is_dated {
             return is_missed(content.written).then_some(Doubt::Changed);
         }
@@ -244,7 +247,12 @@ impl Drift {
             Some(Run::Running(at) | Run::Initialized(at)) => at.max(read),
             _ => read,
         };
-        (read < latest).then_some(Doubt::Undated { is_brief: latest <= started + START_UP })
+        let is_brief = latest <= started + START_UP;
+        (read < latest).then_some(if may_be_newer && !is_brief {
+            Doubt::Reapplied
+        } else {
+            Doubt::Undated { is_brief }
+        })
     }
 
     /// The earliest and the latest time of a revision, from the writes before and after it.

@@ -18,8 +18,10 @@ pub(super) struct Content {
     pub(super) revision: Option<u64>,
     pub(super) created: i64,
     pub(super) is_immutable: bool,
-    /// The latest time at which each key can have changed.
+    /// The latest time at which each key can have changed, unless it [`Self::may_be_newer`].
     pub(super) keys: BTreeMap<String, Option<i64>>,
+    /// The keys that only server-side apply manages, and whether the history has dated each.
+    applied: BTreeMap<String, bool>,
     /// The latest time of a write that may have changed the values.
     pub(super) written: i64,
     /// Whether no key was removed after `written`. A write that only removes fields leaves no time.
@@ -38,6 +40,9 @@ impl Content {
         let time = |key: &str| changes.get(key).map(|it| it.time.as_second());
         let keys = BTreeMap::from_iter(names.iter().map(|key| ((*key).to_owned(), time(key))));
         let (is_immutable, hashed) = (object.immutable == Some(true), hashed(object));
+        let is_recorded = |key: &str| hashed.is_some() && changes.get(key).is_some_and(|it| it.recorded);
+        let applied = names.iter().filter(|key| !is_recorded(key) && !is_updated(object, key));
+        let applied = applied.map(|key| ((*key).to_owned(), false)).collect();
         let written = match hashed {
             Some(hashed) => keys.values().copied().flatten().chain([hashed]).max(),
             None => object.written(),
@@ -52,6 +57,20 @@ impl Content {
             is_dated: hashed.is_some() || is_immutable && written.is_some(),
             written: written.unwrap_or(created).max(created),
             keys,
+            applied,
+        }
+    }
+
+    /// Whether the key may have changed after its time. A manager that applies a key's present value takes it over
+    /// and keeps its own time, and the entry of the manager that changed it can then disappear.
+    pub(super) fn may_be_newer(&self, key: &str) -> bool {
+        self.applied.get(key) == Some(&false)
+    }
+
+    /// Keeps the later times of an `earlier` version.
+    fn follow(&mut self, earlier: &Self) {
+        for (key, time) in self.keys.iter_mut().filter(|(key, _)| self.applied.contains_key(*key)) {
+            *time = time.and((*time).max(earlier.keys.get(key).copied().flatten()));
         }
     }
 
@@ -67,8 +86,12 @@ impl Content {
             return;
         }
         for (key, changed) in timeline.changes() {
-            if let Some(time) = self.keys.get_mut(key) {
-                *time = Some(changed.min(time.unwrap_or(changed)));
+            let Some(time) = self.keys.get_mut(key) else { continue };
+            match self.applied.get_mut(key) {
+                None => *time = Some(changed.min(time.unwrap_or(changed))),
+                Some(is_dated) if timeline.has_origin(key) => (*time, *is_dated) = (Some(changed), true),
+                Some(false) => *time = Some(changed).max(*time),
+                Some(true) => {}
             }
         }
         let same = earlier.iter().take_while(|it| it.data == secret.data).count();
@@ -83,6 +106,15 @@ impl Content {
             (self.written, self.is_dated) = (written.max(self.created), true);
         }
     }
+}
+
+/// Whether a manager owns the key through an update, which it does only by changing it.
+fn is_updated(object: &Secret, key: &str) -> bool {
+    let (field, entries) = (format!("f:{key}"), object.metadata.managed_fields.iter().flatten());
+    let updates = entries.filter(|it| it.operation.as_deref() != Some("Apply"));
+    updates
+        .filter_map(|it| it.fields_v1.as_ref())
+        .any(|it| ["f:data", "f:binaryData"].iter().any(|data| it.0[data].get(&field).is_some()))
 }
 
 /// When an operator wrote the hash of exactly these values.
@@ -166,7 +198,7 @@ impl Ledger {
 }
 
 impl Entry {
-    fn update(&mut self, content: Option<Content>, nodes: Nodes, end: i64) {
+    fn update(&mut self, mut content: Option<Content>, nodes: Nodes, end: i64) {
         let identity = |it: &Option<Content>| it.as_ref().map(|it| it.created);
         let is_immutable = |it: &Option<Content>| it.as_ref().is_some_and(|it| it.is_immutable);
         let was_immutable = is_immutable(&self.content);
@@ -186,6 +218,7 @@ impl Entry {
             (old, new) => old.is_none() && new.is_none(),
         };
         if !is_same {
+            content.iter_mut().zip(&self.content).for_each(|(new, old)| new.follow(old));
             (self.content, self.since) = (content, end);
         }
     }

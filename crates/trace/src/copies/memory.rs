@@ -1,6 +1,8 @@
 //! The copies that a wait has seen. Their consumers keep a value after the copy has lost it or is gone. Pure.
+//!
+//! It also keeps the times of change that it has seen, which `managedFields` can lose.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
@@ -9,9 +11,11 @@ use parking_lot::Mutex;
 
 use super::CopyKind;
 use super::follow::Followed;
-use super::ledger::Ledger;
+use super::ledger::{Ledger, Name};
 use super::past::Past;
 use super::readers::Pushes;
+use crate::gather::Subject;
+use crate::secret::Timeline;
 
 /// Each object, with its values at the last time that it was a declared copy.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
@@ -20,12 +24,31 @@ pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
 pub(crate) struct Memory {
     /// By traced Secret.
     copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
+    /// The last change of each key.
+    changes: Mutex<HashMap<Name, BTreeMap<String, i64>>>,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) past: Past,
     pub(crate) pushes: Mutex<Pushes>,
 }
 
 impl Memory {
+    /// Restores the times of change that earlier attempts have seen, and remembers the present ones.
+    pub(crate) fn date(&self, key: &ObjectKey, timeline: &mut Timeline) {
+        let mut all = self.changes.lock();
+        let known = all.entry((timeline.kind, key.clone())).or_default();
+        for (name, time) in timeline.forgotten(known.iter().map(|(name, time)| (name, *time))) {
+            timeline.note_change(name, time);
+        }
+        known.extend(timeline.changes().map(|(name, time)| (name.clone(), time)));
+    }
+
+    /// [`Self::date`] for those that exist.
+    pub(crate) fn date_all<'a>(&self, subjects: impl IntoIterator<Item = &'a mut Subject>) {
+        for Subject { key, timeline, .. } in subjects {
+            timeline.iter_mut().for_each(|it| self.date(key, it));
+        }
+    }
+
     pub(super) fn recall(&self, secret: &ObjectKey) -> Earlier {
         self.copies.lock().get(secret).cloned().unwrap_or_default()
     }
@@ -42,5 +65,31 @@ impl Memory {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::secret::Secret;
+    use crate::text::time;
+
+    #[test]
+    fn only_the_history_moves_a_change_back() {
+        let memory = Memory::default();
+        let attempt = |written: Option<i64>, is_complete| {
+            let entry = json!({"time": written.map(time), "fieldsV1": {"f:data": {"f:a": {}}}});
+            let secret = json!({"metadata": {"managedFields": [entry]}, "data": {"a": "b2xk"}});
+            let secret: Secret = serde_json::from_value(secret).unwrap();
+            let mut timeline = Timeline { is_complete, ..Timeline::new(&secret, &[]) };
+            memory.date(&secret.key(), &mut timeline);
+            timeline.last_change()
+        };
+        assert_eq!(attempt(Some(200), false), Some(200));
+        assert_eq!(attempt(None, false), None, "it may have changed again");
+        assert_eq!(attempt(Some(50), false), Some(200));
+        assert_eq!(attempt(Some(50), true), Some(50));
     }
 }

@@ -105,6 +105,7 @@ pub fn report<'a>(
             }
             subjects.push(subject);
         }
+        options.copies.date_all(&mut subjects);
         let started = options.clock.monotonic();
         let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
         for subject in &subjects {
@@ -144,6 +145,7 @@ pub fn report<'a>(
                     .await,
             );
         }
+        options.copies.date_all(copies.iter_mut().flatten().filter_map(|it| it.subject.as_mut()));
         let followed =
             copies.iter().flatten().filter_map(|it| it.subject.as_ref()).filter(|_| options.follow_copies);
         if options.follow_copies && options.value_search.is_some() {
@@ -234,6 +236,7 @@ async fn config_maps(
         let (key, recent) = (ObjectKey::new(namespace, name), options.recent_reads.as_deref());
         subjects.push(Subject::read_as(client, InputKind::ConfigMap, key, recent).await?);
     }
+    options.copies.date_all(&mut subjects);
     // Each was named, so a wait does not take its absence as neutral.
     let options =
         &Options { awaited: if options.follow_copies { names } else { Vec::new() }, ..options.clone() };
@@ -520,7 +523,11 @@ impl Tracer<'_> {
         if timeline.is_some_and(|secret| secret.immutable) && facts.holders.iter().any(inferred) {
             facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
-        facts.holders = facts.holders.into_iter().map(|it| it.with_health(local, self.options)).collect();
+        facts.holders = facts
+            .holders
+            .into_iter()
+            .map(|it| it.with_health(local, self.options))
+            .collect();
         facts.vacancies = vacancy::find(subject.kind, &key.name, local, &facts.referrers);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);

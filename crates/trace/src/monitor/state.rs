@@ -140,8 +140,14 @@ impl State {
         Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.touch(key));
     }
 
-    pub(super) fn replace_secret(&mut self, key: &ObjectKey, secret: Option<Arc<Outline>>) {
+    pub(super) fn replace_secret(&mut self, key: &ObjectKey, mut secret: Option<Arc<Outline>>) {
         self.touch(key);
+        if let Some((old, new)) = self.entries.get(key).and_then(|it| it.secret.as_ref()).zip(secret.as_mut())
+        {
+            for (name, time) in new.timeline.forgotten(old.timeline.changes()) {
+                Arc::make_mut(new).timeline.note_change(name, time);
+            }
+        }
         let part = secret.as_ref().and_then(|it| it.mirroring.as_deref());
         let changed = secret.as_ref().and_then(|it| it.timeline.last_change());
         let mut mirrors = self.mirrors.followers(key);

@@ -240,6 +240,19 @@ fn a_secret_that_many_pods_share_rests_between_evaluations() {
 }
 
 #[test]
+fn a_key_stays_changed_when_it_passes_to_a_manager_with_an_older_time() {
+    for metadata_only in [false, true] {
+        let mut cluster = Cluster::new(Settings { metadata_only, ..Settings::default() });
+        cluster.put(&PODS, "p", with_variable("db", "a"));
+        for changed in [500, 50, 50] {
+            cluster.put_secret("ns", "db", secret(changed));
+            assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db stale=1"]);
+            assert_eq!(cluster.series(NOW, "secret_changed_timestamp_seconds"), ["ns db=500"]);
+        }
+    }
+}
+
+#[test]
 fn deleted_objects_leave_nothing_behind() {
     let mut cluster = Cluster::new(Settings::default());
     cluster.put_secret("ns", "db", secret(0));

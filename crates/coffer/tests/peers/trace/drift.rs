@@ -95,3 +95,57 @@ fn a_new_wait_does_not_pass_the_pods_of_a_corrected_copy() {
         "spec": {"defaultBackend": {"service": {"name": "app", "port": {"number": 80}}}}}));
     home.expect("trace db", 1, &["Ingress/proxy in far: an old value is in key annotations"]);
 }
+
+/// It has a server of its own for the same reason.
+#[test]
+fn a_revocation_waits_after_server_side_apply_has_taken_the_time_of_a_change() {
+    let etcd = Etcd::start();
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let kubeconfig = server.kubeconfig().into();
+    let ns = Namespace { server: &server, etcd: &etcd, name: "default", shares_values: false, kubeconfig };
+    ns.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    let apply = |manager: &str, value: Option<&str>| {
+        let data = value.map(|it| json!({"a": k8s_openapi::ByteString(it.into())}));
+        let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}});
+        data.into_iter().for_each(|data| secret["data"] = data);
+        let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager", manager, "-f-"];
+        let output = server.kubectl().run_with_input(&arguments, &secret.to_string());
+        assert_eq!(output.code, 0, "{}", output.stderr);
+    };
+    let start = |name: &str| {
+        let variable = json!({"name": "A", "valueFrom": {"secretKeyRef": {"name": "db", "key": "a"}}});
+        let container = json!({"name": "c", "image": "app", "env": [variable]});
+        next_second();
+        ns.pod(json!({"name": name}), &json!({"nodeName": "n", "containers": [container]}));
+        next_second();
+    };
+    // The label keeps the manager's entry while it has no key.
+    for value in ["initial", OLD] {
+        ns.apply(
+            &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db", "labels": {"a": "b"}},
+            "data": {"a": k8s_openapi::ByteString(value.into())}}),
+        );
+        next_second();
+    }
+    start("old");
+    apply("oncall", Some(NEW));
+    ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db", "labels": {"a": "b"}},
+        "data": {"a": k8s_openapi::ByteString(NEW.into())}}));
+    apply("oncall", None);
+    // These writes leave no time, and push the change out of the versions that trace reads.
+    for _ in 0..6 {
+        ns.kubectl("label secret db touched=yes");
+        ns.kubectl("label secret db touched-");
+    }
+    start("new");
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, OLD).expect("written");
+    let given = format!("--old-value-file {}", file.path().display());
+    for flags in ["", " --verify"] {
+        let report = ns.json(&format!("trace db --wait --timeout 1m --acknowledge Pod/* {given}{flags}"), 0);
+        assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["Pod/old"], "{flags}");
+    }
+    let waiting = ns.wait(&format!("db {given}"), "Pod/old");
+    ns.kubectl("delete pod old --force");
+    waiting.passes();
+}

@@ -187,8 +187,10 @@ fn counts(doubt: Doubt, is_traced: bool, scope: &Scope<'_>) -> bool {
         }
         // The first pod of most objects has this doubt.
         Doubt::Undated { is_brief: true } => false,
+        // The revoked value was in the Secret and its copies, so they have changed at some time.
+        Doubt::Reapplied if is_traced => true,
         // Nothing shows that these have happened, and only reading could show that they have not.
-        Doubt::Undated { .. } | Doubt::Cached(Cache::Possible) => scope.verifies,
+        Doubt::Undated { .. } | Doubt::Reapplied | Doubt::Cached(Cache::Possible) => scope.verifies,
     }
 }
 

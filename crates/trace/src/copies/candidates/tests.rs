@@ -65,6 +65,12 @@ impl Cluster {
         self.edit(name)["metadata"]["managedFields"].as_array_mut().unwrap().push(entry);
     }
 
+    /// Gives all keys to a manager that last changed something by server-side apply `at` that time.
+    fn reapply(&mut self, name: &str, at: i64) {
+        let entry = &mut self.edit(name)["metadata"]["managedFields"][0];
+        (entry["operation"], entry["time"]) = ("Apply".into(), time(at).into());
+    }
+
     fn remove_key(&mut self, name: &str) {
         self.edit(name)["data"].as_object_mut().unwrap().remove("a");
     }
@@ -230,6 +236,56 @@ fn a_write_that_changed_no_value_is_no_doubt_where_that_is_proven() {
         cluster.has_history = false;
         assert_eq!(cluster.unreadable(500), expected, "a compaction during the wait changes nothing");
     }
+}
+
+#[test]
+fn a_change_is_doubted_after_server_side_apply_has_taken_its_time() {
+    for (name, has_history) in [("db", false), ("db", true), ("copy", false)] {
+        let mut cluster = Cluster { has_history, ..Cluster::default() };
+        cluster.create(name, 0);
+        cluster.rotate(name, 50);
+        cluster.reapply(name, 50);
+        cluster.start("p", 100, &[("env", name)]);
+        assert_eq!(cluster.unreadable(150), NONE, "{name}");
+        let by_hand = cluster.edit(name);
+        by_hand["data"]["a"] = "aG90".into();
+        by_hand["metadata"]["managedFields"][0]["operation"] = "Update".into();
+        by_hand["metadata"]["managedFields"][0]["time"] = time(200).into();
+        cluster.reapply(name, 50);
+        cluster.start("restarted", 300, &[("env", name)]);
+        assert_eq!(cluster.unreadable(400), ["p Changed"], "{name}");
+        assert_eq!(cluster.holders(400, Sighting::Failed), ["p Changed"], "{name}");
+        assert_eq!(cluster.holders(400, Sighting::Absent), NONE, "{name}");
+        cluster.update_status("p", 1000);
+        (cluster.ledger, cluster.has_history) = (Ledger::default(), false);
+        assert_eq!(cluster.unreadable(DAY), ["p Reapplied"], "{name}");
+        cluster.label(name, 2000);
+        assert_eq!(cluster.unreadable(DAY)[0], "p Changed", "a later time does not date the key");
+    }
+}
+
+#[test]
+fn the_history_clears_an_applied_key_for_the_whole_wait() {
+    let mut cluster = Cluster { has_history: true, ..Cluster::default() };
+    cluster.create("db", 0);
+    cluster.rotate("db", 50);
+    cluster.start("p", 100, &[("env", "db")]);
+    cluster.reapply("db", 200);
+    assert_eq!(cluster.unreadable(300), NONE);
+    cluster.has_history = false;
+    assert_eq!(cluster.unreadable(400), NONE);
+}
+
+#[test]
+fn a_wait_keeps_the_time_that_server_side_apply_takes_from_a_copy() {
+    let mut cluster = Cluster::default();
+    cluster.create("copy", 0);
+    cluster.start("p", 100, &[("env", "copy")]);
+    cluster.rotate("copy", 110);
+    assert_eq!(cluster.unreadable(115), ["p Changed"]);
+    cluster.reapply("copy", 50);
+    cluster.update_status("p", 120);
+    assert_eq!(cluster.unreadable(125), ["p Changed"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The mirrors that are older than their source, judged from metadata alone. Pure. Times are Unix seconds.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use coffer_runtime::api::ObjectKey;
 
@@ -10,17 +10,18 @@ use crate::secret::Secret;
 /// The part that a Secret has in mirroring.
 #[derive(Clone)]
 pub(crate) struct Mirroring {
-    /// Its source, whose namespace can be unstated.
-    follows: Option<ObjectKey>,
-    is_source: bool,
+    /// Its controller and its source, whose namespace can be unstated.
+    follows: Option<(String, ObjectKey)>,
+    /// The controllers that may copy it.
+    allows: Vec<String>,
 }
 
 impl Mirroring {
     /// Reads only the metadata.
     pub(crate) fn of(secret: &Secret, table: &ReferenceTable) -> Option<Box<Self>> {
-        let follows = table.mirrored_from(secret).map(|(_, source)| source);
-        let is_source = table.mirrors_of(secret).next().is_some();
-        (follows.is_some() || is_source).then(|| Box::new(Self { follows, is_source }))
+        let follows = table.mirrored_from(secret).map(|(controller, source)| (controller.to_owned(), source));
+        let allows = Vec::from_iter(table.mirrors_of(secret).map(str::to_owned));
+        (follows.is_some() || !allows.is_empty()).then(|| Box::new(Self { follows, allows }))
     }
 }
 
@@ -28,37 +29,37 @@ impl Mirroring {
 pub(crate) struct Mirrors {
     /// The last change of a key of each Secret.
     changed: HashMap<ObjectKey, i64>,
-    /// The names and namespaces of the Secrets that allow copies.
-    sources: BTreeSet<(String, String)>,
+    /// The names and namespaces of the Secrets that allow copies, with the controllers that may make them.
+    sources: BTreeMap<(String, String), Vec<String>>,
     /// Each source as its copies state it, with one of them.
     followers: BTreeSet<(ObjectKey, ObjectKey)>,
-    copies: HashMap<ObjectKey, ObjectKey>,
+    copies: HashMap<ObjectKey, (String, ObjectKey)>,
 }
 
 impl Mirrors {
     /// Replaces what is known about a Secret whose keys last `changed` then.
     pub(crate) fn replace(&mut self, key: &ObjectKey, part: Option<&Mirroring>, changed: Option<i64>) {
-        if let Some(source) = self.copies.remove(key) {
+        if let Some((_, source)) = self.copies.remove(key) {
             self.followers.remove(&(source, key.clone()));
         }
-        if let Some(source) = part.and_then(|it| it.follows.clone()) {
+        if let Some((controller, source)) = part.and_then(|it| it.follows.clone()) {
             self.followers.insert((source.clone(), key.clone()));
-            self.copies.insert(key.clone(), source);
+            self.copies.insert(key.clone(), (controller, source));
         }
         match changed {
             Some(changed) => self.changed.insert(key.clone(), changed),
             None => self.changed.remove(key),
         };
         let position = (key.name.clone(), key.namespace.clone());
-        match part.is_some_and(|it| it.is_source) {
-            true => self.sources.insert(position),
-            false => self.sources.remove(&position),
+        match part.filter(|it| !it.allows.is_empty()) {
+            Some(part) => self.sources.insert(position, part.allows.clone()),
+            None => self.sources.remove(&position),
         };
     }
 
     /// The mirrors whose source is or may be `key`.
     pub(crate) fn followers(&self, key: &ObjectKey) -> Vec<ObjectKey> {
-        let allows = self.sources.contains(&(key.name.clone(), key.namespace.clone()));
+        let allows = self.sources.contains_key(&(key.name.clone(), key.namespace.clone()));
         let following = |source: ObjectKey| {
             let later = self.followers.range((source.clone(), ObjectKey::new("", ""))..);
             later.take_while(move |(stated, _)| *stated == source).map(|(_, copy)| copy.clone())
@@ -68,14 +69,15 @@ impl Mirrors {
     }
 
     /// The source of `copy`, if that has changed since the values of the copy were written. Where the copy states no namespace,
-    /// this must hold for every Secret of that name that allows copies.
+    /// this must hold for every Secret of that name that its controller may copy.
     pub(crate) fn newer_source(&self, copy: &ObjectKey) -> Option<ObjectKey> {
-        let stated = self.copies.get(copy)?;
+        let (controller, stated) = self.copies.get(copy)?;
         let mut source = stated.clone();
         if stated.namespace.is_empty() {
             let later = self.sources.range((stated.name.clone(), String::new())..);
-            let named = later.take_while(|(name, _)| *name == stated.name);
-            let keys = named.map(|(name, namespace)| ObjectKey::new(namespace, name));
+            let named = later.take_while(|((name, _), _)| *name == stated.name);
+            let allowed = named.filter(|(_, allows)| allows.contains(controller));
+            let keys = allowed.map(|((name, namespace), _)| ObjectKey::new(namespace, name));
             source = keys.min_by_key(|key| self.changed.get(key))?;
         }
         (self.changed.get(copy) < self.changed.get(&source)).then_some(source)

@@ -488,6 +488,22 @@ fn a_mirror_is_outdated_from_a_change_of_its_source_to_its_next_write() {
 }
 
 #[test]
+fn a_namesake_for_another_controller_is_not_the_source_of_a_mirror() {
+    let mut cluster = Cluster::new(Settings::default());
+    let mut write = |namespace: &str, time: i64, annotation: &str| {
+        let mut object = secret(time);
+        object["metadata"]["annotations"] = json!({annotation: "1"});
+        cluster.put_secret(namespace, "db", object);
+        cluster.series(NOW, "secret_sync_problem")
+    };
+    let reflected = "reflector.v1.k8s.emberstack.com/reflection-allowed";
+    write("ns", 10, "replicator.v1.mittwald.de/replicated-from-version");
+    assert_eq!(write("other", 20, reflected), [""; 0]);
+    write("other", 5, reflected);
+    assert_eq!(write("hub", 30, "replicator.v1.mittwald.de/replicate-to"), ["ns db outdated=1"]);
+}
+
+#[test]
 fn a_label_does_not_bring_a_mirror_up_to_date() {
     let mut cluster = Cluster::new(Settings::default());
     let mut copy = secret(10);

@@ -274,7 +274,9 @@ impl Row {
         for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
             let holders = Vec::from_iter(uses.iter().map(|(pod, usage)| evaluator.infer(pod, usage)));
             failing += usize::from(holders.iter().any(|it| it.is_failing(inventory, options)));
-            let consumers = holders.into_iter().map(|it| it.with_health(inventory, options).consumer);
+            let consumers = holders
+                .into_iter()
+                .map(|it| it.with_mark(inventory).with_health(inventory, options).consumer);
             let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
             if worst.verdict == Verdict::Current && behind.contains(worst.pod.as_str()) {
                 continue;

@@ -24,7 +24,7 @@ use crate::consumers::pod::Pod;
 use crate::restart::{Controller, Revisions};
 use crate::secret::Timeline;
 use crate::source::{self, External, Store};
-use crate::{InputKind, Reference, Search, SearchResult};
+use crate::{Input, InputKind, Reference, Search, SearchResult};
 
 /// Lists that run at once.
 const CONCURRENT: usize = 6;
@@ -48,6 +48,8 @@ pub(crate) struct Inventory {
     pub(crate) config_map_writers: HashMap<ObjectKey, ObjectRef>,
     pub(crate) stores: HashMap<ObjectRef, Store>,
     pub(crate) controllers: HashMap<ObjectRef, Controller>,
+    /// The inputs that a restart has marked on each workload.
+    pub(crate) unverified: HashMap<ObjectRef, BTreeSet<Input>>,
     pub(crate) revisions: Revisions,
     replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
     /// Each node, with the reason if it is not ready.
@@ -173,6 +175,7 @@ impl Inventory {
             }
             Role::ReplicaSet(set) => self.replica_set_owners.extend([*set]),
             Role::External(target, external) => self.externals.entry(target).or_default().push(*external),
+            Role::Unverified(marked) => self.unverified.extend([*marked]),
             Role::None => {}
         }
         for mention in mentions {

@@ -1,5 +1,7 @@
 //! An object reduced to what verdicts depend on, and its links to other objects. Pure.
 
+use std::collections::BTreeSet;
+
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::time::Timestamp;
@@ -7,9 +9,10 @@ use coffer_types::time::Timestamp;
 use super::kinds;
 use super::object::{Object, filled, second, string};
 use super::references::{self, Mention};
-use crate::InputKind;
 use crate::consumers::pod::Pod;
+use crate::consumers::unverified;
 use crate::source::External;
+use crate::{Input, InputKind};
 
 /// Any object but a Secret.
 pub(crate) struct Reduced {
@@ -35,6 +38,8 @@ pub(super) enum Role {
     ReplicaSet(Box<(ObjectRef, Option<ObjectRef>)>),
     /// With its target.
     External(ObjectKey, Box<External>),
+    /// A workload with the inputs that are [`unverified`].
+    Unverified(Box<(ObjectRef, BTreeSet<Input>)>),
     None,
 }
 
@@ -82,6 +87,10 @@ impl Reduced {
             }
             "ExternalSecret" => External::new(object, now)
                 .map_or(Role::None, |(target, external)| Role::External(target, Box::new(external))),
+            _ if kinds::CONTROLLERS.contains(resource) => match unverified::inputs(object) {
+                marked if marked.is_empty() => Role::None,
+                marked => Role::Unverified(Box::new((object.reference(resource.kind), marked))),
+            },
             _ => Role::None,
         };
         let mut mentions = references::of(resource, object, inputs);
@@ -133,7 +142,7 @@ impl Reduced {
             Role::FailedMount { pod_uid, .. } => Some(Context::Mounts(pod_uid)),
             Role::ReplicaSet(set) => Some(Context::Controller(&set.0)),
             Role::Pod(pod) if pod.workload.kind != kinds::PODS.kind => Some(Context::family(&pod.workload)),
-            Role::Pod(_) | Role::External(..) | Role::None => None,
+            Role::Pod(_) | Role::External(..) | Role::Unverified(_) | Role::None => None,
         }
     }
 

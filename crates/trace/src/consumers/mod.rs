@@ -5,6 +5,7 @@ pub(crate) mod starts;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timing;
+pub(crate) mod unverified;
 pub(crate) mod uses;
 pub(crate) mod verify;
 

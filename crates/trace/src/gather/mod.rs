@@ -526,7 +526,7 @@ impl Tracer<'_> {
         facts.holders = facts
             .holders
             .into_iter()
-            .map(|it| it.with_health(local, self.options))
+            .map(|it| it.with_mark(local).with_health(local, self.options))
             .collect();
         facts.vacancies = vacancy::find(subject.kind, &key.name, local, &facts.referrers);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };

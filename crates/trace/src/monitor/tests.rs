@@ -253,6 +253,22 @@ fn a_key_stays_changed_when_it_passes_to_a_manager_with_an_older_time() {
 }
 
 #[test]
+fn pods_are_unknown_while_a_restart_has_marked_their_secret_as_unverified() {
+    let (mut cluster, mut pod) = (Cluster::new(Settings::default()), with_variable("db", "a"));
+    pod["metadata"]["ownerReferences"] = json!([{"kind": "StatefulSet", "name": "s", "controller": true}]);
+    cluster.put_secret("ns", "db", secret(0));
+    cluster.put(&PODS, "s-0", pod.clone());
+    let [own, other] = crate::InputKind::ALL.map(|kind| crate::Input::new(kind, "db"));
+    for (marked, expected) in
+        [(format!("{other},{own}"), "ns unknown=1"), (other.to_string(), "ns current=1")]
+    {
+        let metadata = json!({"annotations": {"coffer.dev/unverified": marked}});
+        cluster.put(&kinds::STATEFUL_SETS, "s", json!({"metadata": metadata, "spec": {"template": pod}}));
+        assert_eq!(cluster.series(NOW, "secrets"), [expected]);
+    }
+}
+
+#[test]
 fn deleted_objects_leave_nothing_behind() {
     let mut cluster = Cluster::new(Settings::default());
     cluster.put_secret("ns", "db", secret(0));

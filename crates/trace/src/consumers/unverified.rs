@@ -7,12 +7,15 @@ use crate::cluster::Inventory;
 use crate::cluster::object::{Object, string};
 use crate::{Consumer, Evidence, Input, State, Verdict};
 
-const ANNOTATION: &str = "coffer.dev/unverified";
+pub(crate) const ANNOTATION: &str = "coffer.dev/unverified";
 
 /// The inputs that the annotation of a workload names.
 pub(crate) fn inputs(workload: &Object) -> BTreeSet<Input> {
-    let names = string(&workload.metadata.annotations[ANNOTATION]).split(',');
-    names.filter_map(|it| it.to_owned().try_into().ok()).collect()
+    read(&workload.metadata.annotations)
+}
+
+pub(crate) fn read(annotations: &serde_json::Value) -> BTreeSet<Input> {
+    string(&annotations[ANNOTATION]).split(',').filter_map(|it| it.to_owned().try_into().ok()).collect()
 }
 
 impl Holder<'_> {

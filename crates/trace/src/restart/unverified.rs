@@ -8,15 +8,11 @@ use std::collections::BTreeSet;
 use serde_json::{Value as Json, json};
 
 use super::member::Member;
-use crate::cluster::object::string;
 use crate::consumers::Holder;
+use crate::consumers::unverified::ANNOTATION;
 use crate::{Evidence, Input, State, UseKind};
 
-const ANNOTATION: &str = "coffer.dev/unverified";
-
-pub(super) fn read(annotations: &Json) -> BTreeSet<Input> {
-    string(&annotations[ANNOTATION]).split(',').filter_map(|it| it.to_owned().try_into().ok()).collect()
-}
+pub(super) use crate::consumers::unverified::read;
 
 /// The patch that gives a workload those of `member` and the `added` ones.
 pub(super) fn patch(member: &Member<'_>, added: &BTreeSet<Input>) -> Json {

@@ -52,6 +52,8 @@ const KEPT: &str = "PushSecret synced successfully. Existing secrets in provider
     with new values, change the force-sync annotation.";
 /// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
 const MOVE_FAILED: &str = "after an edit of a store: ";
+/// Follows the names of the stores that lead to other secrets. A failed push ends the receipts that showed that.
+const REPLACED: &str = " had other secrets than those that were written: ";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
@@ -412,21 +414,16 @@ impl Controller {
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let mut wait = due.into_iter().chain(followed).chain(search).min();
         let is_once = due.is_none() && object.origin.is_none();
-        let retries_move =
-            object.status.conditions.iter().any(|condition| condition.message.starts_with(MOVE_FAILED));
-        if is_once && retries_move || !has_failed && wait != Some(Duration::ZERO) {
-            let mut moved = attempt.survey.moved_stores().await;
+        let failed_move = object.status.conditions.iter().find_map(|it| it.message.strip_prefix(MOVE_FAILED));
+        if is_once && failed_move.is_some() || !has_failed && wait != Some(Duration::ZERO) {
+            let earlier =
+                failed_move.and_then(|it| it.split_once(REPLACED)).map(|(names, _)| names.split(", "));
+            attempt.replaced.extend(earlier.into_iter().flatten().map(str::to_owned));
             if self.followed.has_other_stores(&key, attempt.survey.store_versions(spec)) {
                 let replaced = attempt.survey.replaced_stores().await;
-                moved.extend(replaced.iter().cloned());
-                self.followed.replace(&key, replaced, retries_move);
+                attempt.replaced.extend(replaced);
             }
-            if retries_move {
-                // The failed push has ended the receipts that showed the move.
-                let unknown =
-                    || if moved.is_empty() { attempt.survey.edited_stores(spec) } else { BTreeSet::new() };
-                moved.extend(self.followed.replaced(&key).unwrap_or_else(unknown));
-            }
+            let moved = &attempt.survey.moved_stores().await | &attempt.replaced;
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
             }
@@ -529,7 +526,12 @@ impl Controller {
         let since = attempt.run.oldest().or(attempt.drawn).unwrap_or(now);
         let status = match finished {
             Err(message) => {
-                let cause = if attempt.only_moved.is_some() { MOVE_FAILED } else { "" };
+                let names = Vec::from_iter(attempt.replaced.iter().map(String::as_str)).join(", ");
+                let cause = match attempt.only_moved {
+                    Some(_) if !names.is_empty() => format!("{MOVE_FAILED}{names}{REPLACED}"),
+                    Some(_) => MOVE_FAILED.to_owned(),
+                    None => String::new(),
+                };
                 return self.fail(attempt, &format!("{cause}{message}")).await;
             }
             Ok(Finished::Skipped) => json!({}),

@@ -29,8 +29,6 @@ struct Sources {
     next_search: Duration,
     /// A digest of the stores' versions at the last push, or else when this process first saw them.
     stores: Option<u64>,
-    /// The stores that led to other secrets after the last edit that this process has seen.
-    replaced: Option<BTreeSet<String>>,
 }
 
 impl Followed {
@@ -69,20 +67,6 @@ impl Followed {
     /// Whether a store was edited since the last push.
     pub(super) fn has_other_stores(&self, key: &ObjectKey, stores: u64) -> bool {
         *self.0.lock().entry(key.clone()).or_default().stores.get_or_insert(stores) != stores
-    }
-
-    /// Notes the stores that lead to other secrets. If an earlier move `is_unfinished`, its stores stay.
-    pub(super) fn replace(&self, key: &ObjectKey, mut stores: BTreeSet<String>, is_unfinished: bool) {
-        let mut all = self.0.lock();
-        let known = &mut all.entry(key.clone()).or_default().replaced;
-        if known.is_some() || !is_unfinished {
-            stores.extend(known.take().filter(|_| is_unfinished).unwrap_or_default());
-            *known = Some(stores);
-        }
-    }
-
-    pub(super) fn replaced(&self, key: &ObjectKey) -> Option<BTreeSet<String>> {
-        self.0.lock().get(key)?.replaced.clone()
     }
 
     /// A push begins. Returns whether it is to deliver a change.

@@ -235,11 +235,6 @@ impl<'a> Survey<'a> {
         replaced
     }
 
-    /// Those of the stores of `spec` that may have moved, because they were edited at some time.
-    pub(super) fn edited_stores(&self, spec: &Spec) -> BTreeSet<String> {
-        self.stores(spec).0.iter().filter(|it| 1 < it.generation).map(|it| store_id(&it.key)).collect()
-    }
-
     /// A digest that changes with the spec of each store that `spec` selects.
     pub(super) fn store_versions(&self, spec: &Spec) -> u64 {
         let (stores, _) = self.stores(spec);

@@ -68,6 +68,8 @@ pub(super) struct Attempt<'a> {
     pub(super) may_orphan: bool,
     /// The stores that lead elsewhere, if nothing else causes the push. The others keep the values that they have.
     pub(super) only_moved: Option<BTreeSet<String>>,
+    /// Those among them whose addresses have stayed the same, as in another account.
+    pub(super) replaced: BTreeSet<String>,
     /// When the oldest of the values of a periodic random template was rendered.
     pub(super) drawn: Option<Timestamp>,
     /// Whether the template calls a random function. Known once it is rendered.
@@ -141,6 +143,7 @@ impl<'a> Attempt<'a> {
             skipped: false,
             may_orphan: false,
             only_moved: None,
+            replaced: BTreeSet::new(),
             drawn: None,
             is_random: false,
             seeded: Vec::new(),

@@ -245,9 +245,7 @@ async fn a_move_to_another_account_is_completed_after_a_failure() {
         let test = Pushing::new();
         test.store("s", account("old"));
         test.store("t", json!({"backend": "other"}));
-        if !restarts {
-            test.store("t", json!({"backend": "other", "identities": true}));
-        }
+        test.store("t", json!({"backend": "other", "identities": true}));
         let (_, operator) = test.start().await;
         let once = with(push_secret(&["a>a", "b>b"]), "refreshInterval", json!("0s"));
         test.apply("p", with(once, "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}]))).await;

@@ -24,6 +24,8 @@ pub(super) const PROVIDER: &str = "Webhook";
 pub(super) const CALL: &str = "HTTPRequest";
 /// Parts of the names of headers that carry credentials.
 const CREDENTIAL_HEADERS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
+/// A Secret's key with one of these in its name selects a location. Any other may be a credential, which is rotated.
+const PLACES: [&str; 9] = ["account", "env", "folder", "org", "project", "space", "team", "tenant", "vault"];
 /// The most requests in a chain of redirects, as in Go.
 const REDIRECT_LIMIT: usize = 10;
 /// Characters that Go accepts in a URL and `http::Uri` does not.
@@ -117,7 +119,7 @@ impl Endpoint {
     }
 
     /// A digest of what may select a location: the rendered host, the URL template, the templates of the
-    /// headers that carry no credential, and the values other than credentials that these take from Secrets.
+    /// headers that carry no credential, and the [`PLACES`] that these take from Secrets.
     pub(super) async fn fingerprint(&self, remote: SecretMap) -> Result<String> {
         let templates = self.templates.clone();
         let render = move |meter: &Meter| templates.render(meter, "url", &templates.spec.url, &remote);
@@ -132,14 +134,15 @@ impl Endpoint {
                 parts.push(format!("{name}: {template}"));
             }
         }
-        let selecting = parts.join("\n");
-        for (secret, values) in &self.templates.secrets {
-            let selects = |key: &&String| {
-                selecting.contains(&format!(".{secret}.{key}")) && !is_credential(&key.to_ascii_lowercase())
-            };
-            parts.extend(
-                values.keys().filter(selects).map(|key| String::from_utf8_lossy(values[key].expose()).into()),
-            );
+        let templates = parts.join("\n");
+        for (key, value) in self.templates.secrets.values().flatten() {
+            let name = key.to_ascii_lowercase();
+            if templates.contains(key)
+                && PLACES.iter().any(|word| name.contains(word))
+                && !is_credential(&name)
+            {
+                parts.push(String::from_utf8_lossy(value.expose()).into());
+            }
         }
         Ok(fingerprint(parts.join("\n").as_bytes()))
     }

@@ -39,7 +39,12 @@ impl Controller {
                     memory.own.as_ref().is_some_and(|own| own.has_values_in(&current))
                 });
         let mut wanted = current.clone();
-        earlier.iter().for_each(|earlier| restore_metadata(object, earlier, &mut wanted));
+        match &earlier {
+            Some(earlier) => restore_metadata(object, earlier, &mut wanted),
+            // Only a refresh can render its labels and annotations.
+            None if spec.target.template.is_some() => return Ok(false),
+            None => wanted.metadata.labels.get_or_insert_default().extend(object.labels.clone()),
+        }
         if !is_unchanged || target::mark(&mut wanted.metadata, object, spec.target.creation, hash).is_err() {
             return Ok(false);
         }

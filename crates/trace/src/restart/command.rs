@@ -685,10 +685,11 @@ impl Command<'_> {
             });
         }
         let (action, message) = match (status, tally.started.get(object)) {
-            // It was failing before the change, so nothing shows whether it works with the value.
-            (Status::Idle, None) if self.request.wait && self.request.inputs.is_some() => {
-                let takers = member.changes.keys().flat_map(|input| member.takers(input));
-                (Action::Unknown, plan::crash(takers, member.now)?)
+            // It was failing before the change or is not awaited, so nothing shows whether it works with the value.
+            (Status::Idle, None) if self.request.wait => {
+                let named = member.changes.keys().filter(|_| self.request.inputs.is_some());
+                let crash = plan::crash(named.flat_map(|input| member.takers(input)), member.now);
+                (Action::Unknown, crash.or_else(|| member.outage())?)
             }
             (Status::Idle, None) => return None,
             (Status::Started(..), Some(reason)) if self.request.dry_run => {

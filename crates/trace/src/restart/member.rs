@@ -236,6 +236,16 @@ impl<'a> Member<'a> {
             .filter(|pod| pod.health.has_images() && pod.health.trouble(self.now, Duration::ZERO).is_some())
     }
 
+    /// Describes a pod that takes a change, if none of those that take it serves.
+    pub(super) fn outage(&self) -> Option<String> {
+        let mut unserved = self.changes.keys().filter(|it| self.takers(it).all(|pod| pod.health.is_down()));
+        unserved.find_map(|input| {
+            let pod = self.takers(input).next()?;
+            let (_, symptom) = pod.health.trouble(self.now, Duration::ZERO)?;
+            Some(format!("no pod works with {input}; pod {}: {symptom}", pod.name))
+        })
+    }
+
     /// Notes that it has failed on `input`. Its older pods count as stale, even if they only mount the input, because
     /// only a restart shows whether it works with the present value.
     pub(super) fn blame(&mut self, input: &Input) {

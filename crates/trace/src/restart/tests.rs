@@ -247,3 +247,17 @@ fn a_new_pod_that_has_passed_its_probation_fails_at_its_second_crash() {
         assert_eq!(matches!(stage, Stage::Failed(_)), expected, "{created} {restarts} {lasted}");
     }
 }
+
+#[test]
+fn a_change_with_which_no_pod_is_ready_is_no_success() {
+    let (controller, ready) = parse(&workload(&json!({}), &json!({})), &pod(&Value::Null));
+    let mut hung = pod(&Value::Null);
+    hung["status"]["conditions"][0]["status"] = "False".into();
+    let (_, hung) = parse(&workload(&json!({}), &json!({})), &hung);
+    for (pods, expected) in [(vec![&hung], true), (vec![&hung, &ready], false), (vec![], false)] {
+        let mut member = Member { pods, ..Member::new(&controller, NOW) };
+        let change = KeyChange { changed: 0, keys: ["a".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(Input::new(InputKind::Secret, "db"), change);
+        assert_eq!(member.outage().is_some(), expected);
+    }
+}

@@ -40,7 +40,11 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<Skipped, (Hi
     let mut skipped = Skipped::default();
     let (hindrance, why) = match refusal(api, member, &mut skipped.checks).await {
         Ok(None) => return Ok(skipped),
-        Ok(Some(why)) => (Hindrance::Blocked, format!("a restart would leave it without pods: {why}")),
+        Ok(Some(why)) => {
+            let stops_all = member.controller.has_downtime || member.controller.wanted == 1;
+            let left = if stops_all { "without pods" } else { "with fewer pods" };
+            (Hindrance::Blocked, format!("a restart would leave it {left}: {why}"))
+        }
         Err(error) => {
             (Hindrance::Unknown, format!("cannot tell whether a new pod would be admitted: {error}"))
         }

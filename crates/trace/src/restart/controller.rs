@@ -75,6 +75,8 @@ pub(crate) struct Controller {
     pub(super) keeps_only_pod: bool,
     /// Whether a restart stops all its pods before a new one works.
     pub(super) has_downtime: bool,
+    /// Whether its rolling update stops any pod before the successor is created.
+    pub(super) stops_first: bool,
     /// Whether its controller reports that every pod has the present template.
     pub(super) is_updated: bool,
     pub(super) deadline: i64,
@@ -125,6 +127,8 @@ impl Controller {
         ];
         let surge = &spec["strategy"]["rollingUpdate"]["maxSurge"];
         let surges = resource == kinds::DEPLOYMENTS && *surge != 0 && *surge != "0%";
+        let unavailable = max_unavailable(resource, spec, wanted);
+        let obstacle = obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why));
         let labels =
             members(&spec["selector"]["matchLabels"]).map(|(key, value)| format!("{key}={}", string(value)));
         Self {
@@ -137,7 +141,7 @@ impl Controller {
             uses: template.is_object().then(|| uses::of_kinds(&template["spec"], inputs, |_| None)),
             method,
             restarted_at: second(restarted_at),
-            obstacle: obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why)),
+            obstacle,
             claims: claims::named(&template["spec"], &spec["volumeClaimTemplates"]),
             skips_pod_checks: metadata.annotations[SKIP_POD_CHECKS] == "true",
             wanted,
@@ -148,7 +152,10 @@ impl Controller {
                 && metadata.annotations[EVICT_ONLY_POD] != "true",
             has_downtime: spec["strategy"]["type"] == "Recreate"
                 || (wanted == 1 && !surges)
-                || may_stop_all(resource, spec, wanted),
+                || (1..=unavailable).contains(&wanted),
+            stops_first: 0 < unavailable
+                || resource == STATEFUL_SETS
+                || (resource == kinds::DEPLOYMENTS && !surges),
             is_updated: is_observed && wanted.max(present) <= updated,
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
@@ -191,8 +198,8 @@ impl Controller {
     }
 }
 
-/// Whether the `maxUnavailable` of a rolling update covers all `wanted` pods, whatever it surges.
-fn may_stop_all(resource: Resource, spec: &Json, wanted: usize) -> bool {
+/// How many of the `wanted` pods the `maxUnavailable` of a rolling update covers, whatever it surges.
+fn max_unavailable(resource: Resource, spec: &Json, wanted: usize) -> usize {
     let updates = [
         &spec["strategy"]["rollingUpdate"],
         &spec["updateStrategy"]["rollingUpdate"],
@@ -206,5 +213,5 @@ fn may_stop_all(resource: Resource, spec: &Json, wanted: usize) -> bool {
         }
         number => usize::try_from(number.as_u64()?).ok(),
     });
-    limits.max().is_some_and(|limit| (1..=limit).contains(&wanted))
+    limits.max().unwrap_or_default()
 }

@@ -90,8 +90,8 @@ pub(super) async fn check<'a>(
     }
     let (controller, api) = (member.controller, Api::new(client.clone()));
     claims::check(&api, member).await?;
-    let stops_all = controller.has_downtime || (method != Method::Template && controller.wanted == 1);
-    let mut skipped = match stops_all && !controller.skips_pod_checks && member.live().next().is_some() {
+    let stops_first = controller.has_downtime || controller.stops_first || method != Method::Template;
+    let mut skipped = match stops_first && !controller.skips_pod_checks && member.live().next().is_some() {
         true => admission::check(&api, member).await?,
         false => Skipped::default(),
     };

@@ -13,7 +13,7 @@ use super::onset::Onsets;
 use super::record::{KeyChange, Method};
 use super::stage::{self, Hindrance, Rules, Stage};
 use super::{Controller, RESTARTED_AT, exposure, progress, requirements, unverified};
-use crate::cluster::kinds::DEPLOYMENTS;
+use crate::cluster::kinds::{DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS};
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
 use crate::text::time;
@@ -38,7 +38,11 @@ fn pod(volumes: &Value) -> Value {
 fn parse(workload: &Value, pod: &Value) -> (Controller, Pod) {
     let object = |it: &Value| serde_json::from_value(it.clone()).unwrap();
     let kinds = &[InputKind::Secret];
-    (Controller::new(DEPLOYMENTS, &object(workload), kinds), Pod::new(&object(pod), kinds))
+    let resource = [DAEMON_SETS, STATEFUL_SETS].into_iter().find(|it| workload["kind"] == it.kind);
+    (
+        Controller::new(resource.unwrap_or(DEPLOYMENTS), &object(workload), kinds),
+        Pod::new(&object(pod), kinds),
+    )
 }
 
 fn list(item: &Value) -> (u16, Value) {
@@ -66,7 +70,11 @@ async fn skipped(
     answers: &[(&'static str, (u16, Value))],
 ) -> Result<Skipped, (Hindrance, String)> {
     let mut answers = answers.to_vec();
-    answers.extend([("/deployments?", list(workload)), ("/pods?label", list(pod)), ("", list(&json!({})))]);
+    answers.extend([
+        ("?fieldSelector=metadata.name", list(workload)),
+        ("/pods?label", list(pod)),
+        ("", list(&json!({}))),
+    ]);
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let (_, (code, body)) = answers.iter().find(|it| request.uri().to_string().contains(it.0)).unwrap();
         let response =
@@ -245,6 +253,29 @@ fn a_new_pod_that_has_passed_its_probation_fails_at_its_second_crash() {
         member.changes.insert(Input::new(InputKind::Secret, "db"), change);
         let (stage, _) = exposure::of(&member, |_| true, &mut Onsets::default()).unwrap();
         assert_eq!(matches!(stage, Stage::Failed(_)), expected, "{created} {restarts} {lasted}");
+    }
+}
+
+#[tokio::test]
+async fn a_rolling_update_that_stops_a_pod_first_needs_the_admission_of_its_successor() {
+    let update =
+        |surge: u8, limit: &str| json!({"rollingUpdate": {"maxSurge": surge, "maxUnavailable": limit}});
+    for (resource, strategy, expected) in [
+        (STATEFUL_SETS, json!({}), true),
+        (DAEMON_SETS, update(0, "10%"), true),
+        (DAEMON_SETS, update(1, "0%"), false),
+        (DEPLOYMENTS, update(1, "25%"), false),
+        (DEPLOYMENTS, update(1, "50%"), true),
+        (DEPLOYMENTS, update(0, "25%"), true),
+    ] {
+        let mut workload = workload(&json!({}), &json!({}));
+        workload["spec"]["replicas"] = 3.into();
+        workload["status"] = json!({"desiredNumberScheduled": 3});
+        workload["spec"]["strategy"] = Value::Null;
+        workload["spec"][if resource == DEPLOYMENTS { "strategy" } else { "updateStrategy" }] = strategy;
+        workload["kind"] = resource.kind.into();
+        let found = check(&workload, &pod(&Value::Null), &[("dryRun", failure(403))]).await;
+        assert_eq!(found.map(|it| it.0), expected.then_some(Hindrance::Blocked), "{workload}");
     }
 }
 

@@ -239,7 +239,7 @@ impl Cluster {
             };
         }
         // Without a template, there is no pod to try for admission. No pod has a claim.
-        if let ["deployments" | "pods"] = segments[..] {
+        if let ["deployments" | "statefulsets" | "pods"] = segments[..] {
             return (200, json!({"metadata": {}, "items": []}));
         }
         let fault = self.fault.take();

@@ -77,6 +77,8 @@ pub(crate) struct Controller {
     pub(super) has_downtime: bool,
     /// Whether its rolling update stops any pod before the successor is created.
     pub(super) stops_first: bool,
+    /// Whether its controller is replacing pods of an earlier template, and has not given up.
+    pub(super) is_releasing: bool,
     /// Whether its controller reports that every pod has the present template.
     pub(super) is_updated: bool,
     pub(super) deadline: i64,
@@ -156,6 +158,9 @@ impl Controller {
             stops_first: 0 < unavailable
                 || resource == STATEFUL_SETS
                 || (resource == kinds::DEPLOYMENTS && !surges),
+            is_releasing: obstacle.is_none()
+                && (1..present).contains(&updated)
+                && progress["reason"] != "ProgressDeadlineExceeded",
             is_updated: is_observed && wanted.max(present) <= updated,
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | has only tried values that all waiting workloads have already | ends |
 //! | has failed, or is in trouble and cannot be restarted | is final |
+//! | has downtime, and is due after its pods have come out of a provisional halt | ends |
 //! | is due or rolling again for a newer value, or rolls and has not failed yet | is provisional |
 //! | has a working pod from such an attempt, or one that is younger than the final halt | ends |
 //! | cannot be tried again, has no pod in trouble, and every key that it tried has a newer value | ends |
@@ -81,6 +82,9 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             |provisional: bool| Halt { provisional, since: since.filter(|_| !provisional), ..halt.clone() };
         match seat.map(|it| (&it.stage, it)) {
             Some((Stage::Failed(_), seat)) if seat.carries.contains_key(lane) => {}
+            // It was only slow, which is no reason to stop all its pods before another has tried the newer value.
+            Some((Stage::Due { is_repair: false, .. }, seat))
+                if seat.has_downtime && halt.provisional && is_proven => {}
             Some((Stage::Due { is_repair, .. }, _)) if *is_repair || is_retried => add(*lane, kept(true)),
             Some((Stage::Rolling(..), seat)) if is_open => {
                 let keys = seat.carries.get(lane).filter(|it| !it.is_empty()).unwrap_or(&halt.keys).clone();
@@ -91,6 +95,15 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
         }
     }
     halts
+}
+
+/// Whether all pods of `seat` have had the lane's present values since `halt`, so that a restart gives them nothing new.
+pub(super) fn has_passed<'a>(seats: &[Seat<'a>], seat: &Seat<'a>, lane: Lane<'a>, halt: &Halt) -> bool {
+    lane != Lane::Command
+        && halt.by != seat.name
+        && Some(halt.started) < seat.oldest
+        && !(seat.carries.contains_key(&lane) || seat.ailing.contains(&lane))
+        && seats.iter().all(|it| it.changed.get(&lane).copied() < seat.oldest)
 }
 
 /// The halts that `seat` records. Every slow start causes a provisional one, so only a few workloads record that.

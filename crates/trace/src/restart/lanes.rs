@@ -54,9 +54,7 @@ pub(super) fn seats<'s>(
     let seat =
         |(member, Assessed { stage, attempt, exposure, halts }): (&'s Member<'_>, &'s Assessed<'_>)| {
             let doubt = attempt.as_ref().and_then(|it| progress::doubt(member, it));
-            let is_reverted = attempt
-                .as_ref()
-                .is_some_and(|it| matches!(progress::of(member, it, false), Progress::Reverted));
+            let progress = attempt.as_ref().map(|it| progress::of(member, it, false));
             let (controller, exposure) = (member.controller, exposure.as_ref());
             let attempt = attempt.as_ref().or(exposure.map(|it| &it.attempt));
             let mut seat = Seat {
@@ -66,7 +64,10 @@ pub(super) fn seats<'s>(
                 has_downtime: controller.has_downtime,
                 is_troubled: matches!(stage, Stage::Due { is_repair: false, .. })
                     && plan::crash(member.live(), member.now).is_some(),
-                is_reverted,
+                is_reverted: matches!(progress, Some(Progress::Reverted)),
+                is_starting: matches!((stage, &progress), (Stage::Due { .. }, Some(Progress::Rolling(..))))
+                    && progress::is_starting(member),
+                is_releasing: controller.is_releasing,
                 untried: untried(member, attempt),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),

@@ -14,7 +14,8 @@
 //! | rolling, with a pod to evict | | evict |
 //!
 //! A scout keeps its old pods if a value is bad, and rolls or will do so without anybody's help. It never waits for
-//! a workload that waits for a scout.
+//! a workload that waits for a scout. A workload with downtime that is merely starting is no repair while another can
+//! try its newer value. A halt does not concern a workload whose pods have its values already.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +43,10 @@ pub(super) struct Seat<'a> {
     pub(super) is_troubled: bool,
     /// Whether its last restart was undone before it had replaced the pods.
     pub(super) is_reverted: bool,
+    /// Whether it is due while the pods of a restart with downtime all exist, and may yet become ready.
+    pub(super) is_starting: bool,
+    /// Whether its controller is about to create pods, which get a change in any case.
+    pub(super) is_releasing: bool,
     /// The changed keys that its restart delivers, and with which no workload of its namespace has worked.
     pub(super) untried: BTreeSet<(&'a Input, String)>,
     /// When it was last restarted. The oldest goes first, so that frequent changes starve none.
@@ -96,13 +101,28 @@ impl<'a> Seat<'a> {
     fn lanes(&self) -> impl Iterator<Item = Lane<'a>> {
         self.wants.iter().chain(self.carries.keys().filter(|it| !self.wants.contains(it))).copied()
     }
+
+    /// Whether it is starting, and one of `seats` that normally precedes it is about to try one of its keys.
+    fn yields(&self, seats: &[Self]) -> bool {
+        let moves = |it: &Self| match it.stage {
+            Stage::Due { deferral, .. } => deferral.is_none_or(Deferral::is_brief),
+            Stage::Rolling(..) => true,
+            _ => it.is_reverted,
+        };
+        let precedes = |it: &Self| (it.wave, it.has_downtime) < (self.wave, true);
+        self.is_starting
+            && seats.iter().any(|it| precedes(it) && moves(it) && !it.untried.is_disjoint(&self.untried))
+    }
 }
 
 pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
     let halts = halts::of(seats);
     let tested: BTreeSet<&str> = halts.values().filter(|it| it.provisional).map(|it| &*it.by).collect();
+    let yielding = seats.iter().filter(|seat| max_parallel != 0 && seat.yields(seats));
+    let yielding = BTreeMap::from_iter(yielding.map(|seat| (&*seat.name, seat)));
     // A workload that has failed is the first to try a newer value.
-    let is_repair = |seat: &Seat<'_>| matches!(seat.stage, Stage::Due { is_repair, .. } if is_repair || tested.contains(&*seat.name));
+    let has_failed = |seat: &Seat<'_>| matches!(seat.stage, Stage::Due { is_repair, .. } if is_repair || tested.contains(&*seat.name));
+    let is_repair = |seat: &Seat<'_>| has_failed(seat) && !yielding.contains_key(&*seat.name);
     let (mut lowest, mut busy) = (BTreeMap::<_, &Seat<'_>>::new(), BTreeMap::<_, Vec<&str>>::new());
     for seat in seats.iter().filter(|seat| !matches!(seat.stage, Stage::Idle)) {
         for lane in seat.lanes() {
@@ -115,14 +135,18 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                 .extend(matches!(seat.stage, Stage::Rolling(..)).then_some(&*seat.name));
         }
     }
-    let repairs = seats.iter().filter(|seat| is_repair(seat));
-    let mut first: BTreeMap<_, _> =
-        repairs.flat_map(|it| it.carries.keys().map(|lane| (*lane, &*it.name))).collect();
-    first.extend(halts.iter().map(|(lane, halt)| (*lane, &*halt.by)));
+    let repairs = seats.iter().filter(|seat| has_failed(seat));
+    let repairs = repairs.flat_map(|it| it.carries.keys().map(|lane| (*lane, &*it.name)));
+    // It still holds the changes whose present values its pods are trying.
+    let holds = |(lane, name): &(Lane<'a>, &str)| {
+        yielding.get(name).is_none_or(|it| it.changed.get(lane).copied() < it.restarted)
+    };
+    let first =
+        BTreeMap::from_iter(repairs.chain(halts.iter().map(|(lane, halt)| (*lane, &*halt.by))).filter(holds));
     let mut queue = Vec::from_iter(seats.iter().enumerate());
     let is_risky = |seat: &Seat<'_>| seat.has_downtime && !seat.untried.is_empty();
     queue.sort_by_key(|(_, seat)| {
-        (!is_repair(seat), seat.wave, is_risky(seat), seat.is_troubled, seat.restarted)
+        (!is_repair(seat), seat.wave, is_risky(seat), seat.is_troubled, !seat.is_releasing, seat.restarted)
     });
     let mut orders = vec![Order::None; seats.len()];
     let rolling = || seats.iter().enumerate().filter(|(_, it)| matches!(it.stage, Stage::Rolling(..)));
@@ -132,7 +156,10 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
     let reverted =
         Vec::from_iter(seats.iter().enumerate().filter(|(_, it)| it.is_reverted && !it.has_downtime));
     for (index, seat) in queue {
-        let halt = seat.lanes().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);
+        let has_passed =
+            |lane: &Lane<'a>| halts.get(lane).is_some_and(|it| halts::has_passed(seats, seat, *lane, it));
+        let ahead = || seat.lanes().filter(|lane| !has_passed(lane));
+        let halt = ahead().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);
         let is_repair = is_repair(seat);
         orders[index] = match (&seat.stage, halt) {
             (Stage::Due { .. } | Stage::Rolling(_, Some(_)), Some(halt)) => Order::Halt(halt.clone()),
@@ -145,7 +172,7 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     .filter_map(|lane| busy.get(&lane))
                     .find(|it| (1..=it.len()).contains(&max_parallel));
                 let first =
-                    seat.lanes().find_map(|lane| first.get(&lane).copied()).or(earlier.map(|it| &*it.name));
+                    ahead().find_map(|lane| first.get(&lane).copied()).or(earlier.map(|it| &*it.name));
                 let needs_scout = is_risky(seat) && !is_repair && max_parallel != 0;
                 let precedes = |it: &&Seat<'_>| needs_scout && !it.untried.is_disjoint(&seat.untried);
                 let scout = || scouts.iter().map(|index| &seats[*index]).find(precedes).map(|it| &*it.name);
@@ -159,6 +186,7 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                     scouts.insert(index);
                 }
                 match (first, undone) {
+                    (Some(first), _) if seat.is_starting && first == seat.name => Order::None,
                     (Some(first), _) => Order::Wait(first.to_owned()),
                     _ if deferral.is_some() && !is_repair => Order::None,
                     (None, Some(undone)) => Order::Spare(undone.name.clone()),

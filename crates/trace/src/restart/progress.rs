@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use super::member::Member;
+use super::plan;
 use super::record::{Attempt, Method};
 use crate::cluster::kinds::STATEFUL_SETS;
 use crate::consumers::pod::Pod;
@@ -118,6 +119,17 @@ pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
 pub(super) fn is_untried(member: &Member<'_>, attempt: &Attempt) -> bool {
     matches!(of(member, attempt, false), Progress::Rolling(..))
         && !member.live().any(|pod| attempt.started <= pod.created && member.reservation(pod).is_none())
+}
+
+/// Whether a workload with downtime has all its new pods, and none of them crashes. No pod is about to get a newer value.
+pub(super) fn is_starting(member: &Member<'_>) -> bool {
+    let controller = member.controller;
+    let is_new =
+        |pod: &Pod| controller.method != Method::Template || pod.restarted_at == controller.restarted_at;
+    controller.has_downtime
+        && controller.wanted <= member.live().count()
+        && member.live().all(is_new)
+        && plan::crash(member.live(), member.now).is_none()
 }
 
 /// The seconds since the attempt has last moved.

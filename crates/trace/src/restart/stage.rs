@@ -163,7 +163,20 @@ pub(super) fn of<'a>(
         // Nor is one during the probation, which has to show whether the earlier value works.
         Progress::Rolling(state, None) if is_at_rest && is_healthy() => Stage::Rolling(state, None),
         Progress::Rolling(..) | Progress::Failed(_) if is_superseded => {
-            due(member, rules, Some(attempt.method).filter(|it| *it == Method::Eviction && rules.evict), true)
+            let waits = member.awaits_copy.is_some()
+                && matches!(progress, Progress::Rolling(..))
+                && progress::is_starting(member);
+            match due(
+                member,
+                rules,
+                Some(attempt.method).filter(|it| *it == Method::Eviction && rules.evict),
+                true,
+            ) {
+                Stage::Due { method, is_repair, .. } if waits => {
+                    Stage::Due { method, is_repair, deferral: Some(Deferral::Copy) }
+                }
+                stage => stage,
+            }
         }
         Progress::Failed(why) => Stage::Failed(why),
         Progress::Rolling(state, Some(_)) if !rules.evict => {

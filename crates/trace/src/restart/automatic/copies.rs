@@ -9,6 +9,7 @@ use super::trial::{Activity, Admission, Finding, PATIENCE, Trial};
 use crate::Input;
 use crate::restart::engine::{Round, Status};
 use crate::restart::member::Member;
+use crate::restart::progress;
 use crate::restart::record::{KeyChange, Record};
 use crate::restart::stage::Deferral;
 
@@ -84,7 +85,8 @@ impl Copies {
                 if member.stale.is_empty() || !member.lacked().any(|it| it == input) {
                     continue;
                 }
-                let is_risky = member.controller.has_downtime && attempt.is_none();
+                let is_risky =
+                    member.controller.has_downtime && (attempt.is_none() || progress::is_starting(member));
                 let scout = trial.scout(namespace, &change, now).filter(|_| is_risky).cloned();
                 match (trial.admit(namespace, &change, now), unexamined.cloned().or(scout)) {
                     (Admission::Proven, _) => {}
@@ -169,6 +171,13 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
         let activity = match status {
             Status::Idle if Some(change.changed) < member.renewed(input) => {
                 finding.worked.extend(change.all_keys());
+                Activity::None
+            }
+            // Its old pods stay, as after a reverted restart, but one that was replaced has tried the value.
+            Status::Stuck(..) => {
+                finding
+                    .worked
+                    .extend(change.all_keys().into_iter().filter(|key| member.works_with(input, key)));
                 Activity::None
             }
             Status::Started(..) | Status::Rolling(..) => Activity::Rolling,

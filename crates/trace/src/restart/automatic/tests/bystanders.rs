@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::cluster::{Strategy, Version};
-use super::{Run, failing, sharing, survey};
+use super::{Run, TICK, copied, failing, sharing, side_by_side, survey};
 use crate::{Input, InputKind};
 
 /// `a` and `e` use `db`. `e` stops all its pods, and also uses `tls`.
@@ -98,4 +98,45 @@ async fn a_rolling_workload_tries_the_value_after_a_reverted_restart() {
     run.round().await;
     run.cluster.lock().workloads.get_mut("a").unwrap().restarted_at = Value::Null;
     run.settle(|run| run.has_restarted("e"), "e waits").await;
+}
+
+#[tokio::test]
+async fn a_new_pod_of_a_reverted_workload_decides_for_the_copies() {
+    for is_bad in [true, false] {
+        let mut runs = copied();
+        runs.iter_mut().for_each(|run| run.write("db", is_bad));
+        side_by_side(&mut runs, 1).await;
+        runs[0].cluster.lock().workloads.get_mut("a").unwrap().restarted_at = Value::Null;
+        side_by_side(&mut runs, 20).await;
+        runs[1].check(!runs[1].has_restarted("a"), "the copy was tried with downtime");
+        runs[0].cluster.lock().workloads.get_mut("a").unwrap().pods.remove(0);
+        side_by_side(&mut runs, 20).await;
+        runs[1].check(runs[1].has_restarted("a") != is_bad, "the new pod decides");
+    }
+}
+
+#[tokio::test]
+async fn a_halt_that_a_bystander_keeps_holds_no_workload_that_has_the_value() {
+    for reloads in ["api", "tls"] {
+        let run = pair(Some(reloads));
+        if let Some(it) = run.cluster.lock().workloads.get_mut("b") {
+            (it.uses, it.reloads) = (vec!["db", "tls"], None);
+        }
+        let mut run = failing(run).await;
+        run.rounds(10).await;
+        // The value works in `b`, whose pods are replaced as by a command that excludes `a`.
+        {
+            let cluster = &mut *run.cluster.lock();
+            cluster.secrets.get_mut("db").unwrap().is_bad = false;
+            let failed = cluster.workloads.get_mut("a").unwrap();
+            failed.pods.iter_mut().for_each(|pod| pod.is_broken = pod.fails());
+            cluster.workloads.get_mut("b").unwrap().pods.clear();
+            (0..10).for_each(|_| cluster.tick(TICK));
+        }
+        run.rounds(10).await;
+        run.check(!run.has_restarted("b") && run.has_halt(), "e has no halt");
+        run.write("tls", false);
+        run.rounds(30).await;
+        run.check(run.has_restarted("b") && !run.has_restarted("e"), "only e lacks the value");
+    }
 }

@@ -7,6 +7,7 @@ mod bystanders;
 mod cluster;
 mod recovery;
 mod shared;
+mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Symptom, Version, Workload, Write};
+use super::copies::{Copies, Visit};
 use super::ledger::Seen;
 use super::survey::{self, Proven};
 use crate::cluster::{Inventory, kinds};
@@ -53,6 +55,8 @@ struct Run {
     exposed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
     /// The workloads in which a container has restarted in place with each bad version, and crashes.
     crashed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
+    /// Its name among the namespaces that have a copy of `db`, and what they share.
+    copies: Option<(&'static str, Arc<Mutex<Copies>>)>,
     log: Vec<String>,
 }
 
@@ -123,6 +127,7 @@ impl Run {
             crashed: BTreeMap::new(),
             seen: BTreeMap::new(),
             exposed: BTreeMap::new(),
+            copies: None,
             log: Vec::new(),
         }
     }
@@ -284,7 +289,17 @@ impl Run {
             return self.log.push(format!("{}: {error}", inventory.now.as_second()));
         }
         let needs = self.needs();
+        let db = Input::new(InputKind::Secret, "db");
+        let contents = [(db.clone(), self.cluster.lock().secrets["db"].written.unsigned_abs())].into();
+        let now = Duration::from_secs(inventory.now.as_second().unsigned_abs());
+        let visit = |namespace| Visit { namespace, contents: &contents, records: &records, now };
+        if let Some((namespace, copies)) = &self.copies {
+            copies.lock().admit(&visit(namespace), &mut members);
+        }
         let round = self.engine.advance(&members).await;
+        if let Some((namespace, copies)) = &self.copies {
+            copies.lock().note(&visit(namespace), &[db].into(), &members, &round);
+        }
         let line = format!(
             "{:?}",
             Vec::from_iter(members.iter().map(|it| &it.controller.object.name).zip(round.statuses))
@@ -422,6 +437,26 @@ fn sharing(others: &[&str], refusing: &[&'static str]) -> Run {
         cluster.refusing = refusing.to_vec();
     }
     run
+}
+
+/// Two namespaces with a copy of `db`. In the second, `a` stops all its pods.
+fn copied() -> [Run; 2] {
+    let copies = Arc::<Mutex<Copies>>::default();
+    [("one", Strategy::Rolling), ("two", Strategy::Recreate)].map(|(namespace, strategy)| {
+        let mut run = sharing(&[], &[]);
+        (run.evicts, run.copies) = (false, Some((namespace, copies.clone())));
+        run.elect();
+        run.cluster.lock().workloads.get_mut("a").unwrap().strategy = strategy;
+        run
+    })
+}
+
+async fn side_by_side(runs: &mut [Run], rounds: usize) {
+    for _ in 0..rounds {
+        for run in &mut *runs {
+            run.round().await;
+        }
+    }
 }
 
 /// Gives `a` a bad value.

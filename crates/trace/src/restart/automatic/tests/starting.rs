@@ -1,0 +1,118 @@
+//! A value that comes while the new pods of a workload are starting.
+
+use serde_json::Value;
+
+use super::cluster::{REPLICAS, Strategy, Symptom};
+use super::{Run, TICK, copied, sharing, side_by_side};
+use crate::text::time;
+
+/// Keeps the pods of `name` that have not started yet from becoming ready, or lets all become so.
+fn slow_down(run: &Run, name: &str, is_slow: bool) {
+    let mut cluster = run.cluster.lock();
+    let workload = cluster.workloads.get_mut(name).unwrap();
+    workload.symptom = Symptom::Hangs;
+    workload
+        .pods
+        .iter_mut()
+        .for_each(|pod| pod.is_broken = is_slow && (pod.is_broken || pod.started.is_none()));
+}
+
+/// Goes on until all pods of `name` in the last namespace run without being ready. Returns the time of that restart.
+async fn until_starting(runs: &mut [Run], name: &str) -> Value {
+    for _ in 0..100 {
+        side_by_side(runs, 1).await;
+        let run = runs.last().unwrap();
+        slow_down(run, name, true);
+        if run.cluster.lock().workloads[name].pods.iter().filter(|it| it.fails()).count() == REPLICAS {
+            return restart(run, name);
+        }
+    }
+    panic!("{name} was not restarted");
+}
+
+fn restart(run: &Run, name: &str) -> Value {
+    run.cluster.lock().workloads[name].restarted_at.clone()
+}
+
+/// `a`, `b` and, in a later wave, `others` use `db`. `b` stops all its pods, and also uses `tls`.
+fn neighbours(others: &[&str]) -> [Run; 1] {
+    let run = sharing(others, &[]);
+    for (name, it) in &mut run.cluster.lock().workloads {
+        it.wave = u64::from(others.contains(&&**name));
+        if name == "b" {
+            (it.strategy, it.uses) = (Strategy::Recreate, vec!["db", "tls"]);
+        }
+    }
+    [run]
+}
+
+#[tokio::test]
+async fn a_workload_with_downtime_that_is_starting_does_not_try_a_newer_value_first() {
+    // `e` records that `b` is slow.
+    for (first, others) in [("db", &[][..]), ("db", &["e"]), ("tls", &[])] {
+        for is_bad in [true, false] {
+            let mut runs = neighbours(others);
+            runs[0].write(first, false);
+            let started = until_starting(&mut runs, "b").await;
+            let [mut run] = runs;
+            run.write("db", is_bad);
+            run.rounds(3).await;
+            run.check(restart(&run, "b") == started, "b went first");
+            if is_bad {
+                slow_down(&run, "b", false);
+            }
+            run.rounds(20).await;
+            // A pod that hangs on the earlier value is replaced long before its deadline.
+            run.check((restart(&run, "b") == started) == is_bad, "the result of a decides");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_slow_start_that_has_ended_puts_no_workload_with_downtime_first() {
+    let mut runs = neighbours(&["e"]);
+    runs[0].write("db", false);
+    let started = until_starting(&mut runs, "b").await;
+    let [mut run] = runs;
+    run.check(run.has_halt(), "e does not know that b is slow");
+    slow_down(&run, "b", false);
+    run.write("db", true);
+    run.rounds(30).await;
+    run.check(restart(&run, "b") == started, "b went first");
+}
+
+#[tokio::test]
+async fn a_starting_workload_tries_a_newer_value_at_once_if_no_other_can() {
+    let mut runs = neighbours(&[]);
+    runs[0].write("tls", false);
+    let started = until_starting(&mut runs, "b").await;
+    let [mut run] = runs;
+    run.write("tls", false);
+    run.round().await;
+    run.check(restart(&run, "b") != started, "b waits");
+}
+
+#[tokio::test]
+async fn a_starting_workload_with_downtime_waits_for_a_copy() {
+    let mut runs = copied();
+    runs.iter_mut().for_each(|run| run.write("db", false));
+    let started = until_starting(&mut runs, "a").await;
+    runs.iter_mut().for_each(|run| run.write("db", true));
+    side_by_side(&mut runs, 20).await;
+    runs[1].check(restart(&runs[1], "a") == started, "the copy was tried with downtime");
+}
+
+#[tokio::test]
+async fn a_workload_that_rolls_its_own_release_tries_the_value() {
+    let mut run = sharing(&["e"], &[]);
+    run.cluster.lock().workloads.get_mut("e").unwrap().restarted_at = time(1).into();
+    for _ in 0..3 {
+        run.cluster.lock().tick(TICK);
+        slow_down(&run, "e", true);
+    }
+    run.write("db", true);
+    run.round().await;
+    slow_down(&run, "e", false);
+    run.rounds(20).await;
+    run.check(!run.has_restarted("a"), "both have the value");
+}

@@ -100,7 +100,7 @@ restarts:
   csi: false
   # Evicts pods where a rolling restart would not replace them.
   evict: false
-  # Grants `create` on pods, for a dry run before a restart that stops all pods of a workload.
+  # Grants `create` on pods, for a dry run before a restart that stops a pod before its successor exists.
   # RBAC cannot limit that to dry runs. Without it, such a restart goes ahead, and its event says "not checked".
   checkAdmission: false
   # The workloads of one change that roll at once; 0 for all.

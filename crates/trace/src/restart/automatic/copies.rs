@@ -66,7 +66,9 @@ impl Copies {
         for (input, hash) in contents {
             let unexamined = self.unexamined.iter().find(|it| it.1.contains(input)).map(|it| it.0);
             let trial = self.trials.entry((input.clone(), *hash)).or_default();
-            let began = *trial.began.get_or_insert(now);
+            // A round during the delay must not shut out the copies that arrive later in it.
+            let is_early = members.iter().any(|it| it.is_early && it.change(input).is_some());
+            let began = if is_early { trial.began.unwrap_or(now) } else { *trial.began.get_or_insert(now) };
             // Later changes do not count, so that they cannot starve this one.
             let mut others = self.announced.iter().filter(|it| it.0 != namespace && now < began + PATIENCE);
             let may_get_scout =

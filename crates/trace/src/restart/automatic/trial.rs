@@ -26,7 +26,7 @@ pub(super) struct Trial {
     trying: BTreeMap<String, Duration>,
     /// The keys that each can soon try without downtime, with the last sign of that.
     offers: BTreeMap<String, (BTreeSet<String>, Duration)>,
-    /// Its first round.
+    /// Its first round after the delay.
     pub(super) began: Option<Duration>,
     /// The keys with which a workload has worked, each with the first such namespace.
     worked: BTreeMap<String, String>,

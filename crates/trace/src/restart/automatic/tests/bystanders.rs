@@ -140,3 +140,18 @@ async fn a_halt_that_a_bystander_keeps_holds_no_workload_that_has_the_value() {
         run.check(run.has_restarted("b") && !run.has_restarted("e"), "only e lacks the value");
     }
 }
+
+#[tokio::test]
+async fn a_copy_that_arrives_during_the_delay_is_tried_without_downtime() {
+    let [mut rolling, mut recreated] = copied();
+    recreated.write("db", true);
+    recreated.is_early = true;
+    recreated.round_after(1).await;
+    let (namespace, copies) = rolling.copies.clone().unwrap();
+    let now = std::time::Duration::from_secs(recreated.cluster.lock().now.unsigned_abs() + 1);
+    rolling.write("db", true);
+    copies.lock().announce(namespace, &Input::new(InputKind::Secret, "db"), now);
+    recreated.is_early = false;
+    recreated.round_after(10).await;
+    recreated.check(!recreated.has_restarted("a"), "the copy was tried with downtime");
+}

@@ -56,6 +56,8 @@ struct Run {
     /// The workloads in which a container has restarted in place with each bad version, and crashes.
     crashed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
     /// Its name among the namespaces that have a copy of `db`, and what they share.
+    /// Whether the delay of the changes has yet to end.
+    is_early: bool,
     copies: Option<(&'static str, Arc<Mutex<Copies>>)>,
     log: Vec<String>,
 }
@@ -127,6 +129,7 @@ impl Run {
             crashed: BTreeMap::new(),
             seen: BTreeMap::new(),
             exposed: BTreeMap::new(),
+            is_early: false,
             copies: None,
             log: Vec::new(),
         }
@@ -340,7 +343,7 @@ impl Run {
                 Input::new(InputKind::Secret, name),
                 subject,
                 Seen { changed, first, ..Seen::default() },
-                false,
+                self.is_early,
             )
         };
         (inventory, SECRETS.into_iter().filter(|it| self.unwatched != Some(*it)).map(proven).collect())

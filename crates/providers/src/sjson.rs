@@ -59,6 +59,12 @@ pub(crate) fn slot(document: &str, path: &str) -> Result<Slot> {
     Ok(json::string(text).map_or(Slot::Other, Slot::String))
 }
 
+/// Whether [`set`] would turn a string on the way to `path` into a container.
+pub(crate) fn replaces_parent(document: &str, path: &str) -> Result<bool> {
+    let steps = steps(path)?;
+    Ok((1..steps.len()).any(|end| !matches!(without(document, &steps[..end]), Rest::Unchanged)))
+}
+
 /// What remains of a document after [`remove`].
 pub(crate) enum Rest {
     /// The path held no string, so no push wrote it.

@@ -143,6 +143,14 @@ pub(super) fn with_property(
     if !text.trim_start().starts_with(['{', '[']) || !current.is_none_or(is_json) {
         return Err(config("pushing a property requires a json secret"));
     }
+    let literal = path.replace('.', "\\.");
+    // A reader prefers a member whose name has the dots.
+    if !path.contains('\\') && dotted_member(text, path).is_some() || sjson::replaces_parent(text, path)? {
+        return Err(config(format!(
+            "the dots in the property {path:?} nest it, and the secret has a value that would hide it or be lost; \
+             to push a member of that name, write {literal}"
+        )));
+    }
     Ok(sjson::set(if current.is_some() { text } else { "" }, path, utf8(&value)?)?.into())
 }
 
@@ -226,4 +234,22 @@ pub(super) fn check_namespaces(scope: &Scope, references: &[(&str, Option<&str>)
 /// `value`, or `default` if it is empty.
 pub(super) fn or<'a>(value: &'a str, default: &'a str) -> &'a str {
     if value.is_empty() { default } else { value }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_nested_property_neither_hides_behind_a_value_nor_replaces_one() {
+        for (current, path, expected) in [
+            (r#"{"tls.crt":"old"}"#, "tls.crt", None),
+            (r#"{"tls.crt":"old"}"#, r"tls\.crt", Some(r#"{"tls.crt":"new"}"#)),
+            (r#"{"id":"private"}"#, "id.pub", None),
+            (r#"{"tls":{"crt":"old"}}"#, "tls.crt", Some(r#"{"tls":{"crt":"new"}}"#)),
+        ] {
+            let written = with_property(Some(&current.to_owned().into()), path, "new".to_owned().into()).ok();
+            assert_eq!(written.as_ref().map(SecretBytes::expose), expected.map(str::as_bytes), "{path}");
+        }
+    }
 }

@@ -298,12 +298,15 @@ def a_release_of_eso_is_upgraded_in_place() -> None:
     kubectl("scale deployment/external-secrets -n eso --replicas=0")
     line = f"upgrade external-secrets {CHART} -n eso --set=nameOverride=external-secrets"
     assert "would delete the CRD" in refusal("helm", *line.split(), "--set=installCRDs=false")
+    assert "kubectl annotate crd" in refusal("helm", *line.split())
+    kubectl("annotate crd --all --overwrite helm.sh/resource-policy=keep")
     nothing_is_deleted_by(line, {})
     await_value("eso", "fake", "k", "taken")
     webhook_rejects_a_bad_manifest()
     assert get("serviceaccount external-secrets -n eso")["metadata"]["uid"] == account
     kept = secret_uids()
     run("helm", "rollback", "external-secrets", "1", "-n=eso")
+    kubectl("annotate crd --all --overwrite helm.sh/resource-policy=keep")
     nothing_is_deleted_by(line, {})
     nothing_is_deleted_by(line, {"installCRDs": False})
     assert kept.items() <= secret_uids().items()

@@ -11,6 +11,15 @@ const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
 pub fn widen(crd: &mut Json, installed: &Json) {
     let is_served = |version: &Json| version["served"] == true;
     for ours in crd["spec"]["versions"].as_array_mut().into_iter().flatten().filter(|it| is_served(it)) {
+        // ESO 0.16 depends on its defaults, and may return.
+        let mut same = installed["spec"]["versions"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|it| it["name"] == ours["name"]);
+        if same.any(has_old_default) {
+            super::add_v1beta1_defaults(&mut ours["schema"]);
+        }
         for theirs in
             installed["spec"]["versions"].as_array().into_iter().flatten().filter(|it| is_served(it))
         {
@@ -31,6 +40,11 @@ pub fn widen(crd: &mut Json, installed: &Json) {
             versions.push(kept);
         }
     }
+}
+
+fn has_old_default(schema: &Json) -> bool {
+    schema["decodingStrategy"].get("default").is_some()
+        || schema.as_object().is_some_and(|it| it.values().any(has_old_default))
 }
 
 /// `theirs` is a part of `parent`. A parent that keeps unknown fields accepts anything in a part that it lacks.

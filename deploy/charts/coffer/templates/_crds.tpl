@@ -50,6 +50,13 @@ Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD ma
 {{- if and (not $installed) (.root.Capabilities.APIVersions.Has $kind) -}}
 {{- $roots = list (dict "x-kubernetes-preserve-unknown-fields" true) -}}
 {{- end -}}
+{{- /* ESO 0.16 depends on its defaults, and may return. */ -}}
+{{- $current := first $crd.spec.versions -}}
+{{- range dig "spec" "versions" list $installed -}}
+{{- if and (eq .name $current.name) (contains `"decodingStrategy":{"default"` (toJson .schema)) -}}
+{{- $_ := set $current "schema" (include "coffer.withOldDefaults" $current.schema | fromJson) -}}
+{{- end -}}
+{{- end -}}
 {{- range $version := $crd.spec.versions -}}
 {{- range $root := ternary $roots list $version.served -}}
 {{- range $part, $ours := pick $version.schema.openAPIV3Schema.properties "spec" "status" -}}
@@ -111,4 +118,13 @@ listed only if discovery shows such a kind. Without a cluster to read, as under 
 {{- fail (printf "this upgrade would delete CRDs that this chart lacks, with their objects. To keep them, run: kubectl annotate crd %s helm.sh/resource-policy=keep" (join " " $lost)) -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Takes a schema, and gives it as JSON with the defaults of v1beta1 and of ESO 0.16. */}}
+{{- define "coffer.withOldDefaults" -}}
+{{- $schema := toJson . -}}
+{{- range $field, $default := dict "conversionStrategy" "Default" "decodingStrategy" "None" "metadataPolicy" "None" -}}
+{{- $schema = replace (printf `%q:{` $field) (printf `%q:{"default":%q,` $field $default) $schema -}}
+{{- end -}}
+{{- $schema -}}
 {{- end -}}

@@ -34,16 +34,12 @@ upgrades, with a policy that makes it keep them.
 {{- $isServed := $.Capabilities.APIVersions.Has (printf "%s/v1beta1/%s" $crd.spec.group $crd.spec.names.kind) -}}
 {{- range dig "spec" "versions" list $installed }}{{ $isServed = or $isServed (and .served (eq .name "v1beta1")) }}{{ end -}}
 {{- if and (kindIs "bool" $v.unsafeServeV1Beta1 | ternary $v.unsafeServeV1Beta1 $isServed) (eq (last $versions).name "v1beta1") -}}
-{{- $schema := toJson (first $versions).schema -}}
-{{- range $field, $default := dict "conversionStrategy" "Default" "decodingStrategy" "None" "metadataPolicy" "None" -}}
-{{- $schema = replace (printf `%q:{` $field) (printf `%q:{"default":%q,` $field $default) $schema -}}
-{{- end -}}
-{{- $_ := set (last $versions) "schema" (fromJson $schema) -}}
+{{- $_ := set (last $versions) "schema" (include "coffer.withOldDefaults" (first $versions).schema | fromJson) -}}
 {{- $_ := set (last $versions) "additionalPrinterColumns" (first $versions).additionalPrinterColumns -}}
 {{- $_ := set (last $versions) "served" true -}}
 {{- end -}}
-{{- /* If the adoption fails before it reaches the CRD, the next upgrade or rollback deletes it. */ -}}
-{{- if and $installed $v.checkOnUpgrade (ne (dig "metadata" "annotations" $keep "" $installed) "keep") (not (include "coffer.wouldDelete" (list $ $installed))) -}}
+{{- /* If this release fails before it reaches the CRD, the next upgrade or rollback deletes it. */ -}}
+{{- if and $installed $v.checkOnUpgrade (ne (dig "metadata" "annotations" $keep "" $installed) "keep") -}}
 {{- $unprotected = append $unprotected $crd.metadata.name -}}
 {{- end -}}
 {{- if $v.keepInstalledFields -}}
@@ -59,5 +55,5 @@ upgrades, with a policy that makes it keep them.
 {{- end -}}
 {{- end }}
 {{- if $unprotected -}}
-{{- fail (printf "these CRDs exist outside this release, and undoing their adoption could delete them. Set installCRDs=false, or before --take-ownership run: kubectl annotate crd %s helm.sh/resource-policy=keep" (join " " $unprotected)) -}}
+{{- fail (printf "if this release fails, undoing it could delete these CRDs and the Secrets of their objects. Unless they are to stay outside it (installCRDs=false), first run: kubectl annotate crd %s helm.sh/resource-policy=keep" (join " " $unprotected)) -}}
 {{- end }}

@@ -62,6 +62,10 @@ fn newer_cluster(etcd: &Etcd) -> KubeApiserver {
         let fields = crd.pointer_mut(&format!("{SPEC}{below}")).and_then(Value::as_object_mut).expect(below);
         fields.insert("laterOption".to_owned(), json!({"type": "string"}));
         fields.remove("syncWindows");
+        if let Some(data) = fields.get_mut("data").filter(|_| below.is_empty()) {
+            data["items"]["properties"]["remoteRef"]["properties"]["decodingStrategy"]["default"] =
+                json!("None");
+        }
         if crd["spec"]["names"]["kind"] == "Password" {
             let mut later = crd["spec"]["versions"][0].clone();
             (later["name"], later["storage"]) = (json!("v1"), json!(false));
@@ -89,7 +93,9 @@ fn assert_both_fields_work(kubectl: &Kubectl) {
     );
 }
 
-fn assert_serves_the_later_version(kubectl: &Kubectl) {
+fn assert_keeps_versions_and_defaults(kubectl: &Kubectl) {
+    let default = "-ojsonpath={.spec.versions[0]..remoteRef.properties.decodingStrategy.default}";
+    assert_eq!(kubectl.ok(&["get", "crd/externalsecrets.external-secrets.io", default]), "None");
     let names = "-ojsonpath={.spec.versions[?(@.served==true)].name}";
     assert_eq!(kubectl.ok(&["get", "crd/passwords.generators.external-secrets.io", names]), "v1alpha1 v1");
 }
@@ -109,7 +115,7 @@ fn the_chart_keeps_the_fields_of_newer_crds() {
     follow_remedy(&server.kubectl(), &run(helm.current_dir(pages::path(""))).stderr);
     succeeds(run(&mut helm));
     assert_both_fields_work(&server.kubectl());
-    assert_serves_the_later_version(&server.kubectl());
+    assert_keeps_versions_and_defaults(&server.kubectl());
 }
 
 #[test]
@@ -157,7 +163,7 @@ fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
     let mut operator = Process::start("operator", &mut command, directory.path());
     operator.wait_until(|| kubectl.run(&["get", "secret", "later", "generated", "child"]).code == 0);
     assert_both_fields_work(&kubectl);
-    assert_serves_the_later_version(&kubectl);
+    assert_keeps_versions_and_defaults(&kubectl);
     assert!(kubectl.ok(&["get", "es/child", "-o=jsonpath={.spec}"]).contains(r#""laterOption":"""#));
     let warnings = || {
         let shown =
@@ -213,6 +219,7 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
     let refusal =
         until("the refusal", || Some(helm(CHART, "--dry-run=server")).filter(|it| it.code != 0)).stderr;
     follow_remedy(&kubectl, &refusal);
+    follow_remedy(&kubectl, &helm(CHART, "").stderr);
     succeeds(helm(CHART, ""));
     let served = || {
         kubectl.ok(&[

@@ -25,7 +25,10 @@ pub(super) const CALL: &str = "HTTPRequest";
 /// Parts of the names of headers that carry credentials.
 const CREDENTIAL_HEADERS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
 /// A Secret's key with one of these in its name selects a location. Any other may be a credential, which is rotated.
-const PLACES: [&str; 9] = ["account", "env", "folder", "org", "project", "space", "team", "tenant", "vault"];
+const PLACES: [&str; 12] = [
+    "account", "cluster", "env", "folder", "org", "project", "region", "space", "stage", "team", "tenant",
+    "vault",
+];
 /// The most requests in a chain of redirects, as in Go.
 const REDIRECT_LIMIT: usize = 10;
 /// Characters that Go accepts in a URL and `http::Uri` does not.

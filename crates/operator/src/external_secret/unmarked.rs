@@ -2,6 +2,7 @@
 //! the store may no longer have.
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
+use coffer_model::eso::template::TemplateMetadata;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_resolver::managed::Owned;
@@ -41,9 +42,12 @@ impl Controller {
         let mut wanted = current.clone();
         match &earlier {
             Some(earlier) => restore_metadata(object, earlier, &mut wanted),
-            // Only a refresh can render its labels and annotations.
-            None if spec.target.template.is_some() => return Ok(false),
-            None => wanted.metadata.labels.get_or_insert_default().extend(object.labels.clone()),
+            None => match spec.target.template.as_deref() {
+                None => wanted.metadata.labels.get_or_insert_default().extend(object.labels.clone()),
+                Some(it) if it.metadata == TemplateMetadata::default() && it.template_from.is_empty() => {}
+                // Only a refresh can render its labels and annotations.
+                Some(_) => return Ok(false),
+            },
         }
         if !is_unchanged || target::mark(&mut wanted.metadata, object, spec.target.creation, hash).is_err() {
             return Ok(false);

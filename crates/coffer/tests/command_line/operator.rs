@@ -157,7 +157,9 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
         "apiVersion": "external-secrets.io/v1beta1", "kind": "ExternalSecret", "metadata": {"name": "old"},
         "spec": {
             "refreshInterval": "1h", "secretStoreRef": {"name": "s", "kind": "SecretStore"},
-            "data": [{"secretKey": "k", "remoteRef": {"key": "k", "conversionStrategy": "Default"}}],
+            "data": [{"secretKey": "k", "remoteRef": {
+                "key": "k", "conversionStrategy": "Default", "decodingStrategy": "None", "metadataPolicy": "None",
+            }}],
         },
     });
     let store = json!({
@@ -203,9 +205,18 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
         assert!(started.elapsed() < PATIENCE, "the object of before is not synced");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Not served any more, as upstream.
+    // It stays served until other definitions are applied.
     let path = format!("{group}/v1beta1/namespaces/default/externalsecrets/old");
-    assert!(call(&client, "GET", &path, Value::Null).await.is_err());
+    call(&client, "GET", &path, Value::Null).await.expect("still served");
+    let definition = format!("{definitions}/externalsecrets.external-secrets.io");
+    let mut installed = call(&client, "GET", &definition, Value::Null).await.expect("a definition");
+    installed["spec"]["versions"][1]["served"] = false.into();
+    call(&client, "PUT", &definition, installed).await.expect("replaced");
+    let started = Instant::now();
+    while call(&client, "GET", &path, Value::Null).await.is_ok() {
+        assert!(started.elapsed() < PATIENCE, "v1beta1 is still served");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 
     // And served again by a switch.
     let mut serving = operator(

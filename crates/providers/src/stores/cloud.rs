@@ -148,7 +148,7 @@ pub(super) fn with_property(
     if !path.contains('\\') && dotted_member(text, path).is_some() || sjson::replaces_parent(text, path)? {
         return Err(config(format!(
             "the dots in the property {path:?} nest it, and the secret has a value that would hide it or be lost; \
-             to push a member of that name, write {literal}"
+             remove that value, or write {literal} to push a member of that name"
         )));
     }
     Ok(sjson::set(if current.is_some() { text } else { "" }, path, utf8(&value)?)?.into())

@@ -50,12 +50,14 @@ Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD ma
 {{- if and (not $installed) (.root.Capabilities.APIVersions.Has $kind) -}}
 {{- $roots = list (dict "x-kubernetes-preserve-unknown-fields" true) -}}
 {{- end -}}
-{{- /* ESO 0.16 depends on its defaults, and may return. */ -}}
+{{- /* ESO 0.16 depends on its defaults, and may return. Without the installed CRD, only v1beta1 hints at it. */ -}}
 {{- $current := first $crd.spec.versions -}}
+{{- $isOld := and (not $installed) (.root.Capabilities.APIVersions.Has (printf "%s/v1beta1/%s" $crd.spec.group $crd.spec.names.kind)) -}}
 {{- range dig "spec" "versions" list $installed -}}
-{{- if and (eq .name $current.name) (contains `"decodingStrategy":{"default"` (toJson .schema)) -}}
-{{- $_ := set $current "schema" (include "coffer.withOldDefaults" $current.schema | fromJson) -}}
+{{- $isOld = or $isOld (and (eq .name $current.name) (contains `"decodingStrategy":{"default"` (toJson .schema))) -}}
 {{- end -}}
+{{- if $isOld -}}
+{{- $_ := set $current "schema" (include "coffer.withOldDefaults" $current.schema | fromJson) -}}
 {{- end -}}
 {{- range $version := $crd.spec.versions -}}
 {{- range $root := ternary $roots list $version.served -}}

@@ -136,6 +136,9 @@ fn a_crd_that_the_chart_cannot_read_keeps_any_field() {
         |manifests: &str| find(&documents(manifests), "CustomResourceDefinition", &name)["spec"].clone();
     let strict = succeeds(template(&format!("{flags} --set=crds.keepInstalledFields=false")));
     assert!(rendered(&strict) == expected["spec"]);
+    let old =
+        succeeds(template(&format!("{flags} --api-versions=external-secrets.io/v1beta1/ExternalSecret")));
+    assert!(rendered(&old)["versions"][0].to_string().contains(r#""decodingStrategy":{"default":"None""#));
     let open = json!({"openAPIV3Schema": {"x-kubernetes-preserve-unknown-fields": true}});
     crd::widen(&mut expected, &json!({"spec": {"versions": [{"served": true, "schema": open}]}}));
     assert!(rendered(&manifests) == expected["spec"], "the chart and --install-crds differ");

@@ -1,0 +1,473 @@
+//! When ClusterExternalSecret and ClusterPushSecret remove or pass on a child, and when they are Ready.
+
+mod plan;
+mod succession;
+
+use std::sync::Arc;
+
+use coffer_operator::OperatorConfig;
+use coffer_runtime::lease::Ended;
+use coffer_runtime::random::SystemRandom;
+use http::Method;
+use serde_json::{Value as Json, json};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::api::{Fault, Place};
+use crate::generators::Tokens;
+use crate::push_world::{PUSHES, Pushing, entries, push_secret};
+use crate::world::{ES, generated, seconds, shown, with};
+
+#[derive(Clone, Copy)]
+struct Kind {
+    parents: &'static str,
+    children: &'static str,
+    spec_field: &'static str,
+    name_field: &'static str,
+}
+
+const PULL: Kind = Kind {
+    parents: "clusterexternalsecrets",
+    children: ES,
+    spec_field: "externalSecretSpec",
+    name_field: "externalSecretName",
+};
+const PUSH: Kind = Kind {
+    parents: "clusterpushsecrets",
+    children: PUSHES,
+    spec_field: "pushSecretSpec",
+    name_field: "pushSecretName",
+};
+
+/// The parent `app` selects `ns` by the label `team=a`. Its children generate a token periodically.
+struct Family {
+    kind: Kind,
+    test: Pushing,
+    tokens: Arc<Tokens>,
+    operator: Option<(CancellationToken, JoinHandle<Ended>)>,
+}
+
+fn team(name: &str) -> Json {
+    json!({"matchLabels": {"team": name}})
+}
+
+impl Family {
+    /// `fields` replace those of the child's spec.
+    fn new(kind: Kind, fields: &Json) -> Self {
+        let mut test = Pushing::new();
+        let tokens = Tokens::install(&mut test.world);
+        test.world.namespace("ns", json!({"team": "a"}));
+        let mut child = if kind.children == ES {
+            generated("Token", "t", "1h")
+        } else {
+            with(
+                push_secret(&["token>k"]),
+                "selector",
+                json!({"generatorRef": {"kind": "Token", "name": "t"}}),
+            )
+        };
+        // No refresh may fall due during a test.
+        child["spec"]["refreshInterval"] = "10000h".into();
+        for (field, value) in fields.as_object().unwrap() {
+            child = with(child, field, value.clone());
+        }
+        let parent = json!({"spec": {"namespaceSelectors": [team("a")]}});
+        test.world.api.put(kind.parents, "", "app", with(parent, kind.spec_field, child["spec"].take()));
+        Self { kind, test, tokens, operator: None }
+    }
+
+    async fn running(kind: Kind, fields: &Json) -> Self {
+        let mut family = Self::new(kind, fields);
+        family.restart().await;
+        family.expect_ready(&["ns"]);
+        family
+    }
+
+    /// Lets the running operator act, and then a new one.
+    async fn restart(&mut self) {
+        self.test.world.pass_collecting(seconds(30)).await;
+        if let Some((stop, task)) = self.operator.take() {
+            stop.cancel();
+            task.await.unwrap();
+        }
+        self.operator = Some(self.test.start().await);
+        self.test.world.pass_collecting(seconds(30)).await;
+    }
+
+    async fn start_rejecting(&mut self, rejects: impl Fn(&Place, &Json) -> bool + Send + Sync + 'static) {
+        let world = &self.test.world;
+        let interceptor = move |_: &Method, place: &Place, body: &mut Json| {
+            if rejects(place, body) { Fault::Reject(403) } else { Fault::None }
+        };
+        let client = world.api.intercepted_client("operator", Arc::new(interceptor));
+        let mut config =
+            OperatorConfig::new(client, Arc::new(world.clock.clone()), Arc::new(SystemRandom::default()));
+        config.providers = vec![self.test.backends.provider("memory")];
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(coffer_operator::run_with(config, world.options.clone(), stop.clone()));
+        self.operator = Some((stop, task));
+        world.pass(seconds(30)).await;
+    }
+
+    async fn edit(&mut self, field: &str, value: Json) {
+        self.test.world.api.edit(self.kind.parents, "", "app", |parent| parent["spec"][field] = value);
+        self.restart().await;
+    }
+
+    async fn label(&mut self, team: &str) {
+        let api = &self.test.world.api;
+        api.edit("namespaces", "", "ns", |namespace| namespace["metadata"]["labels"]["team"] = team.into());
+        self.restart().await;
+    }
+
+    async fn delete_child(&mut self, name: &str) {
+        self.test.world.api.delete_object(self.kind.children, "ns", name);
+        self.restart().await;
+    }
+
+    fn child(&self, name: &str) -> Json {
+        self.test.world.api.get(self.kind.children, "ns", name).unwrap_or_default()
+    }
+
+    /// The first child's identity and metadata, and the value that depends on it.
+    fn state(&self) -> Json {
+        let metadata = self.child("app")["metadata"].take();
+        let values = [shown(self.test.world.secret("app")), self.test.backends.shown()];
+        json!([metadata["uid"], metadata["generation"], metadata["labels"], metadata["annotations"], values])
+    }
+
+    fn status(&self) -> Json {
+        self.test.world.api.get(self.kind.parents, "", "app").unwrap()["status"].take()
+    }
+
+    #[track_caller]
+    fn expect_ready(&self, namespaces: &[&str]) {
+        let status = self.status();
+        assert_eq!(status["conditions"][0]["status"], "True", "{status}");
+        assert_eq!(status["failedNamespaces"], Json::Null);
+        assert_eq!(status["provisionedNamespaces"], json!((!namespaces.is_empty()).then_some(namespaces)));
+    }
+
+    /// `ns` is both provisioned and failed.
+    #[track_caller]
+    fn expect_listed(&self, reason: &str) {
+        let status = self.status();
+        assert_eq!(status["conditions"][0]["status"], "False", "{status}");
+        assert_eq!(status["provisionedNamespaces"], json!(["ns"]));
+        assert_eq!(status["failedNamespaces"][0]["namespace"], "ns");
+        assert!(status["failedNamespaces"][0]["reason"].as_str().unwrap().contains(reason), "{status}");
+        if self.kind.children == ES {
+            let namespace = self.test.world.api.get("namespaces", "", "ns").unwrap();
+            let finalizers = &namespace["metadata"]["finalizers"];
+            assert_eq!(*finalizers, json!(["externalsecrets.external-secrets.io/ces-app"]));
+        }
+    }
+}
+
+fn generated_once() -> [(Kind, Json); 6] {
+    [
+        (PULL, json!({"refreshPolicy": "CreatedOnce"})),
+        (PULL, json!({"refreshPolicy": "OnChange", "target": {"creationPolicy": "Owner"}})),
+        (PULL, json!({"refreshInterval": "0"})),
+        (PULL, json!({"target": {"immutable": true}})),
+        (PUSH, json!({"updatePolicy": "IfNotExists"})),
+        (PUSH, json!({"refreshInterval": "0s"})),
+    ]
+}
+
+#[tokio::test]
+async fn a_new_selector_that_matches_nothing_removes_no_child() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        family.test.world.namespace("other", json!({"team": "b"}));
+        let before = family.state();
+        for (selectors, reason) in [(json!([team("typo")]), "team=typo"), (json!([]), "no selector")] {
+            family.edit("namespaceSelectors", selectors).await;
+            assert_eq!(family.state(), before);
+            family.expect_listed(reason);
+        }
+        family.edit("namespaceSelectors", json!([team("a")])).await;
+        assert_eq!(family.state(), before);
+        family.expect_ready(&["ns"]);
+
+        // A term that matches does not excuse one that does not.
+        family.edit("namespaceSelectors", json!([team("typo"), team("b")])).await;
+        assert_eq!(family.state(), before);
+        assert_eq!(family.status()["provisionedNamespaces"], json!(["ns", "other"]));
+        family.edit("namespaceSelectors", json!([team("b")])).await;
+        assert_eq!(family.child("app"), Json::Null);
+    }
+}
+
+#[tokio::test]
+async fn a_misspelled_value_in_a_list_removes_no_child() {
+    let teams = |values| json!([{"matchExpressions": [{"key": "team", "operator": "In", "values": values}]}]);
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        family.test.world.namespace("other", json!({"team": "b"}));
+        family.edit("namespaceSelectors", teams(json!(["a", "b", "future"]))).await;
+        let before = family.state();
+        family.edit("namespaceSelectors", teams(json!(["typo", "b", "future"]))).await;
+        assert_eq!(family.state(), before);
+        assert!(family.status()["failedNamespaces"].to_string().contains("team=typo"));
+        family.edit("namespaceSelectors", teams(json!(["b", "future"]))).await;
+        assert_eq!(family.child("app"), Json::Null);
+    }
+}
+
+#[tokio::test]
+async fn a_misspelled_namespace_name_removes_no_child() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.edit("namespaces", json!(["ns"])).await;
+    family.edit("namespaceSelectors", json!([])).await;
+    let before = family.state();
+    family.edit("namespaces", json!(["sn"])).await;
+    assert_eq!(family.state(), before);
+    family.expect_listed("\"sn\"");
+}
+
+#[tokio::test]
+async fn known_selectors_remove_the_last_child() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        family.edit("namespaceSelectors", json!([team("a"), team("future")])).await;
+        family.expect_ready(&["ns"]);
+        family.label("none").await;
+        assert_eq!(family.child("app"), Json::Null);
+        family.expect_ready(&[]);
+    }
+}
+
+#[tokio::test]
+async fn selectors_that_cannot_be_recorded_stay_new_and_still_provision() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::new(kind, &json!({}));
+        family
+            .start_rejecting(|_, body| body["metadata"]["annotations"]["coffer.dev/selectors"].is_string())
+            .await;
+        family.expect_ready(&["ns"]);
+        family.label("none").await;
+        family.expect_listed("team=a");
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_held_child_by_hand_clears_the_failure() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        family.edit("namespaceSelectors", json!([team("typo")])).await;
+        family.expect_listed("by hand");
+        family.delete_child("app").await;
+        family.expect_ready(&[]);
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_is_generated_once_survives_deselection_and_a_rename() {
+    for (kind, fields) in generated_once() {
+        let mut family = Family::running(kind, &fields).await;
+        let before = family.state();
+        family.label("none").await;
+        assert_eq!(family.state(), before, "{fields}");
+        family.expect_listed("only copy");
+        family.label("a").await;
+        family.expect_ready(&["ns"]);
+
+        family.edit(kind.name_field, json!("new")).await;
+        assert_eq!(family.state(), before, "{fields}");
+        family.expect_listed("--cascade=orphan");
+        family.delete_child("app").await;
+        assert!(!family.status().to_string().contains("only copy"), "{fields}");
+    }
+}
+
+#[tokio::test]
+async fn a_child_whose_value_outlives_it_is_removed() {
+    for (kind, fields) in [
+        (PULL, json!({"refreshPolicy": "CreatedOnce", "target": {"creationPolicy": "Orphan"}})),
+        (PUSH, json!({"updatePolicy": "IfNotExists", "deletionPolicy": "None"})),
+    ] {
+        let mut family = Family::running(kind, &fields).await;
+        family.label("none").await;
+        assert_eq!(family.child("app"), Json::Null, "{fields}");
+    }
+}
+
+#[tokio::test]
+async fn a_held_child_goes_with_its_parent_or_its_namespace() {
+    for (kind, fields) in generated_once() {
+        for (plural, name) in [(kind.parents, "app"), ("namespaces", "ns")] {
+            let mut family = Family::running(kind, &fields).await;
+            family.edit("namespaceSelectors", json!([team("typo")])).await;
+            family.expect_listed("team=typo");
+            let api = &family.test.world.api;
+            // The finalizer keeps the namespace in the terminating state.
+            api.edit("namespaces", "", "ns", |it| it["metadata"]["finalizers"] = json!(["example.com/wait"]));
+            api.delete_object(plural, "", name);
+            family.restart().await;
+            assert_eq!(family.child("app"), Json::Null, "{plural} {fields}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rename_removes_the_old_child_only_after_the_new_one_is_written() {
+    for kind in [PULL, PUSH] {
+        // A second generator could not push to the same address while the first one does.
+        let fields =
+            json!({"selector": {"secret": {"name": "source"}}, "data": crate::push_world::entries(&["a>k"])});
+        let mut family = Family::running(kind, &if kind.children == ES { json!({}) } else { fields }).await;
+        let before = family.state();
+        family.test.world.api.put(kind.children, "ns", "taken", json!({"spec": {}}));
+        family.edit(kind.name_field, json!("taken")).await;
+        assert_eq!(family.state(), before);
+        family.expect_listed("already exists");
+
+        family.test.world.api.take();
+        family.edit(kind.name_field, json!("free")).await;
+        let requests = family.test.world.api.take();
+        let first = |method: Method| {
+            requests.iter().position(|seen| seen.method == method && seen.place.0 == kind.children).unwrap()
+        };
+        assert!(first(Method::POST) < first(Method::DELETE));
+        assert_eq!(family.child("app"), Json::Null);
+        assert!(family.child("free").is_object());
+    }
+}
+
+#[tokio::test]
+async fn a_failing_child_makes_its_parent_not_ready() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::new(kind, &json!({}));
+        family.test.world.api.delete_object("tokens", "ns", "t");
+        family.restart().await;
+        family.expect_listed("is not ready");
+        let message = family.child("app")["status"]["conditions"][0]["message"].take();
+        assert!(!family.status().to_string().contains(message.as_str().unwrap()));
+
+        family.test.world.api.put("tokens", "ns", "t", json!({"spec": {}}));
+        family.test.world.pass(seconds(1000)).await;
+        family.expect_ready(&["ns"]);
+    }
+}
+
+#[tokio::test]
+async fn children_that_become_ready_cause_one_status_write() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::new(kind, &json!({}));
+        let namespaces = ["ns", "ns2", "ns3"];
+        for namespace in namespaces {
+            family.test.world.namespace(namespace, json!({"team": "a"}));
+        }
+        family
+            .start_rejecting(move |place, body| place.0 == kind.children && body["status"].is_object())
+            .await;
+        let world = &family.test.world;
+        world.api.take();
+        for namespace in namespaces {
+            let status = family.status();
+            assert_eq!(status["conditions"][0]["status"], "False", "{status}");
+            assert_eq!(status["failedNamespaces"], Json::Null);
+            let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+            world.api.edit(kind.children, namespace, "app", |child| child["status"] = ready);
+            world.pass(seconds(1)).await;
+        }
+        family.expect_ready(&namespaces);
+        let requests = world.api.take();
+        assert_eq!(requests.iter().filter(|seen| seen.writes() && seen.place.0 == kind.parents).count(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
+    let renamed = async |fields: Json| {
+        let mut family = Family::running(PULL, &fields).await;
+        family.test.world.api.delete_object("tokens", "ns", "t");
+        family.edit(PULL.name_field, json!("new")).await;
+        assert_eq!(shown(family.test.world.secret("app")), "token=1");
+        family
+    };
+    let mut family = renamed(json!({"target": {"name": "app"}})).await;
+    assert_eq!(family.child("app"), Json::Null);
+    family.test.world.api.put("tokens", "ns", "t", json!({"spec": {}}));
+    family.restart().await;
+    family.expect_ready(&["ns"]);
+
+    let family = renamed(json!({})).await;
+    family.expect_listed("its successor has not delivered its values yet");
+}
+
+#[tokio::test]
+async fn a_rename_keeps_a_pushed_value_while_the_new_child_cannot_push() {
+    let mut family = Family::running(PUSH, &json!({})).await;
+    family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
+        parent["spec"][PUSH.spec_field]["selector"] = json!({"secret": {"name": "typo"}});
+        parent["spec"][PUSH.name_field] = "new".into();
+    });
+    family.restart().await;
+    assert_eq!(family.test.backends.shown(), "main/k=1");
+    family.expect_listed("its successor has not delivered its values yet");
+}
+
+#[tokio::test]
+async fn a_successor_that_is_ready_without_a_secret_replaces_no_child() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.test.world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Merge"});
+        parent["spec"][PULL.name_field] = "new".into();
+    });
+    family.restart().await;
+    assert_eq!(shown(family.test.world.secret("app")), "token=1");
+    family.expect_listed("its successor has not delivered its values yet");
+}
+
+#[tokio::test]
+async fn a_policy_that_changes_with_the_selection_applies_to_the_removed_child() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.test.world.namespace("other", json!({"team": "b"}));
+    family.test.world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Orphan"});
+        parent["spec"]["namespaceSelectors"] = json!([team("b")]);
+    });
+    family.restart().await;
+    assert_eq!(
+        (family.child("app"), shown(family.test.world.secret("app")).as_str()),
+        (Json::Null, "token=1")
+    );
+}
+
+#[tokio::test]
+async fn an_edit_without_a_refresh_does_not_end_the_hold_on_a_generated_value() {
+    for (field, value) in [("dataFrom", json!([])), ("refreshInterval", json!("soon"))] {
+        let mut family = Family::running(PULL, &json!({"refreshPolicy": "CreatedOnce"})).await;
+        let api = &family.test.world.api;
+        api.edit(PULL.parents, "", "app", |parent| parent["spec"][PULL.spec_field][field] = value);
+        family.restart().await;
+        family.label("none").await;
+        assert_eq!(shown(family.test.world.secret("app")), "token=1", "{field}");
+        family.expect_listed("only copy");
+    }
+}
+
+#[tokio::test]
+async fn the_reason_after_an_undone_rename_names_the_child_to_delete() {
+    let mut family = Family::running(PULL, &json!({"refreshPolicy": "CreatedOnce"})).await;
+    family.edit(PULL.name_field, json!("new")).await;
+    family.edit(PULL.name_field, json!("app")).await;
+    family.expect_listed("kubectl delete externalsecrets new -n ns --cascade=orphan");
+    family.delete_child("new").await;
+    family.expect_ready(&["ns"]);
+}
+
+#[tokio::test]
+async fn holding_a_periodic_child_back_reads_no_secret() {
+    let family = Family::running(PULL, &json!({})).await;
+    let world = &family.test.world;
+    world.api.take();
+    world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"]["namespaceSelectors"] = json!([team("typo")]);
+    });
+    world.pass(seconds(30)).await;
+    family.expect_listed("team=typo");
+    assert!(!world.api.take().iter().any(|seen| seen.place.0 == "secrets" && seen.place.2 == "app"));
+}

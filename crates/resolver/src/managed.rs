@@ -62,10 +62,14 @@ pub fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -> Strin
     if has(&unhashed) && !has(&current) { unhashed } else { current }
 }
 
-/// The keys of `secret` that a sync of `owner` replaces or removes.
+/// The keys of `secret` that a sync of `owner` removes unless it brings them.
 pub fn own_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
     match spec.target.creation.keeps_foreign_keys() {
-        true => Owned::of(owner, secret).data,
+        true => {
+            // Server-side apply shares a key whose value is equal, and its manifest still wants that.
+            let manager = field_manager(owner, Some(secret));
+            &Owned::of(owner, secret).data - &Owned::of_managers(secret, |name| name != manager).data
+        }
         false => secret.data.keys().cloned().collect(),
     }
 }

@@ -199,12 +199,18 @@ pub(crate) fn build(
     }
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {
-        secret.data.retain(|key, _| !owned.data.contains(key));
+        let removed =
+            if creation.keeps_foreign_keys() { managed::own_keys(owner, spec, &secret) } else { owned.data };
+        secret.data.retain(|key, _| !removed.contains(key));
         secret.metadata.labels.get_or_insert_default().retain(|key, _| !owned.labels.contains(key));
         secret.metadata.annotations.get_or_insert_default().retain(|key, _| !owned.annotations.contains(key));
         if !creation.keeps_foreign_keys() {
             dropped = secret.data.keys().cloned().collect();
             secret.data.clear();
+        } else if spec.target.template.is_none() {
+            // The ExternalSecret's own metadata is no request to replace that of others.
+            content.labels.retain(|name, _| secret.label(name).is_none());
+            content.annotations.retain(|name, _| secret.annotation(name).is_none());
         }
         content.apply(spec, &mut secret);
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));

@@ -6,6 +6,15 @@ use serde_json::{Value as Json, json};
 pub(crate) fn track(old: Option<&Json>, new: &mut Json, manager: &str) {
     let old = old.unwrap_or(&Json::Null);
     let mut entries = old["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
+    // A test adds such an entry in place of a server-side apply.
+    let applied = new["metadata"]["managedFields"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|it| it["operation"] == "Apply");
+    entries.extend(Vec::from_iter(
+        applied.filter(|it| entries.iter().all(|known| known["manager"] != it["manager"])).cloned(),
+    ));
     if !entries.iter().any(|entry| entry["manager"] == manager) {
         entries.push(
             json!({"manager": manager, "operation": "Update", "fieldsType": "FieldsV1", "fieldsV1": {}}),

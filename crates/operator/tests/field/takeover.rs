@@ -589,3 +589,24 @@ async fn a_key_that_was_merged_over_an_equal_value_can_leave_the_spec_and_return
     }
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_merge_leaves_the_labels_of_others_and_the_keys_that_they_apply_too() {
+    let world = setting();
+    world.api.track_fields();
+    world.api.put(SECRETS, "ns", "db", json!({"metadata": {"labels": {"app": "theirs"}}}));
+    let mut es = reading(json!({"name": "db", "creationPolicy": "Merge"}));
+    es["metadata"]["labels"] = json!({"app": "ours", "team": "ours"});
+    world.api.put(ES, "ns", "es", es);
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(SECRETS, "ns", "db", |it| {
+        let applied = json!({"manager": "flux", "operation": "Apply", "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {"f:k": {}}}});
+        it["metadata"]["managedFields"].as_array_mut().unwrap().push(applied);
+    });
+    world.api.edit(ES, "ns", "es", |it| it["spec"]["data"][0]["secretKey"] = "other".into());
+    world.settle().await;
+    assert_eq!(shown(world.secret("db")), "k=v other=v");
+    let labels = &world.api.get(SECRETS, "ns", "db").unwrap()["metadata"]["labels"];
+    assert_eq!([&labels["app"], &labels["team"]], ["theirs", "ours"]);
+    operator.end().await;
+}

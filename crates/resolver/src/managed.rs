@@ -27,6 +27,12 @@ impl Owned {
         Self::of_managers(secret, |name| name == manager)
     }
 
+    /// What any ExternalSecret has in `secret`.
+    pub fn of_any(secret: &Secret) -> Self {
+        let prefix = hash::unhashed_field_manager("");
+        Self::of_managers(secret, |name| name.starts_with(&prefix))
+    }
+
     fn of_managers(secret: &Secret, counts: impl Fn(&str) -> bool) -> Self {
         let (entries, mut owned) = (secret.metadata.managed_fields.iter().flatten(), Self::default());
         for entry in entries.filter(|entry| entry.manager.as_deref().is_some_and(&counts)) {

@@ -166,7 +166,10 @@ impl<'a> Write<'a> {
         }
         let is_filled = |data: &SecretMap, key: &str| data.get(key).is_some_and(|it| !it.expose().is_empty());
         // A composed value keeps its key when an entry gives it less. Any other value was merely rotated.
-        let own = LazyCell::new(|| managed::own_keys(self.owner, self.spec, self.existing));
+        let own = LazyCell::new(|| {
+            &managed::own_keys(self.owner, self.spec, self.existing)
+                | &Owned::of(self.owner, self.existing).data
+        });
         let is_shortened = |key: &String| {
             new.get(key).is_some_and(|next| next.len() < old[key].len())
                 && self.is_composed(key)

@@ -209,8 +209,11 @@ pub(crate) fn build(
             secret.data.clear();
         } else if spec.target.template.is_none() {
             // The ExternalSecret's own metadata is no request to replace that of others.
-            content.labels.retain(|name, _| secret.label(name).is_none());
-            content.annotations.retain(|name, _| secret.annotation(name).is_none());
+            let copied = Owned::of_any(&secret);
+            content.labels.retain(|name, _| secret.label(name).is_none() || copied.labels.contains(name));
+            content
+                .annotations
+                .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
         }
         content.apply(spec, &mut secret);
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));

@@ -15,7 +15,8 @@ pub struct Ovh {
     pub cas_required: bool,
     /// Expects no token, as if TLS had identified the client.
     pub mutual_tls: bool,
-    created: BTreeMap<String, String>,
+    /// When each path was last created.
+    pub created: BTreeMap<String, String>,
 }
 
 impl Ovh {

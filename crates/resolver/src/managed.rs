@@ -2,11 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use serde_json::Value as Json;
 
 use crate::spec::{ExternalSecret, Spec};
+
+/// The manifest from which `kubectl apply` learns which keys of an object to remove.
+pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// What an ExternalSecret wrote into a Secret, and nobody has changed since.
 #[derive(Default)]
@@ -27,6 +33,27 @@ impl Owned {
         Self::of_managers(secret, |name| name == manager)
     }
 
+    /// [`Self::of`], without what a manifest still wants because it declares an equal value.
+    pub fn exclusively(owner: &ExternalSecret, secret: &Secret) -> Self {
+        let manager = field_manager(owner, Some(secret));
+        let (mut own, shared) = (Self::of(owner, secret), Self::of_managers(secret, |name| name != manager));
+        // Unlike a server-side apply, a client-side one manages only what it changes.
+        let applied = secret.annotation(LAST_APPLIED).filter(|_| !own.annotations.contains(LAST_APPLIED));
+        let applied: Json = applied.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        own.data.retain(|key| {
+            let plain = applied["stringData"][key].as_str().map(|text| text.as_bytes().to_vec());
+            let value = plain.or_else(|| STANDARD.decode(applied["data"][key].as_str()?).ok());
+            !shared.data.contains(key) && value.is_none_or(|it| secret.data.get(key) != Some(&it.into()))
+        });
+        let declares =
+            |kind: &str, name: &str, value: Option<&str>| applied["metadata"][kind][name].as_str() == value;
+        own.labels.retain(|it| !shared.labels.contains(it) && !declares("labels", it, secret.label(it)));
+        own.annotations.retain(|it| {
+            !shared.annotations.contains(it) && !declares("annotations", it, secret.annotation(it))
+        });
+        own
+    }
+
     /// What any ExternalSecret has in `secret`.
     pub fn of_any(secret: &Secret) -> Self {
         let prefix = hash::unhashed_field_manager("");
@@ -39,7 +66,7 @@ impl Owned {
             let Some(fields) = &entry.fields_v1 else { continue };
             let keys = |path: &[&str]| {
                 let at = path.iter().try_fold(&fields.0, |value, key| value.get(*key));
-                let members = at.and_then(serde_json::Value::as_object).into_iter().flatten();
+                let members = at.and_then(Json::as_object).into_iter().flatten();
                 members.filter_map(|(key, _)| key.strip_prefix("f:").map(str::to_owned))
             };
             owned.data.extend(keys(&["f:data"]));
@@ -71,11 +98,7 @@ pub fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -> Strin
 /// The keys of `secret` that a sync of `owner` removes unless it brings them.
 pub fn own_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
     match spec.target.creation.keeps_foreign_keys() {
-        true => {
-            // Server-side apply shares a key whose value is equal, and its manifest still wants that.
-            let manager = field_manager(owner, Some(secret));
-            &Owned::of(owner, secret).data - &Owned::of_managers(secret, |name| name != manager).data
-        }
+        true => Owned::exclusively(owner, secret).data,
         false => secret.data.keys().cloned().collect(),
     }
 }

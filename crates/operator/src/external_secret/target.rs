@@ -5,7 +5,7 @@ use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::managed::{self, Owned, own_keys};
+use coffer_resolver::managed::{self, LAST_APPLIED, Owned, own_keys};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -13,9 +13,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use super::placeholder;
 use super::provenance::{self, Provenance};
 use crate::caches::is_anchor;
-
-/// The manifest from which `kubectl apply` learns which keys of an object to remove.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Why the Secret cannot become what is wanted; the text is upstream's event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -186,9 +183,13 @@ pub(crate) fn build(
     let key = owner.target();
     let mut secret = existing.cloned().unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
     let was_managed = secret.label(MANAGED_LABEL) == Some("true");
-    let owned = Owned::of(owner, &secret);
     let own_keys = content.data.keys().cloned().collect();
     let creation = spec.target.creation;
+    let owned = if creation.keeps_foreign_keys() {
+        Owned::exclusively(owner, &secret)
+    } else {
+        Owned::of(owner, &secret)
+    };
     if spec.target.immutable {
         secret.immutable = Some(true);
     }
@@ -199,9 +200,7 @@ pub(crate) fn build(
     }
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {
-        let removed =
-            if creation.keeps_foreign_keys() { managed::own_keys(owner, spec, &secret) } else { owned.data };
-        secret.data.retain(|key, _| !removed.contains(key));
+        secret.data.retain(|key, _| !owned.data.contains(key));
         secret.metadata.labels.get_or_insert_default().retain(|key, _| !owned.labels.contains(key));
         secret.metadata.annotations.get_or_insert_default().retain(|key, _| !owned.annotations.contains(key));
         if !creation.keeps_foreign_keys() {

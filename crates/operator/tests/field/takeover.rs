@@ -610,3 +610,36 @@ async fn a_merge_leaves_the_labels_of_others_and_the_keys_that_they_apply_too() 
     assert_eq!([&labels["app"], &labels["team"]], ["theirs", "ours"]);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_merge_leaves_what_it_wrote_first_if_a_manifest_declares_it_too() {
+    let world = setting();
+    world.api.track_fields();
+    world.api.put(SECRETS, "ns", "db", json!({}));
+    let mut es = reading(json!({"name": "db", "creationPolicy": "Merge"}));
+    es["metadata"]["labels"] = json!({"client": "x", "server": "x", "other": "x", "alone": "x"});
+    world.api.put(ES, "ns", "es", es);
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(SECRETS, "ns", "db", |it| {
+        let fields = json!({"f:metadata": {"f:labels": {"f:server": {}}}});
+        let applied =
+            json!({"manager": "flux", "operation": "Apply", "fieldsType": "FieldsV1", "fieldsV1": fields});
+        it["metadata"]["managedFields"].as_array_mut().unwrap().push(applied);
+        let manifest =
+            json!({"metadata": {"labels": {"client": "x", "other": "y"}}, "stringData": {"k": "v"}});
+        it["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"] =
+            manifest.to_string().into();
+    });
+    world.api.edit(ES, "ns", "es", |it| {
+        it["spec"]["data"][0]["secretKey"] = "other".into();
+        it["metadata"]["labels"] = json!({});
+    });
+    world.settle().await;
+    assert_eq!(shown(world.secret("db")), "k=v other=v");
+    let labels = &world.api.get(SECRETS, "ns", "db").unwrap()["metadata"]["labels"];
+    assert_eq!(
+        ["client", "server", "other", "alone"].map(|it| labels[it] == "x"),
+        [true, true, false, false]
+    );
+    operator.end().await;
+}

@@ -302,6 +302,7 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
                 ("creationPolicy", "None"),
                 ("creationPolicy", "Owner"),
                 ("deletionPolicy", "Delete"),
+                ("name", "es"),
             ] {
                 world.api.edit(ES, "ns", "es", |es| {
                     es["spec"]["target"][field] = value.into();

@@ -79,7 +79,7 @@ pub struct Spec {
     pub windows: Option<Box<SyncWindows>>,
     /// A hash of the whole spec, if it has generators or renders random values.
     pub digest: Option<Box<str>>,
-    /// Like `digest`, without the creation, deletion and refresh policies and the interval, which affect no value.
+    /// Like `digest`, without the target's name, the policies and the interval, which affect no value.
     pub values_digest: Option<Box<str>>,
     /// Whether it is rendered once, with random values that no record can locate.
     pub renders_random: bool,

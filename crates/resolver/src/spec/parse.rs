@@ -101,7 +101,7 @@ fn without_defaults(spec: &Json) -> Json {
 fn without_policies(spec: &Json) -> Json {
     let mut fields = spec.as_object().cloned().unwrap_or_default();
     let mut target = spec["target"].as_object().cloned().unwrap_or_default();
-    target.retain(|name, _| name != "creationPolicy" && name != "deletionPolicy");
+    target.retain(|name, _| !["name", "creationPolicy", "deletionPolicy"].contains(&name.as_str()));
     fields.retain(|name, _| name != "refreshPolicy" && name != "refreshInterval");
     fields.insert("target".to_owned(), Json::Object(target));
     Json::Object(fields)

@@ -24,9 +24,21 @@ pub(super) const PROVIDER: &str = "Webhook";
 pub(super) const CALL: &str = "HTTPRequest";
 /// Parts of the names of headers that carry credentials.
 const CREDENTIAL_HEADERS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
-/// A Secret's key with one of these in its name selects a location. Any other may be a credential, which is rotated.
-const PLACES: [&str; 12] = [
-    "account", "cluster", "env", "folder", "org", "project", "region", "space", "stage", "team", "tenant",
+/// A Secret's key that ends with one of these selects a location. Any other may be a credential, which is rotated.
+const PLACES: [&str; 14] = [
+    "account",
+    "cluster",
+    "env",
+    "environment",
+    "folder",
+    "org",
+    "organization",
+    "project",
+    "region",
+    "space",
+    "stage",
+    "team",
+    "tenant",
     "vault",
 ];
 /// The most requests in a chain of redirects, as in Go.
@@ -139,11 +151,7 @@ impl Endpoint {
         }
         let templates = parts.join("\n");
         for (key, value) in self.templates.secrets.values().flatten() {
-            let name = key.to_ascii_lowercase();
-            if templates.contains(key)
-                && PLACES.iter().any(|word| name.contains(word))
-                && !is_credential(&name)
-            {
+            if templates.contains(key) && is_place(key) {
                 parts.push(String::from_utf8_lossy(value.expose()).into());
             }
         }
@@ -287,6 +295,13 @@ fn is_credential(name: &str) -> bool {
     CREDENTIAL_HEADERS.iter().any(|word| name.contains(word))
 }
 
+/// Whether `key` is one like `tenant`, `PROJECT_ID` or `teamName`.
+fn is_place(key: &str) -> bool {
+    let name = key.to_ascii_lowercase().replace(['-', '_', '.'], "");
+    let stem = ["id", "name", "slug"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(&name);
+    PLACES.iter().any(|word| stem.ends_with(word)) && !is_credential(&name)
+}
+
 /// Those of `.remoteRef` in any request.
 const MEMBERS: [&str; 6] = ["key", "version", "property", "namespace", "remoteKey", "secretKey"];
 
@@ -347,4 +362,15 @@ async fn check_label(selector: &SecretKeySelector, context: &ProviderContext) ->
 fn query_escape(value: &SecretBytes) -> SecretBytes {
     let encoded: String = form_urlencoded::byte_serialize(value.expose()).collect();
     encoded.replace('*', "%2A").replace("%7E", "~").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_place;
+
+    #[test]
+    fn a_credential_that_is_named_after_a_place_is_in_no_fingerprint() {
+        assert_eq!(["tenant", "PROJECT_ID", "teamName", "namespace"].map(is_place), [true; 4]);
+        assert_eq!(["team_pat", "vaultJwt", "account-pin", "token-env"].map(is_place), [false; 4]);
+    }
 }

@@ -28,6 +28,9 @@ pub enum SpecError {
     /// A template has this unknown `engineVersion`.
     #[error("unsupported template engine version: {0}")]
     EngineVersion(String),
+    /// A template has this unknown `mergePolicy`, which the CRDs of a newer ESO may allow.
+    #[error("unknown mergePolicy {0:?}")]
+    MergePolicy(String),
 }
 
 impl From<SpecError> for String {

@@ -153,6 +153,9 @@ impl Template {
         if !violations.is_empty() {
             return Err(SpecError::ForbiddenTemplate(violations));
         }
+        if !["", "Replace", "Merge"].contains(&self.merge_policy.as_str()) {
+            return Err(SpecError::MergePolicy(self.merge_policy.clone()));
+        }
         match self.engine_version.as_str() {
             "" | "v2" => Ok(()),
             other => Err(SpecError::EngineVersion(other.to_owned())),

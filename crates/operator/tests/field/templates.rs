@@ -96,6 +96,7 @@ fn template_errors_are_esos_and_contain_no_value() {
             json!({"templateFrom": [{"literal": "x", "target": "type"}]}),
             "is not allowed when targeting a Secret",
         ),
+        (json!({"mergePolicy": "Deep"}), "unknown mergePolicy \"Deep\""),
         (json!({"engineVersion": "v1"}), "unsupported template engine version: v1"),
         (
             json!({"data": {"a": large, "b": large, "c": large, "d": large}}),

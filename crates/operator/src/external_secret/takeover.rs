@@ -565,8 +565,8 @@ pub(super) fn check_omission(
 ) -> Result<NothingOmitted, String> {
     if omits && generates_once(spec) && !is_adopted(owner) {
         return Err(format!(
-            "the template omits or encodes a generated value, which could be lost. Correct the template, or \
-             annotate the ExternalSecret with {ADOPT}: \"true\" to apply it"
+            "the template omits or encodes a generated value, or another entry has its key, so it could be lost. \
+             Correct that, or annotate the ExternalSecret with {ADOPT}: \"true\" to apply it"
         ));
     }
     Ok(NothingOmitted(()))

@@ -60,7 +60,7 @@ pub(super) fn of<'a>(
     let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
     // A pod that has worked for long gets the same time for a passing fault. A second crash with the change is none,
-    // and a pod that is ready between its crashes would get that time anew until its back-off is longer.
+    // and a pod that is ready between its crashes would get that time again until its back-off is longer.
     let loops = verdict == Verdict::Stale
         && reached == pod.created
         && pod.health.exits.iter().any(|it| it.is_short() && 0 < it.restarts);

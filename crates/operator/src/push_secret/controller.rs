@@ -419,9 +419,12 @@ impl Controller {
             let earlier =
                 failed_move.and_then(|it| it.split_once(REPLACED)).map(|(names, _)| names.split(", "));
             attempt.replaced.extend(earlier.into_iter().flatten().map(str::to_owned));
-            if self.followed.has_other_stores(&key, attempt.survey.store_versions(spec)) {
-                let replaced = attempt.survey.replaced_stores().await;
-                attempt.replaced.extend(replaced);
+            match attempt.survey.replaced_stores().await {
+                Ok(replaced) => attempt.replaced.extend(replaced),
+                Err(error) => {
+                    let message = failed_move_message(&attempt.replaced, &error);
+                    return self.fail(&mut attempt, &message).await;
+                }
             }
             let moved = &attempt.survey.moved_stores().await | &attempt.replaced;
             if !moved.is_empty() {
@@ -444,7 +447,7 @@ impl Controller {
         if due == Some(Duration::ZERO) && !has_failed {
             self.draws.forget(&key);
         }
-        let has_changed = self.followed.begin(&key, started, attempt.survey.store_versions(spec));
+        let has_changed = self.followed.begin(&key, started);
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
         let is_edited = object.status.synced_resource_version != object.version();
         if is_edited {
@@ -525,15 +528,11 @@ impl Controller {
         // The next push counts from the issue of a credential that had to wait, or from a random value that stayed.
         let since = attempt.run.oldest().or(attempt.drawn).unwrap_or(now);
         let status = match finished {
-            Err(message) => {
-                let names = Vec::from_iter(attempt.replaced.iter().map(String::as_str)).join(", ");
-                let cause = match attempt.only_moved {
-                    Some(_) if !names.is_empty() => format!("{MOVE_FAILED}{names}{REPLACED}"),
-                    Some(_) => MOVE_FAILED.to_owned(),
-                    None => String::new(),
-                };
-                return self.fail(attempt, &format!("{cause}{message}")).await;
+            Err(message) if attempt.only_moved.is_some() => {
+                let message = failed_move_message(&attempt.replaced, &message);
+                return self.fail(attempt, &message).await;
             }
+            Err(message) => return self.fail(attempt, &message).await,
             Ok(Finished::Skipped) => json!({}),
             Ok(Finished::SourceDeleted(cleared)) => {
                 let message = match cleared {
@@ -620,5 +619,12 @@ impl Controller {
         // The watch now skips all events up to this version, including edits by others.
         self.changed(Some(old), self.cache.get(&old.meta.key()).as_deref());
         kept(response, PushSecret::parse).map(|kept| Arc::new(kept.object))
+    }
+}
+
+fn failed_move_message(replaced: &BTreeSet<String>, error: &str) -> String {
+    match Vec::from_iter(replaced.iter().map(String::as_str)).join(", ").as_str() {
+        "" => format!("{MOVE_FAILED}{error}"),
+        names => format!("{MOVE_FAILED}{names}{REPLACED}{error}"),
     }
 }

@@ -27,8 +27,6 @@ struct Sources {
     searched: bool,
     /// The monotonic time before which there is no further search.
     next_search: Duration,
-    /// A digest of the stores' versions at the last push, or else when this process first saw them.
-    stores: Option<u64>,
 }
 
 impl Followed {
@@ -64,17 +62,12 @@ impl Followed {
         self.0.lock().get(key).is_some_and(|known| !known.earliest.is_zero())
     }
 
-    /// Whether a store was edited since the last push.
-    pub(super) fn has_other_stores(&self, key: &ObjectKey, stores: u64) -> bool {
-        *self.0.lock().entry(key.clone()).or_default().stores.get_or_insert(stores) != stores
-    }
-
     /// A push begins. Returns whether it is to deliver a change.
-    pub(super) fn begin(&self, key: &ObjectKey, now: Duration, stores: u64) -> bool {
+    pub(super) fn begin(&self, key: &ObjectKey, now: Duration) -> bool {
         let mut all = self.0.lock();
         let known = all.entry(key.clone()).or_default();
         (known.names, known.earliest) = (None, now + SPACING);
-        (known.searched, known.stores) = (true, Some(stores));
+        known.searched = true;
         std::mem::take(&mut known.changed)
     }
 

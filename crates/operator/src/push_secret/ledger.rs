@@ -110,6 +110,8 @@ pub(super) struct Record {
     pub(super) restated: Option<Json>,
     /// The identity of the remote secret at the last write, if the store has one.
     pub(super) identity: Option<String>,
+    /// The version of the store through which `identity` was last read.
+    pub(super) store_version: Option<String>,
     /// Those of the source Secret when the value was last written or found equal. `None` if they are unknown.
     pub(super) tokens: Option<Tokens>,
     /// Present while the next write waits for an ExternalSecret.
@@ -142,6 +144,7 @@ impl Record {
             recognized: false,
             restated: None,
             identity: None,
+            store_version: None,
             tokens: None,
             wait: None,
         }
@@ -220,6 +223,8 @@ struct Stored {
     restated: Option<Json>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
+    #[serde(default, rename = "storeVersion", skip_serializing_if = "Option::is_none")]
+    store_version: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tokens: Option<Tokens>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -243,6 +248,7 @@ impl Stored {
             recognized: record.recognized,
             restated: record.restated.clone(),
             identity: record.identity.clone(),
+            store_version: record.identity.as_ref().and(record.store_version.clone()),
             tokens: record.tokens.clone(),
             wait: record.wait.clone(),
         }
@@ -264,6 +270,7 @@ impl Stored {
             recognized,
             restated,
             identity,
+            store_version,
             tokens,
             wait,
         } = self;
@@ -284,6 +291,7 @@ impl Stored {
             recognized,
             restated,
             identity,
+            store_version,
             tokens,
             wait,
         }

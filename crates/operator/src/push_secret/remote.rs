@@ -9,14 +9,14 @@ use coffer_providers::contract::{
     Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt,
     RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
 };
-use coffer_resolver::stores::Writable;
+use coffer_resolver::stores::{Store, Writable};
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
 use super::entries::Write;
 use super::guards;
 use super::ledger::{Location, Record};
-use super::ownership::{Proof, Step};
+use super::ownership::{Proof, Step, differs};
 use super::seed::Seed;
 use super::sync::Item;
 use crate::object::Meta;
@@ -55,6 +55,8 @@ impl From<RemoteError> for String {
 pub(super) struct Remote {
     /// `KIND/NAME`.
     pub(super) id: String,
+    /// See [`store_version`].
+    pub(super) store_version: String,
     name: String,
     provider: Arc<dyn Provider>,
     spec: Json,
@@ -89,6 +91,7 @@ impl Remote {
         let Writable { reader, writer, .. } = writer.map_err(|error| error.to_string())?;
         Ok(Self {
             id: store_id(key),
+            store_version: store_version(&store),
             name: key.name.clone(),
             provider,
             spec,
@@ -127,20 +130,12 @@ impl Remote {
         at: &Location,
         (step, found): (Step, Found),
     ) -> Result<Option<String>, RemoteError> {
-        // AWS keeps the marker of a secret whose deletion is scheduled.
-        let is_hidden =
-            found == Found::Foreign || found == Found::Marked { equal: false } && at.provider == "aws";
-        let is_skipped = matches!(step, Step::Skip(_)) && is_hidden;
-        if !is_skipped || !["aws", "vault"].contains(&at.provider.as_str()) || !self.has_versions() {
+        if !matches!(step, Step::Skip(_)) || !differs(found) {
             return Ok(None);
         }
-        let whole = PushRef { key: entry.route.remote_ref.remote_key.clone(), property: String::new() };
-        let exists = match self.count(until(&self.stop, self.writer.exists(&whole)).await?) {
-            // A login may be allowed to see that another's secret exists, but not to read it.
-            Err(ProviderError::Auth(_)) => Ok(true),
-            exists => exists,
-        };
-        Ok((!exists.map_err(RemoteError::Inspect)?).then(|| {
+        let is_deleted = until(&self.stop, self.writer.is_deleted(&destination(entry))).await?;
+        // Most writers send no request, so success does not show that the store is up.
+        Ok(is_deleted.or_else(|error| self.count(Err(error))).map_err(RemoteError::Inspect)?.then(|| {
             format!(
                 "{} has no value, because the newest version of a secret that no PushSecret wrote is deleted or \
                  missing; restore it, or remove the secret with its metadata so that it can be pushed",
@@ -245,6 +240,17 @@ impl Remote {
         self.check()?;
         let identity = until(&self.stop, self.writer.identity(&destination(entry))).await?;
         Ok(identity.or_else(|error| self.count(Err(error)))?.filter(|it| it.len() <= VERSION_BYTES))
+    }
+
+    /// [`Self::identity`] after a write. It fails only if a retry may help: a login may be allowed to write, but not to read.
+    pub(super) async fn written_identity(&self, entry: &Entry) -> Result<Option<String>, RemoteError> {
+        match self.identity(entry).await {
+            Err(RemoteError::Provider(error @ ProviderError::Retryable(_))) => {
+                Err(RemoteError::Inspect(error))
+            }
+            Err(RemoteError::Provider(_) | RemoteError::Stopping) => Ok(None),
+            identity => identity,
+        }
     }
 
     /// Whether someone has deleted the remote secret of `record`, and created another of its name.
@@ -353,6 +359,11 @@ impl Remote {
         }
         Location { provider: self.provider.key().to_owned(), address }
     }
+}
+
+/// A short text that changes with the spec of `store`, and when it is created again.
+pub(super) fn store_version(store: &Store) -> String {
+    coffer_model::hash::text_hash(&format!("{} {}", store.uid, store.generation))[..8].to_owned()
 }
 
 async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, RemoteError> {

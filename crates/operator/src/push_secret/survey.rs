@@ -19,7 +19,7 @@ use super::circle::Writer;
 use super::entries::{self, Write};
 use super::ledger::{Input, Key, Ledger, Location, Record};
 use super::ownership::{Rules, Standing, differs};
-use super::remote::Remote;
+use super::remote::{Remote, store_version};
 use super::source::Versions;
 use crate::view::View;
 
@@ -220,25 +220,25 @@ impl<'a> Survey<'a> {
         moved
     }
 
-    /// The stores that have none of the secrets that were written to them, as in another account.
-    pub(super) async fn replaced_stores(&mut self) -> BTreeSet<String> {
-        let written = Vec::from_iter(self.records().filter(|it| !it.stale && it.identity.is_some()).cloned());
-        let mut replaced = BTreeSet::from_iter(written.iter().map(|it| it.store.clone()));
-        for record in &written {
-            if replaced.contains(&record.store)
-                && !matches!(self.open(&record.store).await, Ok(remote)
-                    if remote.identity(&record.entry).await.is_ok_and(|now| now != record.identity))
-            {
-                replaced.remove(&record.store);
+    /// The edited stores that have none of the secrets that were written to them, as in another account.
+    pub(super) async fn replaced_stores(&mut self) -> Result<BTreeSet<String>, String> {
+        let is_unchecked = |record: &&Record| {
+            let store = self.view.store(&self.key_of(&record.store)).filter(|store| !store.deleting);
+            store.is_some_and(|store| record.store_version != Some(store_version(&store)))
+        };
+        let written = self.records().filter(|it| !it.stale && it.identity.is_some());
+        let unchecked = Vec::from_iter(written.filter(is_unchecked).cloned());
+        let mut replaced = BTreeSet::from_iter(unchecked.iter().map(|it| it.store.clone()));
+        for record in &unchecked {
+            if replaced.contains(&record.store) {
+                let identity = self.open(&record.store).await?.identity(&record.entry).await;
+                let unknown = |error| format!("could not look for {}: {error}", record.describe());
+                if identity.map_err(unknown)? == record.identity {
+                    replaced.remove(&record.store);
+                }
             }
         }
-        replaced
-    }
-
-    /// A digest that changes with the spec of each store that `spec` selects.
-    pub(super) fn store_versions(&self, spec: &Spec) -> u64 {
-        let (stores, _) = self.stores(spec);
-        coffer_model::hash::digest(&Vec::from_iter(stores.iter().map(|it| (&it.uid, it.generation))))
+        Ok(replaced)
     }
 
     /// Whether `spec` selects the stores that have records, and each still leads to their addresses.
@@ -246,7 +246,10 @@ impl<'a> Survey<'a> {
         let (stores, unresolved) = self.stores(spec);
         let selected: BTreeSet<String> = stores.iter().map(|store| store_id(&store.key)).collect();
         let recorded: BTreeSet<String> = self.records().map(|record| record.store.clone()).collect();
-        unresolved.is_empty() && selected == recorded && self.moved_stores().await.is_empty()
+        unresolved.is_empty()
+            && selected == recorded
+            && self.moved_stores().await.is_empty()
+            && self.replaced_stores().await.is_ok_and(|all| all.is_empty())
     }
 
     /// Whether a current entry pushes the source key of the stale `record`, as after an edit of its remote key or store.

@@ -511,6 +511,7 @@ impl<'a> Attempt<'a> {
         let read_back = circle::read_back(&mut self.survey, (source, &write.entry), location, known.as_ref());
         record.read_back = Box::pin(read_back).await;
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
+        record.store_version = Some(remote.store_version.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
         record.recognized = known.as_ref().is_some_and(|known| known.recognized);
@@ -595,6 +596,10 @@ impl<'a> Attempt<'a> {
                     (origin.due, origin.expires) =
                         if is_equal { (due, expires) } else { (earlier_due, origin.expires) };
                 }
+                if is_equal && standing.is_receipt() && record.identity.is_none() {
+                    // The write was interrupted before it read one.
+                    record.identity = remote.written_identity(&write.entry).await?;
+                }
                 if is_watched
                     || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
                 {
@@ -661,7 +666,11 @@ impl<'a> Attempt<'a> {
             }
             self.survey.mixture.add(&source.name, location);
             // Without an identity, the receipt would cover any later secret of this name.
-            receipt.identity = remote.identity(&write.entry).await.unwrap_or(receipt.identity);
+            match remote.written_identity(&write.entry).await {
+                Ok(identity) => receipt.identity = identity.or(receipt.identity),
+                Err(error) if receipt.identity.is_none() => errors.push(error.into()),
+                Err(_) => {}
+            }
             // Only the deletion of a value that comes from a Secret, and has no version, needs to know.
             let is_compared = object.deletes() && object.origin.is_none() && receipt.version.is_none();
             if is_compared && remote.compares() && !remote.shows_changes() {

@@ -271,3 +271,45 @@ async fn a_move_to_another_account_is_completed_after_a_failure() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_move_to_another_account_is_noticed_after_a_restart_and_an_outage() {
+    let account = |name| json!({"backend": name, "alias": "cloud", "identities": true, "marker": true});
+    for (backend, expected) in [("staging", "staging/k=1"), ("production", "production/k=2 staging/k=1")] {
+        let test = Pushing::new();
+        test.store("s", account("staging"));
+        let (stop, running) = test.start().await;
+        test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+        stop.cancel();
+        running.await.unwrap();
+        test.source("2");
+        let mut edited = account(backend);
+        edited["role"] = "another".into();
+        test.store("s", edited);
+        test.backends.fail(|_| Fault::Unavailable);
+        test.start().await;
+        test.world.pass(seconds(60)).await;
+        test.expect_message("p", "could not look for k at cloud");
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(600)).await;
+        test.expect_message("p", "synced successfully");
+        assert_eq!(test.backends.shown(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_gets_its_identity_although_the_first_read_of_it_failed() {
+    let test = Pushing::new();
+    test.store("s", json!({"identities": true, "marker": true}));
+    test.start().await;
+    let mut last = Verb::Read;
+    test.backends.fail(move |call| match std::mem::replace(&mut last, call.verb) {
+        Verb::Write => Fault::Unavailable,
+        _ => Fault::None,
+    });
+    test.apply("p", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+    test.world.pass(seconds(60)).await;
+    test.expect_message("p", "synced successfully");
+    test.backends.objects.lock().get_mut("main/k").unwrap().identity += 1;
+    assert_eq!(test.finalize("p").await, "main/k=1");
+}

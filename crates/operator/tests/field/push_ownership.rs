@@ -482,9 +482,9 @@ async fn an_equal_value_follows_the_source_once_the_holder_of_its_receipt_is_gon
 }
 
 #[tokio::test]
-async fn a_deleted_version_in_vault_is_not_taken_for_an_existing_value() {
+async fn a_deleted_version_is_not_taken_for_an_existing_value() {
     let test = Pushing::new();
-    test.provider("vault", json!({"versions": "all", "deleted": true}));
+    test.store("s", json!({"versions": "all", "deleted": true}));
     test.start().await;
     test.apply("p", if_not_exists(&["a>k"])).await;
     test.expect_message("p", "k at main has no value, because the newest version");

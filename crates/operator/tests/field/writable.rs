@@ -340,6 +340,11 @@ impl SecretWriter for Writer {
         self.call(Verb::Read, to, |object| (!object.fields.is_empty()).then(|| identity(object))).await
     }
 
+    async fn is_deleted(&self, to: &Destination) -> Result<bool, ProviderError> {
+        Ok(self.spec["deleted"] == true
+            && self.call(Verb::Read, to, |object| object.fields.is_empty()).await?)
+    }
+
     async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<(), ProviderError> {
         let setting = |it: &Destination| Some(it.metadata.as_ref()?.get("setting")?.to_string());
         let Some(withdrawn) = setting(earlier).filter(|_| setting(now).is_none()) else { return Ok(()) };

@@ -83,6 +83,11 @@ pub trait SecretWriter: Send + Sync {
         Ok(None)
     }
 
+    /// Whether the remote secret at `destination` is deleted but can be restored, so that no reader gets a value.
+    async fn is_deleted(&self, _destination: &Destination) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Removes the settings that the metadata of `earlier` stated for a remote secret and that of `now` does not, such
     /// as a tag. A push itself removes none, because it cannot tell them from those that others have added.
     async fn withdraw_settings(&self, _earlier: &Destination, _now: &Destination) -> Result<()> {

@@ -504,6 +504,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.identity(destination).await
     }
 
+    async fn is_deleted(&self, destination: &Destination) -> Result<bool, ProviderError> {
+        self.writer.is_deleted(destination).await
+    }
+
     async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {
         self.writer.address_of(destination).await
     }

@@ -158,6 +158,14 @@ impl SecretWriter for Client {
         Ok(self.read_metadata(&self.history(&remote.key)?).await?["created_time"].as_str().map(str::to_owned))
     }
 
+    async fn is_deleted(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+        if !self.mount.versioned {
+            return Ok(false);
+        }
+        let current = self.current(&remote.key).await?;
+        Ok(current.fields.is_none() && 0 < current.version)
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let PushRef { key, property } = push.remote;
         let current = self.current(key).await?;

@@ -124,6 +124,7 @@ async fn a_foreign_secret_stays_foreign_when_its_newest_version_is_deleted() {
     for property in ["", "at"] {
         let entry = Entry::new(&clients, "db", property);
         assert_eq!(entry.inspect(b"{}").await, Ok(Found::Foreign));
+        assert_eq!(entry.writer.is_deleted(&entry.destination).await, Ok(true));
         assert_eq!(
             entry.deliver(b"{}").await.unwrap_err().to_string(),
             "secret not managed by external-secrets; to hand \"db\" over, add managed-by=external-secrets to its \

@@ -92,7 +92,11 @@ impl SecretWriter for SecretsManager {
             })?;
         }
         let updated = self.update(&desired, &secret, &push.remote.property, value).await;
-        if updated.is_err() && is_retracted(&secret) {
+        if updated.is_err()
+            && is_retracted(&secret)
+            && let Ok(Some(now)) = self.describe(&desired.name).await
+            && current_version(&now) == current_version(&secret)
+        {
             // Otherwise its old content would count as someone else's.
             let _ = self.api.call("DeleteSecret", &self.scheduled_deletion(&secret)).await;
         }
@@ -172,6 +176,11 @@ impl SecretWriter for SecretsManager {
     async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
         // AWS gives each secret's ARN a random suffix.
         Ok(self.describe(&self.names.of(&remote.key)).await?.map(|secret| names::identity(&[&secret["ARN"]])))
+    }
+
+    async fn is_deleted(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+        let secret = self.describe(&self.names.of(&remote.key)).await?;
+        Ok(secret.is_some_and(|it| !it["DeletedDate"].is_null() || current_version(&it).is_empty()))
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

@@ -54,7 +54,7 @@ const KEPT: &str = "PushSecret synced successfully. Existing secrets in provider
 const MOVE_FAILED: &str = "after an edit of a store: ";
 /// Follows the names of the stores that lead to other secrets. A failed push ends the receipts that showed that.
 const REPLACED: &str = " had other secrets than those that were written: ";
-const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
+pub(super) const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
 
@@ -426,7 +426,10 @@ impl Controller {
                     return self.fail(&mut attempt, &message).await;
                 }
             }
-            let moved = &attempt.survey.moved_stores().await | &attempt.replaced;
+            let mut moved = &attempt.survey.moved_stores().await | &attempt.replaced;
+            if !object.has_no_source() {
+                moved.extend(attempt.survey.added_stores(spec));
+            }
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
             }

@@ -172,6 +172,12 @@ impl PushSecret {
         self.status.conditions.iter().any(|condition| condition.reason == controller::ERRORED)
     }
 
+    /// Whether the last push found no source, and so left no record.
+    fn has_no_source(&self) -> bool {
+        let mut conditions = self.status.conditions.iter();
+        conditions.any(|it| it.reason == sync::SOURCE_DELETED || it.message.ends_with(controller::NO_SOURCE))
+    }
+
     /// Whether a push could keep some generated values and write others. A value that was only found stays even
     /// under Replace, unless it is adopted.
     fn may_mix(&self, rules: Rules) -> bool {

@@ -270,7 +270,7 @@ impl Rehearsal<'_> {
         }
         self.outlook.add(rules, (&location, &write.entry), self.survey.ledger.best(&location), found, "");
         let step = rules.after_reading(prior, found);
-        match remote.deleted(&write.entry, &location, (step, found)).await {
+        match remote.valueless(&write.entry, &location, (step, found)).await {
             Ok(None) => {}
             Ok(Some(detail)) => return self.add(Action::Blocked, &record, &detail),
             Err(error) => return self.add(Action::Unknown, &record, &error),

@@ -122,9 +122,8 @@ impl Remote {
         self.count(found).map_err(RemoteError::Inspect)
     }
 
-    /// Why `step` may not count as a success, if it skips a secret that is deleted but can be restored. Such a secret
-    /// counts as existing, although no reader gets a value.
-    pub(super) async fn deleted(
+    /// Why `step` may not count as a success, if it skips a secret that exists but has no value.
+    pub(super) async fn valueless(
         &self,
         entry: &Entry,
         at: &Location,
@@ -133,12 +132,12 @@ impl Remote {
         if !matches!(step, Step::Skip(_)) || !differs(found) {
             return Ok(None);
         }
-        let is_deleted = until(&self.stop, self.writer.is_deleted(&destination(entry))).await?;
+        let lacks_value = until(&self.stop, self.writer.lacks_value(&destination(entry))).await?;
         // Most writers send no request, so success does not show that the store is up.
-        Ok(is_deleted.or_else(|error| self.count(Err(error))).map_err(RemoteError::Inspect)?.then(|| {
+        Ok(lacks_value.or_else(|error| self.count(Err(error))).map_err(RemoteError::Inspect)?.then(|| {
             format!(
-                "{} has no value, because the newest version of a secret that no PushSecret wrote is deleted or \
-                 missing; restore it, or remove the secret with its metadata so that it can be pushed",
+                "{} exists but has no value, as when its newest version is deleted; restore or fill it, or remove it \
+                 with its metadata so that it can be pushed",
                 at.address
             )
         }))

@@ -220,6 +220,18 @@ impl<'a> Survey<'a> {
         moved
     }
 
+    /// The stores that `spec` has come to select since the last push, as through a new label.
+    pub(super) fn added_stores(&self, spec: &Spec) -> BTreeSet<String> {
+        // A rule may match no key, and generated values must not be replaced again and again for it.
+        let has_entries = |store: &Arc<Store>| {
+            let mut targets = spec.data_to.iter().flat_map(|rule| &rule.store_ref);
+            !spec.data.is_empty()
+                || self.object.rotation.is_none() && targets.any(|it| it.means(&store.key, &store.labels))
+        };
+        let selected = self.stores(spec).0.into_iter().filter(has_entries).map(|it| store_id(&it.key));
+        selected.filter(|id| self.ledger.records().all(|record| record.store != *id)).collect()
+    }
+
     /// The edited stores that have none of the secrets that were written to them, as in another account.
     pub(super) async fn replaced_stores(&mut self) -> Result<BTreeSet<String>, String> {
         let is_unchecked = |record: &&Record| {

@@ -573,7 +573,7 @@ impl<'a> Attempt<'a> {
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
-                if let Some(message) = remote.deleted(&write.entry, location, (step, found)).await? {
+                if let Some(message) = remote.valueless(&write.entry, location, (step, found)).await? {
                     return Err(message);
                 }
                 if matches!(step, Step::Skip(_)) {

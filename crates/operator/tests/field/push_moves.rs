@@ -313,3 +313,24 @@ async fn a_receipt_gets_its_identity_although_the_first_read_of_it_failed() {
     test.backends.objects.lock().get_mut("main/k").unwrap().identity += 1;
     assert_eq!(test.finalize("p").await, "main/k=1");
 }
+
+#[tokio::test]
+async fn a_store_that_comes_to_match_the_selector_gets_the_value_at_once() {
+    for interval in ["1h", "0s"] {
+        let test = Pushing::new();
+        let label =
+            |name| test.world.api.edit(STORES, "ns", name, |it| it["metadata"]["labels"] = json!({"a": "b"}));
+        label("s");
+        test.store("t", json!({"backend": "second"}));
+        test.start().await;
+        let stores = json!([{"labelSelector": {"matchLabels": {"a": "b"}}}]);
+        let object = with(push_secret(&["a>k"]), "secretStoreRefs", stores);
+        test.apply("p", with(object, "refreshInterval", json!(interval))).await;
+        label("t");
+        test.world.pass(seconds(20)).await;
+        assert_eq!(test.backends.shown(), "main/k=1 second/k=1", "{interval}");
+        test.backends.take();
+        test.world.pass(seconds(600)).await;
+        assert_eq!(test.backends.take(), []);
+    }
+}

@@ -487,7 +487,7 @@ async fn a_deleted_version_is_not_taken_for_an_existing_value() {
     test.store("s", json!({"versions": "all", "deleted": true}));
     test.start().await;
     test.apply("p", if_not_exists(&["a>k"])).await;
-    test.expect_message("p", "k at main has no value, because the newest version");
+    test.expect_message("p", "k at main exists but has no value");
     test.backends.set("main/k", "", "restored");
     test.world.pass(seconds(60)).await;
     test.expect_message("p", SYNCED);

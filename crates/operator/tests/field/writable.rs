@@ -340,7 +340,7 @@ impl SecretWriter for Writer {
         self.call(Verb::Read, to, |object| (!object.fields.is_empty()).then(|| identity(object))).await
     }
 
-    async fn is_deleted(&self, to: &Destination) -> Result<bool, ProviderError> {
+    async fn lacks_value(&self, to: &Destination) -> Result<bool, ProviderError> {
         Ok(self.spec["deleted"] == true
             && self.call(Verb::Read, to, |object| object.fields.is_empty()).await?)
     }

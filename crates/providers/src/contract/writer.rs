@@ -83,8 +83,8 @@ pub trait SecretWriter: Send + Sync {
         Ok(None)
     }
 
-    /// Whether the remote secret at `destination` is deleted but can be restored, so that no reader gets a value.
-    async fn is_deleted(&self, _destination: &Destination) -> Result<bool> {
+    /// Whether the remote secret at `destination` exists although no reader gets a value, as while its deletion can be undone.
+    async fn lacks_value(&self, _destination: &Destination) -> Result<bool> {
         Ok(false)
     }
 

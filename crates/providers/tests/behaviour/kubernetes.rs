@@ -144,6 +144,9 @@ async fn a_whole_secret_is_equal_only_to_the_same_data(remote: &Remote, clients:
     assert_eq!(entry.inspect(b"v").await, Ok(Found::Equal));
     push(clients, &push_ref("self", "more"), b"v").await.unwrap();
     assert_eq!(entry.inspect(b"v").await, Ok(Found::Foreign));
+    assert_eq!(entry.writer.lacks_value(&entry.destination).await, Ok(false));
+    remote.kubectl(r#"patch secret self --type=merge -p {"data":null}"#);
+    assert_eq!(entry.writer.lacks_value(&entry.destination).await, Ok(true));
 }
 
 async fn a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(

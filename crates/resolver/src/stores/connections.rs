@@ -504,8 +504,8 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.identity(destination).await
     }
 
-    async fn is_deleted(&self, destination: &Destination) -> Result<bool, ProviderError> {
-        self.writer.is_deleted(destination).await
+    async fn lacks_value(&self, destination: &Destination) -> Result<bool, ProviderError> {
+        self.writer.lacks_value(destination).await
     }
 
     async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {

@@ -133,6 +133,11 @@ impl SecretWriter for Client {
         Ok(secret.and_then(|secret| secret.uid()))
     }
 
+    async fn lacks_value(&self, destination: &Destination) -> Result<bool> {
+        let (_, namespace) = self.resolve(destination)?;
+        Ok(self.get(&namespace, &destination.remote.key).await?.is_some_and(|it| it.data.is_empty()))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let (_, namespace) = self.resolve(&push.destination())?;
         let Some(current) = self.get(&namespace, &push.remote.key).await? else { return Ok(Found::Absent) };

@@ -83,7 +83,7 @@ impl SecretWriter for Client {
                 "KV v1 keeps the marker in the key {METADATA}, so no value can be pushed there"
             )));
         }
-        if current.fields.as_ref() == Some(&fields) {
+        if current.fields.as_ref().is_some_and(|stored| self.reads_alike(stored, &fields)) {
             return Ok(());
         }
         if self.mount.versioned && !property.is_empty() {
@@ -158,7 +158,7 @@ impl SecretWriter for Client {
         Ok(self.read_metadata(&self.history(&remote.key)?).await?["created_time"].as_str().map(str::to_owned))
     }
 
-    async fn is_deleted(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+    async fn lacks_value(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
         if !self.mount.versioned {
             return Ok(false);
         }
@@ -174,7 +174,8 @@ impl SecretWriter for Client {
             None if current.is_foreign() => Found::Foreign,
             Some(fields) if property.is_empty() || fields.contains_key(property) => {
                 let wanted = push.text().and_then(|value| updated(Some(fields), property, value.expose()));
-                Found::present(push, wanted.as_ref() == Ok(fields)).with_marker(current.managed)
+                Found::present(push, wanted.is_ok_and(|wanted| self.reads_alike(fields, &wanted)))
+                    .with_marker(current.managed)
             }
             _ => Found::Absent,
         })
@@ -182,6 +183,13 @@ impl SecretWriter for Client {
 }
 
 impl Client {
+    /// KV v2 returns each number through a float64. Writing `1.0` again for its `1` would push out the history.
+    fn reads_alike(&self, stored: &Fields, wanted: &Fields) -> bool {
+        let rounded = |fields: &Fields| json::canonical(&encode(fields), json::Numbers::Float, true);
+        stored == wanted
+            || self.mount.versioned && rounded(stored).is_some_and(|it| Some(it) == rounded(wanted))
+    }
+
     /// An empty property is the whole secret.
     async fn delete_values(&self, key: &str, properties: &[&str], moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;

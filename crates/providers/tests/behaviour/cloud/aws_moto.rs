@@ -171,9 +171,9 @@ impl Aws {
             Ok(Found::Marked { equal: false })
         );
         let gone = Entry::new(&clients, "app/gone", "");
-        assert_eq!(gone.writer.is_deleted(&gone.destination).await, Ok(true));
+        assert_eq!(gone.writer.lacks_value(&gone.destination).await, Ok(true));
         push_secret(&clients, "app/gone", &[("k", "w")], json!({})).await.unwrap();
-        assert_eq!(gone.writer.is_deleted(&gone.destination).await, Ok(false));
+        assert_eq!(gone.writer.lacks_value(&gone.destination).await, Ok(false));
         assert_eq!(read(&clients, "app/gone", "k").await.unwrap(), "w");
 
         let forced = json!({"secretsManager": {"forceDeleteWithoutRecovery": true}});

@@ -124,7 +124,7 @@ async fn a_foreign_secret_stays_foreign_when_its_newest_version_is_deleted() {
     for property in ["", "at"] {
         let entry = Entry::new(&clients, "db", property);
         assert_eq!(entry.inspect(b"{}").await, Ok(Found::Foreign));
-        assert_eq!(entry.writer.is_deleted(&entry.destination).await, Ok(true));
+        assert_eq!(entry.writer.lacks_value(&entry.destination).await, Ok(true));
         assert_eq!(
             entry.deliver(b"{}").await.unwrap_err().to_string(),
             "secret not managed by external-secrets; to hand \"db\" over, add managed-by=external-secrets to its \
@@ -187,4 +187,18 @@ async fn vaults_412_is_retried_on_every_request_of_a_push() {
         assert_eq!(push(&clients, &remote, value.as_bytes()).await, Ok(()), "{position}");
         assert_eq!(server.get("lagging/data/db")["data"]["at"], value);
     }
+}
+
+#[tokio::test]
+async fn a_number_that_the_server_spells_differently_makes_no_further_version() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "numbers", &[]).await;
+    let value = br#"{"ratio":1.0,"nested":[0.10,1e2],"id":1234567890123456789}"#;
+    for _ in 0..2 {
+        push(&clients, &push_ref("app", ""), value).await.unwrap();
+    }
+    assert_eq!(server.get("numbers/metadata/app")["current_version"], 1);
+    let entry = Entry::new(&clients, "app", "");
+    assert_eq!(entry.inspect(value).await, Ok(Found::Marked { equal: true }));
+    assert_eq!(entry.inspect(br#"{"ratio":1.5}"#).await, Ok(Found::Marked { equal: false }));
 }

@@ -178,7 +178,7 @@ impl SecretWriter for SecretsManager {
         Ok(self.describe(&self.names.of(&remote.key)).await?.map(|secret| names::identity(&[&secret["ARN"]])))
     }
 
-    async fn is_deleted(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+    async fn lacks_value(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
         let secret = self.describe(&self.names.of(&remote.key)).await?;
         Ok(secret.is_some_and(|it| !it["DeletedDate"].is_null() || current_version(&it).is_empty()))
     }

@@ -233,7 +233,7 @@ async fn the_login_of_a_namespace_that_no_longer_uses_the_store_is_closed() {
 async fn a_new_login_during_a_sync_breaks_neither_its_reads_nor_its_source_versions() {
     let (world, vault) = world();
     vault.lock().delay = seconds(100);
-    world.api.put(ES, "ns", "es", external_secret("bao", "1h", &["a=plum#k", "b=plum#k"]));
+    world.api.put(ES, "ns", "es", external_secret("bao", "1h", &["a=plum#k@1", "b=plum#k"]));
     let operator = start(&world, seconds(100_000)).await;
     force_sync(&world, STORES, "bao");
     world.pass(seconds(210)).await;

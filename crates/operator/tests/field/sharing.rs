@@ -345,3 +345,24 @@ async fn a_first_sync_or_a_repair_shares_no_read_from_before_its_cause() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn the_entries_of_one_refresh_share_one_read_of_their_key() {
+    let world = World::new();
+    world.remote.set("lease", "v");
+    world.remote.set("slow", "v");
+    world.store("s", json!({"delay": 7}));
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        external_secret("s", "1h", &["user=lease", "other=slow", "password=lease"]),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    for _ in 0..2 {
+        world.pass(seconds(60)).await;
+        assert_eq!(Vec::from_iter(world.remote.take().into_iter().map(|it| it.key)), ["lease", "slow"]);
+        world.api.edit(ES, "ns", "es", |it| it["metadata"]["annotations"] = json!({"force-sync": "1"}));
+    }
+    operator.end().await;
+}

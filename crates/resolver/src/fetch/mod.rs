@@ -3,6 +3,7 @@
 mod entry;
 mod read_stores;
 mod reader;
+mod repeated;
 pub(crate) mod rewrite;
 mod unmatched;
 mod versions;

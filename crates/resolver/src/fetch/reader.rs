@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use coffer_model::eso::external_secret::StoreRef;
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::{Document, ProviderError, RemoteRef, SecretMap, SecretsClient};
 use coffer_providers::strategies;
@@ -13,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::entry::EntryPath;
 use super::read_stores::ReadStores;
+use super::repeated::Repeated;
 use super::rewrite;
 use super::unmatched::Unmatched;
 use super::versions::SourceVersions;
@@ -32,6 +34,7 @@ pub(super) struct Reader<'a> {
     unmatched: Mutex<Unmatched>,
     stores: Mutex<ReadStores>,
     expires: Mutex<Option<Timestamp>>,
+    repeated: Mutex<Repeated<'a>>,
 }
 
 impl<'a> Reader<'a> {
@@ -52,6 +55,7 @@ impl<'a> Reader<'a> {
             unmatched,
             stores,
             expires,
+            repeated: Mutex::new(Repeated::of(spec)),
         }
     }
 
@@ -65,12 +69,14 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Error> {
-        let connection = self.connection(entry.store.as_deref()).await?;
+        let store = self.store(entry.store.as_deref());
+        let connection = self.connection(&store).await?;
         let value = if connection.client.shares_reads() {
-            let document = self.document(&connection, &entry.remote).await.map_err(|error| match error {
-                ProviderError::NotFound => Error::of_read(connection.client.missing_value(&entry.remote)),
-                other => Error::of_read(other),
-            })?;
+            let document =
+                self.document(store, &connection, &entry.remote).await.map_err(|error| match error {
+                    ProviderError::NotFound => Error::of_read(connection.client.missing_value(&entry.remote)),
+                    other => Error::of_read(other),
+                })?;
             self.select(&connection, document, &entry.remote, |client, document, remote| {
                 client.value(document, remote)
             })
@@ -92,9 +98,10 @@ impl<'a> Reader<'a> {
         let map = match &entry.source {
             Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
             Source::Extract(remote) => {
-                let connection = self.connection(entry.store.as_ref()).await?;
+                let store = self.store(entry.store.as_ref());
+                let connection = self.connection(&store).await?;
                 Arc::new(if connection.client.shares_reads() {
-                    let document = self.document(&connection, remote).await.map_err(Error::of_read)?;
+                    let document = self.document(store, &connection, remote).await.map_err(Error::of_read)?;
                     self.select(&connection, document, remote, |client, document, remote| {
                         client.map(document, remote)
                     })
@@ -104,7 +111,7 @@ impl<'a> Reader<'a> {
                 })
             }
             Source::Find(find) => {
-                let connection = self.connection(entry.store.as_ref()).await?;
+                let connection = self.connection(&self.store(entry.store.as_ref())).await?;
                 let (client, search) = (connection.client.clone(), find.clone());
                 let read = || async move {
                     client.get_all_secrets(&search).await.map(|map| ReadResult::Map(Arc::new(map)))
@@ -157,7 +164,16 @@ impl<'a> Reader<'a> {
         self.budget.run(work).await?
     }
 
-    async fn document(&self, connection: &Connection, remote: &RemoteRef) -> Result<Document, ProviderError> {
+    async fn document(
+        &self,
+        store: StoreKey,
+        connection: &Connection,
+        remote: &RemoteRef,
+    ) -> Result<Document, ProviderError> {
+        let place = (store, remote.remote.clone());
+        if let Some(document) = self.repeated.lock().get(&place) {
+            return Ok(document);
+        }
         let (client, key) = (connection.client.clone(), remote.remote.clone());
         let read = || async move {
             client.fetch_leased(&key).await.map(|(document, expires)| ReadResult::Document(document, expires))
@@ -168,19 +184,22 @@ impl<'a> Reader<'a> {
                 let first = &mut *self.expires.lock();
                 *first = expires.into_iter().chain(*first).min();
                 self.versions.lock().add(connection.number, &remote.remote, &document.version);
+                self.repeated.lock().keep(place, &document);
                 Ok(document)
             }
             ReadResult::Map(_) => Err(ProviderError::Retryable("the read gave a list".to_owned())),
         }
     }
 
-    /// A connection to the entry's store, or the ExternalSecret's; checked for class, namespace and readiness.
-    async fn connection(&self, reference: Option<&StoreRef>) -> Result<Connection, Error> {
-        let nothing = StoreRef::default();
-        let reference = reference.or(self.spec.store.as_ref()).unwrap_or(&nothing);
+    /// The entry's store, or the ExternalSecret's.
+    fn store(&self, reference: Option<&StoreRef>) -> StoreKey {
+        reference.or(self.spec.store.as_ref()).unwrap_or(&StoreRef::default()).key(&self.owner.key.namespace)
+    }
+
+    /// A connection that is checked for class, namespace and readiness.
+    async fn connection(&self, key: &StoreKey) -> Result<Connection, Error> {
         let namespace = &self.owner.key.namespace;
-        let key = reference.key(namespace);
-        let store = self.resolver.readable_store(&key, namespace)?;
+        let store = self.resolver.readable_store(key, namespace)?;
         // A "not found" during login says nothing about the secret.
         let connection =
             self.resolver.connections.connect(&store, namespace, self.freshness.max_age.is_zero()).await;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::annotations::refresh::{Generated, Record};
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
@@ -164,6 +164,21 @@ impl Provenance {
             .max_by_key(Self::time)
     }
 
+    /// What `secret` records about the credentials among these values, under whichever name wrote them.
+    pub(crate) fn credentials(&self, owner: &ExternalSecret, secret: &Secret) -> Option<Credentials> {
+        Credentials::of(&secret.metadata, &owner.key.name).or_else(|| {
+            let others = Self::of_others(secret, owner);
+            let (name, _) =
+                others.iter().find(|(_, other)| (&other.uid, &other.time) == (&self.uid, &self.time))?;
+            let mut record: Credentials =
+                serde_json::from_str(secret.annotation(&credentials_beside(name))?).ok()?;
+            // The companion and the GeneratorStates belong to the predecessor.
+            record.companion.clear();
+            record.entries.retain(|_, credential| has_no_state(credential));
+            Some(record).filter(|record| !record.entries.is_empty())
+        })
+    }
+
     /// The keys with generated values that other names left in `secret`, and that `spec` does not generate.
     pub(crate) fn left_by_others(secret: &Secret, owner: &ExternalSecret, spec: &Spec) -> BTreeSet<String> {
         let mut keys = BTreeSet::new();
@@ -272,6 +287,13 @@ impl Provenance {
             let annotations = wanted.metadata.annotations.get_or_insert_default();
             for (name, _) in &superseded {
                 annotations.remove(name);
+                let beside = credentials_beside(name);
+                let record =
+                    annotations.get(&beside).and_then(|it| serde_json::from_str::<Credentials>(it).ok());
+                // A rotation still needs the names of its GeneratorStates.
+                if record.is_some_and(|it| it.companion.is_empty() && it.entries.values().all(has_no_state)) {
+                    annotations.remove(&beside);
+                }
             }
             annotations.insert(annotation(owner), text);
         }
@@ -517,6 +539,16 @@ fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
 /// The name of the annotation of `owner`.
 pub(super) fn annotation(owner: &ExternalSecret) -> String {
     annotations::provenance(&owner.key.name)
+}
+
+/// A credential that has its lease only names the GeneratorState that it would get.
+fn has_no_state(credential: &Credential) -> bool {
+    credential.state.is_empty() || credential.lease.is_some()
+}
+
+/// The name of the annotation with the credentials of the record in the annotation `name`.
+fn credentials_beside(name: &str) -> String {
+    name.replacen(annotations::PROVENANCE_PREFIX, annotations::credentials::PREFIX, 1)
 }
 
 fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Generated> {

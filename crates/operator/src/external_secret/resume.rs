@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
@@ -118,6 +117,7 @@ impl Controller {
             // If only its labels or annotations are gone, as after `kubectl replace`, no value was lost.
             let stripped = why == Why::Drifted
                 && (spec.has_generators() || spec.renders_random)
+                && !rotates_only_tokens(spec)
                 && secret.annotation(HASH_ANNOTATION).is_none_or(|it| it == hash::data_hash(&secret.data))
                 && target::written_hash(object, &secret).is_some();
             let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
@@ -271,8 +271,7 @@ impl Cleared {
             && let Some(record) = &evidence.record
             && let Some(time) = record.time()
         {
-            let mut credentials =
-                Credentials::of(&secret.metadata, &object.key.name).unwrap_or_default().entries;
+            let mut credentials = record.credentials(object, secret).unwrap_or_default().entries;
             let recovered =
                 record.recover(spec, secret).into_iter().filter(|it| !expiring.contains(&*it.earlier_key));
             for Recovered { key, earlier_key, values, revocable } in recovered {
@@ -292,4 +291,13 @@ impl Cleared {
             }
         }
     }
+}
+
+/// Whether every generator of `spec` issues credentials that may expire, and a refresh replaces them anyway. Without
+/// their record, their end is unknown.
+fn rotates_only_tokens(spec: &Spec) -> bool {
+    const MAY_LAST: [&str; 7] = ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"];
+    spec.is_periodic()
+        && !spec.target.immutable
+        && spec.generators().all(|(_, it)| !MAY_LAST.contains(&it.kind.as_str()))
 }

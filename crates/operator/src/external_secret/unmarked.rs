@@ -1,5 +1,5 @@
-//! Gives a Secret that is synced once its labels and annotations back. A refresh would also replace its values, which
-//! the store may no longer have.
+//! Gives a Secret its labels and annotations back. If it is synced once, a refresh would also replace values that the
+//! store may no longer have. If it has generated values, only the annotations say when they expire.
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
 use coffer_model::eso::template::TemplateMetadata;
@@ -18,9 +18,8 @@ impl Controller {
     /// Marks the target of `object` again if it has lost only its marks. Returns whether it did.
     pub(super) async fn mark_again(&self, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
         let (api, key) = (&self.shared.api, object.target());
-        // Generated values have a record of their own.
-        let applies = provenance::never_refreshes(spec)
-            && !(spec.has_generators() || spec.renders_random)
+        let generates = spec.has_generators() || spec.renders_random;
+        let applies = (generates || provenance::never_refreshes(spec))
             && spec.target.manifest.is_none()
             && spec.target.creation.repairs_drift()
             && takeover::has_synced(object)
@@ -41,8 +40,12 @@ impl Controller {
                 });
         let mut wanted = current.clone();
         match &earlier {
-            Some(earlier) => restore_metadata(object, earlier, &mut wanted),
-            None => match spec.target.template.as_deref() {
+            Some(earlier) if !generates || earlier.data == current.data => {
+                restore_metadata(object, earlier, &mut wanted)
+            }
+            // A repair keeps what it can recover.
+            _ if generates => return Ok(false),
+            _ => match spec.target.template.as_deref() {
                 None => wanted.metadata.labels.get_or_insert_default().extend(object.labels.clone()),
                 Some(it) if it.metadata == TemplateMetadata::default() && it.template_from.is_empty() => {}
                 // Only a refresh can render its labels and annotations.

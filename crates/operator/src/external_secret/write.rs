@@ -186,6 +186,7 @@ impl Controller {
         origin::record(object, spec, current, &mut wanted);
         let living = &self.shared.caches.external_secrets;
         if let Some(record) = Provenance::of_predecessor(current, object, spec, living) {
+            self.record_credentials(object, record.credentials(object, current).as_ref(), &mut wanted);
             record.write(object, spec, living, Some(current), &mut wanted);
         }
         self.put(object, &object.target(), Replaceable::with_same_values(current, &wanted), &wanted)

@@ -676,3 +676,44 @@ async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone() {
         assert_eq!(site.live(), Vec::from_iter(is_created_again.then_some(2)));
     }
 }
+
+#[tokio::test]
+async fn the_successor_of_a_renamed_external_secret_replaces_the_lease_in_time() {
+    let hashed = json!({"data": {"token": "{{ .token }}", "key": "{{ .token | sha256sum }}"}});
+    for template in [Json::Null, hashed, json!({"data": {"token": "{{ .token | b64enc }}"}})] {
+        let object = with(leased("24h"), "target", json!({"name": NAME, "template": template}));
+        let mut site = Site::new(object.clone(), (600, 6000), 0, None);
+        site.start().await;
+        site.pass(100).await;
+        let first = site.world.secret(NAME);
+        site.world.api.put(ES, "ns", "renamed", object);
+        site.pass(5).await;
+        site.delete().await;
+        assert!(first.is_some() && site.world.secret(NAME) == first, "{template}");
+        site.pass(300).await;
+        assert!(site.world.secret(NAME).is_some() && site.world.secret(NAME) != first, "{template}");
+        let annotations = site.world.api.get(SECRETS, "ns", NAME).unwrap()["metadata"]["annotations"].clone();
+        assert_eq!(annotations.to_string().matches("coffer.dev/credentials-").count(), 1, "{template}");
+    }
+}
+
+#[tokio::test]
+async fn a_secret_that_loses_its_annotations_gets_its_next_lease_in_time() {
+    for (object, has_history) in [(with_password(leased("24h")), true), (leased("24h"), false)] {
+        let mut site = Site::new(object, (600, 6000), 0, None);
+        site.start().await;
+        site.pass(100).await;
+        let password = site.world.secret(NAME).unwrap().remove("password");
+        if !has_history {
+            site.operator.take().unwrap().kill().await;
+        }
+        site.world.api.edit(SECRETS, "ns", NAME, |secret| secret["metadata"] = json!({}));
+        if !has_history {
+            site.world.api.compact();
+            site.start().await;
+        }
+        site.pass(350).await;
+        assert_eq!((site.state().0, site.ready().as_str()), (2, READY), "{has_history}");
+        assert!(site.world.secret(NAME).unwrap().remove("password") == password);
+    }
+}

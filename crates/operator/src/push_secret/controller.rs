@@ -52,8 +52,10 @@ const KEPT: &str = "PushSecret synced successfully. Existing secrets in provider
     with new values, change the force-sync annotation.";
 /// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
 const MOVE_FAILED: &str = "after an edit of a store: ";
-/// Follows the names of the stores that lead to other secrets. A failed push ends the receipts that showed that.
-const REPLACED: &str = " had other secrets than those that were written: ";
+/// Follows the names of the stores that are new or lead to other secrets. After a failed push, no record shows that.
+const REPLACED: &str = " did not have the values: ";
+/// The time until an edited store that could not be read is tried again.
+const RECHECK: Duration = Duration::from_secs(30);
 pub(super) const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
@@ -421,15 +423,22 @@ impl Controller {
             attempt.replaced.extend(earlier.into_iter().flatten().map(str::to_owned));
             match attempt.survey.replaced_stores().await {
                 Ok(replaced) => attempt.replaced.extend(replaced),
+                // A failed condition would make the retry a push, which may not be due.
                 Err(error) => {
-                    let message = failed_move_message(&attempt.replaced, &error);
-                    return self.fail(&mut attempt, &message).await;
+                    self.event(&object.meta, Severity::Warning, "StoreUnchecked", &error);
+                    if has_failed {
+                        return Ok(Outcome::Retry);
+                    }
+                    wait = wait.into_iter().chain([RECHECK]).min();
                 }
             }
-            let mut moved = &attempt.survey.moved_stores().await | &attempt.replaced;
-            if !object.has_no_source() {
-                moved.extend(attempt.survey.added_stores(spec));
+            if attempt.survey.ledger.records().ne(object.ledger.records()) {
+                attempt.save(json!({})).await?;
             }
+            if !object.has_no_source() {
+                attempt.replaced.extend(attempt.survey.added_stores(spec));
+            }
+            let moved = &attempt.survey.moved_stores().await | &attempt.replaced;
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
             }
@@ -531,11 +540,15 @@ impl Controller {
         // The next push counts from the issue of a credential that had to wait, or from a random value that stayed.
         let since = attempt.run.oldest().or(attempt.drawn).unwrap_or(now);
         let status = match finished {
-            Err(message) if attempt.only_moved.is_some() => {
-                let message = failed_move_message(&attempt.replaced, &message);
-                return self.fail(attempt, &message).await;
+            Err(message) => {
+                let names = Vec::from_iter(attempt.replaced.iter().map(String::as_str)).join(", ");
+                let cause = match attempt.only_moved {
+                    Some(_) if !names.is_empty() => format!("{MOVE_FAILED}{names}{REPLACED}"),
+                    Some(_) => MOVE_FAILED.to_owned(),
+                    None => String::new(),
+                };
+                return self.fail(attempt, &format!("{cause}{message}")).await;
             }
-            Err(message) => return self.fail(attempt, &message).await,
             Ok(Finished::Skipped) => json!({}),
             Ok(Finished::SourceDeleted(cleared)) => {
                 let message = match cleared {
@@ -622,12 +635,5 @@ impl Controller {
         // The watch now skips all events up to this version, including edits by others.
         self.changed(Some(old), self.cache.get(&old.meta.key()).as_deref());
         kept(response, PushSecret::parse).map(|kept| Arc::new(kept.object))
-    }
-}
-
-fn failed_move_message(replaced: &BTreeSet<String>, error: &str) -> String {
-    match Vec::from_iter(replaced.iter().map(String::as_str)).join(", ").as_str() {
-        "" => format!("{MOVE_FAILED}{error}"),
-        names => format!("{MOVE_FAILED}{names}{REPLACED}{error}"),
     }
 }

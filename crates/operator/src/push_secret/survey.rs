@@ -232,7 +232,8 @@ impl<'a> Survey<'a> {
         selected.filter(|id| self.ledger.records().all(|record| record.store != *id)).collect()
     }
 
-    /// The edited stores that have none of the secrets that were written to them, as in another account.
+    /// The edited stores that have none of the secrets that were written to them, as in another account. The
+    /// ledger notes the others as checked.
     pub(super) async fn replaced_stores(&mut self) -> Result<BTreeSet<String>, String> {
         let is_unchecked = |record: &&Record| {
             let store = self.view.store(&self.key_of(&record.store)).filter(|store| !store.deleting);
@@ -243,10 +244,14 @@ impl<'a> Survey<'a> {
         let mut replaced = BTreeSet::from_iter(unchecked.iter().map(|it| it.store.clone()));
         for record in &unchecked {
             if replaced.contains(&record.store) {
-                let identity = self.open(&record.store).await?.identity(&record.entry).await;
+                let remote = self.open(&record.store).await?;
                 let unknown = |error| format!("could not look for {}: {error}", record.describe());
-                if identity.map_err(unknown)? == record.identity {
+                if remote.identity(&record.entry).await.map_err(unknown)? == record.identity {
                     replaced.remove(&record.store);
+                    for record in unchecked.iter().filter(|it| it.store == remote.id).cloned() {
+                        self.ledger
+                            .put(Record { store_version: Some(remote.store_version.clone()), ..record });
+                    }
                 }
             }
         }
@@ -258,10 +263,7 @@ impl<'a> Survey<'a> {
         let (stores, unresolved) = self.stores(spec);
         let selected: BTreeSet<String> = stores.iter().map(|store| store_id(&store.key)).collect();
         let recorded: BTreeSet<String> = self.records().map(|record| record.store.clone()).collect();
-        unresolved.is_empty()
-            && selected == recorded
-            && self.moved_stores().await.is_empty()
-            && self.replaced_stores().await.is_ok_and(|all| all.is_empty())
+        unresolved.is_empty() && selected == recorded && self.moved_stores().await.is_empty()
     }
 
     /// Whether a current entry pushes the source key of the stale `record`, as after an edit of its remote key or store.

@@ -68,7 +68,7 @@ pub(super) struct Attempt<'a> {
     pub(super) may_orphan: bool,
     /// The stores that lead elsewhere, if nothing else causes the push. The others keep the values that they have.
     pub(super) only_moved: Option<BTreeSet<String>>,
-    /// Those among them whose addresses have stayed the same, as in another account.
+    /// Those among them that are new, or whose addresses have stayed the same, as in another account.
     pub(super) replaced: BTreeSet<String>,
     /// When the oldest of the values of a periodic random template was rendered.
     pub(super) drawn: Option<Timestamp>,

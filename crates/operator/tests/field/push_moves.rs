@@ -289,11 +289,15 @@ async fn a_move_to_another_account_is_noticed_after_a_restart_and_an_outage() {
         test.backends.fail(|_| Fault::Unavailable);
         test.start().await;
         test.world.pass(seconds(60)).await;
-        test.expect_message("p", "could not look for k at cloud");
+        test.expect_event("p", "could not look for k at cloud");
         test.backends.fail(|_| Fault::None);
         test.world.pass(seconds(600)).await;
         test.expect_message("p", "synced successfully");
         assert_eq!(test.backends.shown(), expected);
+        test.backends.take();
+        test.world.api.edit(STORES, "ns", "s", |it| it["metadata"]["labels"] = json!({"a": "b"}));
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.take(), [], "the check is recorded");
     }
 }
 
@@ -324,11 +328,14 @@ async fn a_store_that_comes_to_match_the_selector_gets_the_value_at_once() {
         test.store("t", json!({"backend": "second"}));
         test.start().await;
         let stores = json!([{"labelSelector": {"matchLabels": {"a": "b"}}}]);
-        let object = with(push_secret(&["a>k"]), "secretStoreRefs", stores);
+        let object = with(push_secret(&["a>k", "b>l"]), "secretStoreRefs", stores);
         test.apply("p", with(object, "refreshInterval", json!(interval))).await;
+        test.backends.fail(|call| if call.path == "second/l" { Fault::Unavailable } else { Fault::None });
         label("t");
         test.world.pass(seconds(20)).await;
-        assert_eq!(test.backends.shown(), "main/k=1 second/k=1", "{interval}");
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), "main/k=1 main/l=2 second/k=1 second/l=2", "{interval}");
         test.backends.take();
         test.world.pass(seconds(600)).await;
         assert_eq!(test.backends.take(), []);

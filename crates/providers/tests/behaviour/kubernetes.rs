@@ -271,6 +271,12 @@ async fn a_property_keeps_the_type_of_an_existing_secret(remote: &Remote, client
     let entry = Entry::new(clients, "new-bundle", "ca.crt");
     let error = entry.writer.push(&entry.push(&tls)).await.unwrap_err();
     assert!(error.to_string().contains("Required value"), "a new Secret has the source's type: {error}");
+    let mut token = typed("kubernetes.io/service-account-token");
+    token
+        .annotations
+        .extend(["name", "uid"].map(|it| (format!("kubernetes.io/service-account.{it}"), "a".to_owned())));
+    let error = entry.writer.push(&entry.push(&token)).await.unwrap_err();
+    assert!(error.to_string().contains("set template.type to Opaque"), "{error}");
     entry.writer.push(&entry.push(&opaque)).await.unwrap();
     assert_eq!(remote.get("new-bundle")["type"], "Opaque");
 

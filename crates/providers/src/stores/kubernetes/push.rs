@@ -78,6 +78,14 @@ impl SecretWriter for Client {
             secret = updated(secret, push, &self.resolve(&push.destination())?.0)?;
         }
         match current {
+            // A token's Secret names its ServiceAccount by UID, and Kubernetes deletes one that names another.
+            None if secret.secret_type == "kubernetes.io/service-account-token"
+                && secret.metadata.annotations.contains_key("kubernetes.io/service-account.uid") =>
+            {
+                Err(config(
+                    "Kubernetes would delete this copy of a ServiceAccount's token; set template.type to Opaque in the PushSecret",
+                ))
+            }
             Some(current) if current == secret => Ok(()),
             Some(current) if current.data != secret.data && current.is_owned_by_external_secret() => {
                 Err(config(format!(

@@ -207,6 +207,12 @@ impl Aws {
         for metadata in [json!({}), json!({"secretType": "SecureString"})] {
             push_secret(&clients, "/app/same", &[("k", "v")], metadata).await.unwrap();
         }
+        let hardened = json!({"secretType": "SecureString", "kmsKeyID": "alias/own"});
+        for (value, metadata) in [("w", hardened), ("x", json!({}))] {
+            push_secret(&clients, "/app/same", &[("k", value)], metadata).await.unwrap();
+        }
+        let filter = json!({"ParameterFilters": [{"Key": "Name", "Values": ["/app/same"]}]});
+        assert_eq!(self.call("AmazonSSM.DescribeParameters", filter)["Parameters"][0]["KeyId"], "alias/own");
         let same = self.call("AmazonSSM.GetParameter", json!({"Name": "/app/same"}));
         assert_eq!(same["Parameter"]["Type"], "SecureString");
         push(&clients, &push_ref("/app/full", ""), b"without metadata").await.unwrap();

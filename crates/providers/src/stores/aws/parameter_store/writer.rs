@@ -10,11 +10,13 @@ use serde_json::{Value as Json, json};
 use super::{ParameterStore, resource};
 use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretWriter};
 use crate::go_json;
-use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, names, tags};
+use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, listed, names, tags};
 use crate::stores::cloud::{self, Tags};
 
 const TAG_ACTIONS: tags::Actions =
     tags::Actions { add: "AddTagsToResource", remove: "RemoveTagsFromResource", removes_pairs: false };
+
+const DEFAULT_KEY: &str = "alias/aws/ssm";
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -62,6 +64,11 @@ impl SecretWriter for ParameterStore {
         let has_type = metadata.secret_type.is_empty() || current["Type"] == metadata.secret_type;
         if cloud::string(&current, "Value")?.as_bytes() != value.expose() || !has_type {
             input["Overwrite"] = json!(true);
+            if metadata.secret_type.is_empty() && current["Type"] == "SecureString" {
+                // Upstream's default would store it unencrypted from now on.
+                input["Type"] = json!("SecureString");
+                input["KeyId"] = json!(self.key_of(&name, &metadata).await?);
+            }
             self.api.call("PutParameter", &input).await?;
         }
         if !metadata.tags.is_empty() {
@@ -127,6 +134,19 @@ impl SecretWriter for ParameterStore {
 }
 
 impl ParameterStore {
+    /// The stated key, or the one that encrypts the parameter now. A write without a key would take AWS's own.
+    async fn key_of(&self, name: &str, metadata: &Metadata) -> Result<String> {
+        if !metadata.kms_key_id.is_empty() {
+            return Ok(metadata.kms_key_id.clone());
+        }
+        let filter = json!({"ParameterFilters": [{"Key": "Name", "Option": "Equals", "Values": [name]}]});
+        let keys = listed(&self.api, "DescribeParameters", filter, "Parameters", "KeyId").await;
+        let keys = keys.map_err(|error| {
+            error.context("cannot keep the parameter's key; set secretType in the metadata")
+        })?;
+        Ok(keys.into_iter().next().unwrap_or_else(|| DEFAULT_KEY.to_owned()))
+    }
+
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
         let name = self.names.of(&remote.key);
         let Some(current) = self.read(name.clone(), false).await? else { return Ok(None) };
@@ -158,7 +178,7 @@ fn put_input(name: &str, value: &str, metadata: &Metadata) -> Json {
         "Overwrite": false,
     });
     if metadata.secret_type == "SecureString" {
-        input["KeyId"] = json!(cloud::or(&metadata.kms_key_id, "alias/aws/ssm"));
+        input["KeyId"] = json!(cloud::or(&metadata.kms_key_id, DEFAULT_KEY));
     }
     if metadata.tier.r#type == "Advanced" {
         input["Tier"] = json!("Advanced");

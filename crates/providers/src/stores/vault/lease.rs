@@ -68,9 +68,25 @@ struct Content {
     certificate: Option<serde::de::IgnoredAny>,
     serial_number: Option<serde::de::IgnoredAny>,
     expiration: Json,
+    secret_id_ttl: Json,
+    /// With one of these two, `ttl` is that of a token that was looked up, or of an identity token.
+    accessor: Option<serde::de::IgnoredAny>,
+    client_id: Option<serde::de::IgnoredAny>,
+    ttl: Json,
 }
 
-/// The end of the lease, child token or certificate in the response to a request that began at `start`.
+impl Content {
+    fn end(&self, start: Timestamp) -> Option<Timestamp> {
+        if self.certificate.is_some() && self.serial_number.is_some() {
+            return Timestamp::from_second(self.expiration.as_i64()?).ok();
+        }
+        let is_token = self.accessor.is_some() || self.client_id.is_some();
+        let seconds = if is_token { &self.ttl } else { &self.secret_id_ttl };
+        seconds.as_u64().filter(|seconds| 0 < *seconds).map(|seconds| after(start, seconds))
+    }
+}
+
+/// The end of the lease, token, secret ID or certificate in the response to a request that began at `start`.
 pub(crate) async fn examine(
     api: &Api,
     body: &SecretBytes,
@@ -82,15 +98,13 @@ pub(crate) async fn examine(
     let child = grant.auth.filter(|child| 0 < child.lease_duration);
     let has_parent = lease.is_some() || child.as_ref().is_some_and(|child| !child.orphan);
     let login = if has_parent { api.describe_login().await } else { None };
-    // A KV secret can have fields of these names too, but only PKI has no duration.
+    // A KV secret can have fields of these names too, but it also has a duration.
     let is_issued = lease.is_some() || grant.lease_duration == 0;
-    let certificate =
-        grant.data.filter(|it| is_issued && it.certificate.is_some() && it.serial_number.is_some());
     let ends = [
         lease.map(|seconds| after(start, seconds)),
         child.map(|child| after(start, child.lease_duration)),
         login.as_ref().map(Login::end),
-        certificate.and_then(|it| Timestamp::from_second(it.expiration.as_i64()?).ok()),
+        grant.data.filter(|_| is_issued).and_then(|it| it.end(start)),
     ];
     let lease = lease.map(|seconds| Lease {
         server: api.server().to_owned(),

@@ -52,3 +52,20 @@ async fn methods_and_result_types_select_the_values() {
         assert_eq!(world.network.reset().len(), requests);
     }
 }
+
+#[tokio::test]
+async fn a_secret_id_and_a_token_that_is_looked_up_have_a_lifetime() {
+    let (world, server) = (World::default(), Server::shared());
+    let login = server.app_role(&world, "expiring", json!({"secret_id_ttl": 900, "token_ttl": 300}));
+    for (provider, method, path, seconds) in [
+        (server.spec(&world, "kv", 1), "POST", "auth/expiring/role/app/secret-id", 900),
+        (server.login_spec(login), "GET", "auth/token/lookup-self", 300),
+    ] {
+        let (spec, context) =
+            (json!({"provider": provider, "method": method, "path": path}), world.context());
+        let start = context.clock().now();
+        let issued = registry::generator("VaultDynamicSecret").unwrap().issue(&spec, &context).await.unwrap();
+        let lifetime = issued.lifetime.unwrap().expires.duration_since(start).as_secs();
+        assert!((seconds / 2..seconds * 2).contains(&lifetime), "{path}: {lifetime}");
+    }
+}

@@ -125,7 +125,9 @@ impl Controller {
         let name = spec.child_name(&parent.meta);
         let has_spec =
             |child: &Child| child.has_spec_of(&child::desired(self.kind, &parent.meta, spec, name));
-        (child.has_only_copy && name == child.key.name || cached.as_deref().is_some_and(has_spec))
+        // Its own parent's policy leaves its values, which the deletion of this one would not.
+        !child.is_too_destructive
+            && (child.has_only_copy && name == child.key.name || cached.as_deref().is_some_and(has_spec))
             && self.namespaces.select("", |_, namespace| spec.selects(namespace).then_some(())).is_empty()
     }
 

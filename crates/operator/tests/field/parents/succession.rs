@@ -469,3 +469,25 @@ async fn a_secret_from_a_store_outlasts_a_faulty_parent_that_takes_its_place() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn an_idle_parent_does_not_cancel_the_last_policy_of_a_deleted_one() {
+    let (kind, fields) = generated_once().into_iter().find(|(kind, _)| kind.children == ES).unwrap();
+    let mut family = Family::running(kind, &fields).await;
+    let (stop, task) = family.operator.take().unwrap();
+    stop.cancel();
+    task.await.unwrap();
+    let (api, before) = (family.test.world.api.clone(), family.test.world.secret("app"));
+    let mut spec = api.get(kind.parents, "", "app").unwrap()["spec"].take();
+    (spec["namespaceSelectors"], spec["externalSecretName"]) = (json!([team("nobody")]), "app".into());
+    api.put(kind.parents, "", "idle", json!({"spec": spec}));
+    api.edit(kind.parents, "", "app", |it| {
+        it["spec"][kind.spec_field]["target"]["creationPolicy"] = "Orphan".into()
+    });
+    for name in ["app", "idle"] {
+        api.delete_object(kind.parents, "", name);
+        family.restart().await;
+    }
+    assert_eq!(family.child("app"), Json::Null);
+    assert!(before.is_some() && family.test.world.secret("app") == before);
+}

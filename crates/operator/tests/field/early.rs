@@ -110,3 +110,19 @@ async fn a_refused_early_refresh_does_not_delay_the_due_one() {
     assert_eq!(state(&world, "es"), SYNCED);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn pruning_and_applying_again_revokes_no_token_that_was_issued_once() {
+    let mut world = setting();
+    let tokens = Tokens::install(&mut world);
+    let object = with(generated("Token", "t", "0s"), "target", json!({"creationPolicy": "Orphan"}));
+    let operator = world.start("operator", |_| {}).await;
+    for _ in 0..4 {
+        world.api.put(ES, "ns", "es", object.clone());
+        world.pass_collecting(seconds(600)).await;
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(600)).await;
+    }
+    assert_eq!(tokens.0.lock().live, [1, 2, 3, 4]);
+    operator.end().await;
+}

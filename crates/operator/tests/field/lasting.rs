@@ -303,9 +303,10 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
                 ("creationPolicy", "Owner"),
                 ("deletionPolicy", "Delete"),
                 ("name", "es"),
+                ("immutable", "false"),
             ] {
                 world.api.edit(ES, "ns", "es", |es| {
-                    es["spec"]["target"][field] = value.into();
+                    es["spec"]["target"][field] = value.parse().unwrap_or_else(|_| json!(value));
                     let applied = json!({"spec": es["spec"]}).to_string();
                     es["metadata"]["annotations"] =
                         json!({"kubectl.kubernetes.io/last-applied-configuration": applied});

@@ -82,20 +82,36 @@ fn floored(interval: Duration) -> Duration {
     if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
 }
 
-/// The CRDs of ESO 0.16 and of v1beta1 add these defaults, so applying a manifest under others removes them.
-fn without_defaults(spec: &Json) -> Json {
-    const DEFAULTS: [(&str, &str); 3] =
-        [("conversionStrategy", "Default"), ("decodingStrategy", "None"), ("metadataPolicy", "None")];
-    let mut spec = spec.clone();
-    for (list, part) in [("data", "remoteRef"), ("dataFrom", "extract"), ("dataFrom", "find")] {
-        let entries = spec.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten();
-        for fields in entries.filter_map(|entry| entry.get_mut(part)?.as_object_mut()) {
-            fields.retain(|name, value| {
-                !DEFAULTS.iter().any(|default| name == default.0 && value == default.1)
-            });
+/// Spelling out a default changes no value. The CRDs of ESO 0.16 and of v1beta1 also add some, so applying a manifest
+/// under others removes them.
+fn without_defaults(json: &Json) -> Json {
+    const DEFAULTS: [(&str, &str); 5] = [
+        ("conversionStrategy", "Default"),
+        ("decodingStrategy", "None"),
+        ("metadataPolicy", "None"),
+        ("nullBytePolicy", "Ignore"),
+        ("kind", "SecretStore"),
+    ];
+    let is_default = |name: &str, value: &Json| match value {
+        Json::Null | Json::Bool(false) => true,
+        Json::String(text) => text.is_empty() || DEFAULTS.contains(&(name, text)),
+        Json::Array(items) => items.is_empty(),
+        _ => false,
+    };
+    // The members of these two have names of the user's.
+    let member = |(name, value): (&String, &Json)| {
+        (
+            name.clone(),
+            if name == "template" || name == "tags" { value.clone() } else { without_defaults(value) },
+        )
+    };
+    match json {
+        Json::Array(items) => items.iter().map(without_defaults).collect(),
+        Json::Object(fields) => {
+            fields.iter().filter(|(name, value)| !is_default(name, value)).map(member).collect()
         }
+        other => other.clone(),
     }
-    spec
 }
 
 fn without_policies(spec: &Json) -> Json {

@@ -131,7 +131,11 @@ impl Run {
                 && state.term.is_none()
                 && state.holder.as_ref().is_none_or(is_replaced)
         });
-        let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
+        // Creating the owner again is no request for a new credential, so its pods may have any of the inherited ones.
+        let is_of_owner = |state: &State| state.owner.as_ref().is_some_and(|(_, uid)| *uid == self.owner.uid);
+        let confirmed = earlier.iter().filter(|(state, ..)| {
+            state.confirmed && state.owner_key == owner_key && (is_of_owner(state) || !self.spared.is_zero())
+        });
         // Credentials that expire follow each other faster than the interval, and would pile up.
         let in_use = self.undelivered.issued.get(key).and_then(|it| Some(expiry::span(it.at, it.due()?)));
         let spared = in_use.map_or(self.spared, |in_use| in_use.min(self.spared));

@@ -41,6 +41,9 @@ impl View {
     }
 }
 
+/// The most earlier states of a Secret that are read.
+pub(crate) const EARLIER_STATES: usize = 16;
+
 /// The state of the Secret `key` just before `state`. `None` if there was none, or the API server no longer has it.
 pub(crate) async fn secret_before(
     api: &Api,

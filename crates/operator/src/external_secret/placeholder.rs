@@ -18,9 +18,6 @@ use super::takeover::{self, Replaceable};
 use super::target;
 use crate::lookup;
 
-/// The most earlier states of a Secret that are read.
-const STATES: usize = 16;
-
 impl Controller {
     /// Fills the wiped keys of the target from its last state before that, if the API server still has it. Returns
     /// whether it did.
@@ -41,7 +38,7 @@ impl Controller {
         let current = api.get::<Secret>(&SECRETS, &key).await?;
         let Some(current) = current.filter(|it| lacks_values(it)) else { return Ok(false) };
         let mut earlier = lookup::secret_before(api, &key, &current).await?;
-        for _ in 1..STATES {
+        for _ in 1..lookup::EARLIER_STATES {
             let Some(state) = earlier.as_ref().filter(|it| lacks_values(it)) else { break };
             earlier = lookup::secret_before(api, &key, state).await?;
         }

@@ -393,7 +393,8 @@ impl Controller {
         let needs_no_push = if has_failed {
             object.is_unharmed(interval, now) && attempt.survey.is_as_recorded(spec).await
         } else {
-            object.status.synced_resource_version != object.version() && object.has_pushed_settings()
+            object.status.synced_resource_version != object.version()
+                && (object.has_pushed_settings() || object.has_pushed_request())
         };
         if needs_no_push {
             let mut status = json!({});
@@ -404,8 +405,8 @@ impl Controller {
             }
             status["syncedResourceVersion"] = object.version().into();
             attempt.save(status).await?;
-            let wait = attempt.journal.current.next_push(interval, now);
-            return Ok(wait.map_or(Outcome::Done, Outcome::After));
+            // A store may have changed together with the labels.
+            return Ok(Outcome::After(Duration::ZERO));
         }
         if has_failed || !self.followed.has_pushed(&key) && self.missed_change(object) {
             // After a restart or an undone edit, only the status shows that a push is missing.

@@ -102,6 +102,8 @@ pub(super) struct Record {
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
     pub(super) input: Option<Input>,
+    /// See [`super::PushSecret::request`].
+    pub(super) request: Option<String>,
     /// The store's version when the value was written once or found equal, or "" if it is unknown.
     pub(super) version: Option<String>,
     /// A store that may not recognize its values has returned this one after the write.
@@ -140,6 +142,7 @@ impl Record {
             source_owner: None,
             origin: None,
             input: None,
+            request: None,
             version: None,
             recognized: false,
             restated: None,
@@ -216,6 +219,8 @@ struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     input: Option<Input>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    request: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     recognized: bool,
@@ -244,6 +249,7 @@ impl Stored {
             source_owner: record.source_owner.clone(),
             origin: record.origin.clone(),
             input: record.input.clone(),
+            request: record.request.clone(),
             version: record.version.clone(),
             recognized: record.recognized,
             restated: record.restated.clone(),
@@ -266,6 +272,7 @@ impl Stored {
             source_owner,
             origin,
             input,
+            request,
             version,
             recognized,
             restated,
@@ -287,6 +294,7 @@ impl Stored {
             source_owner,
             origin,
             input,
+            request,
             version,
             recognized,
             restated,

@@ -44,7 +44,7 @@ use serde_json::{Value as Json, json};
 use self::generated::{GeneratedOnce, Origin};
 use self::ledger::{Ledger, Location, Record};
 use self::ownership::{Rules, Standing};
-use crate::object::{ADOPT, Meta, is_from_backup};
+use crate::object::{ADOPT, Meta, is_bookkeeping, is_from_backup};
 use crate::view::View;
 
 pub(crate) use copies::Copies;
@@ -170,6 +170,25 @@ impl PushSecret {
 
     fn has_failed(&self) -> bool {
         self.status.conditions.iter().any(|condition| condition.reason == controller::ERRORED)
+    }
+
+    /// With an interval of 0, a digest of the annotations that can ask for another push.
+    fn request(&self) -> Option<String> {
+        let mut annotations = self.meta.annotations.clone();
+        annotations.retain(|name, _| !is_bookkeeping(name));
+        let is_once = self.spec.as_ref().is_ok_and(|spec| interval(spec) == Ok(Duration::ZERO));
+        is_once.then(|| coffer_model::hash::json_hash(&json!(annotations))[..8].to_owned())
+    }
+
+    /// Whether it has an interval of 0, and only labels or the annotations of deployment tools have changed since
+    /// its push. Another push would revert the values that were rotated in the store.
+    fn has_pushed_request(&self) -> bool {
+        let request = self.request();
+        let is_pushed = |it: &Record| it.request == request && it.standing != Standing::Intended;
+        request.is_some()
+            && self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
+            && !self.ledger.is_empty()
+            && self.ledger.records().filter(|it| !it.stale).all(is_pushed)
     }
 
     /// Whether the last push found no source, and so left no record.

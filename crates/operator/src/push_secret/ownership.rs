@@ -15,7 +15,8 @@
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
 //! A marker alone permits nothing, because every PushSecret in every cluster uses the same one. An equal value that
 //! is marked is written instead of skipped, so that its tags follow the spec, but this gives no receipt.
-//! An equal record, or a receipt under IfNotExists, counts as skipped once the value has changed without its source.
+//! A receipt under IfNotExists counts as skipped once the value has changed without its source, and an equal record
+//! unless the store's versions or the source's history show that the value is unchanged.
 //! While generated values are kept, Replace skips an existing value instead of writing it. Before its first push, it
 //! also skips a marked one instead of blocking, because a predecessor may have left it.
 //!

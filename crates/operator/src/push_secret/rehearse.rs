@@ -255,7 +255,8 @@ impl Rehearsal<'_> {
         let prior = match &known {
             Some(prior) if rules.without_reading(Some(prior.standing)).is_some() => Some(prior.standing),
             Some(prior) => {
-                match super::seed::standing(view, remote, prior, (rules.policy, &input, found)).await {
+                match super::seed::standing(&self.survey, remote, prior, (rules.policy, &input, found)).await
+                {
                     Ok(standing) => Some(standing),
                     Err(error) => return self.add(Action::Unknown, &record, &error),
                 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use coffer_model::eso::push_secret::UpdatePolicy;
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 
 use super::entries::Write;
 use super::ledger::{Input, Key, Location, Record};
 use super::ownership::{Reason, Standing, differs};
 use super::remote::{Remote, RemoteError};
+use super::source;
 use super::survey::Survey;
-use crate::view::View;
 
 /// What the store's versions say about a value since it was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,26 +60,46 @@ pub(super) async fn claim(
     Ok(Some(record))
 }
 
-/// [`Record::standing_at`], and also whether someone changed a value that was found equal while its source changed.
+/// [`Record::standing_at`], but a value that was only found equal needs a proof that nobody has changed it since.
 pub(super) async fn standing(
-    view: &View,
+    survey: &Survey<'_>,
     remote: &Remote,
     record: &Record,
     (policy, input, found): (UpdatePolicy, &Input, Found),
 ) -> Result<Standing, String> {
     let standing = record.standing_at(policy, input, found);
-    let version = record.version.as_deref().filter(|_| standing == Standing::Equal && differs(found));
-    let (Some(version), Some(at)) = (version, &record.location) else { return Ok(standing) };
-    match remote.compare(&record.entry, version).await? {
-        Seed::Replaced => Ok(Standing::Skipped),
-        // The write of any other property changes the version too.
-        Seed::Unknown if at.address.part.is_empty() && policy == UpdatePolicy::Replace => Err(format!(
-            "{} was only found equal, and someone may have changed it since; {}",
-            at.address,
-            super::remedy(view, at)
-        )),
-        Seed::Ours | Seed::Unknown => Ok(standing),
+    if standing != Standing::Equal || !differs(found) {
+        return Ok(standing);
     }
+    let seed = match &record.version {
+        Some(version) => remote.compare(&record.entry, version).await?,
+        None => Seed::Unknown,
+    };
+    let is_unchanged = match seed {
+        Seed::Unknown => Box::pin(has_earlier_value(survey, remote, record)).await?,
+        known => known == Seed::Ours,
+    };
+    Ok(if is_unchanged { standing } else { Standing::Skipped })
+}
+
+/// Whether the store has the value that the source gave for `record`, according to the API server's history.
+async fn has_earlier_value(survey: &Survey<'_>, remote: &Remote, record: &Record) -> Result<bool, String> {
+    let (view, meta, spec) = (survey.view, &survey.object.meta, survey.object.spec.clone()?);
+    let Some(input) = record.input.as_ref().filter(|it| !it.secret.is_empty()) else { return Ok(false) };
+    let _charge = Budget::current().temporary();
+    let mut earlier = Vec::from_iter(source::earlier(view, &meta.namespace, input).await?);
+    let is_rendered = source::render(view, meta, &spec, &mut earlier).await?.is_ok();
+    let (true, Some(earlier), Some(store)) =
+        (is_rendered, earlier.first(), view.store(&survey.key_of(&remote.id)))
+    else {
+        return Ok(false);
+    };
+    let writes = survey.writes(&store, earlier).await.unwrap_or_default();
+    // The keys of a bundle depend on its rule, and an edit may have removed any other entry.
+    let current = writes.into_iter().find(|it| it.entry == record.entry);
+    let write = current.or_else(|| Write::new(&record.entry, &earlier.data).ok());
+    let Some(write) = write.filter(|it| it.check_key().is_ok()) else { return Ok(false) };
+    Ok(matches!(remote.inspect(earlier, &write).await?, Found::Equal | Found::Marked { equal: true }))
 }
 
 pub(super) type Seeds = BTreeMap<Key, Result<Seed, RemoteError>>;

@@ -18,8 +18,9 @@ use coffer_template::{Engine, Limit, Meter};
 use kube::api::ListParams;
 
 use super::copies::Tokens;
+use super::ledger::Input;
 use crate::generator::{self, Run};
-use crate::lookup::SecretPages;
+use crate::lookup::{EARLIER_STATES, SecretPages, secret_before};
 use crate::object::Meta;
 use crate::view::View;
 use crate::wire;
@@ -95,6 +96,27 @@ async fn get(
         None => Ok(None),
         Some(secret) => hold(secret, versions).await.map(Some),
     }
+}
+
+/// The source as `input` has read it, or the oldest state since then that the API server still has.
+pub(super) async fn earlier(
+    view: &View,
+    namespace: &str,
+    input: &Input,
+) -> Result<Option<SourceSecret>, String> {
+    let key = ObjectKey::new(namespace, &input.secret);
+    let failed = |error| format!("could not read an earlier state of Secret {}: {error}", key.name);
+    let Some(mut state) = view.api.get::<Secret>(&SECRETS, &key).await.map_err(failed)? else {
+        return Ok(None);
+    };
+    for _ in 0..EARLIER_STATES {
+        if state.resource_version() == input.version {
+            break;
+        }
+        let Some(before) = secret_before(&view.api, &key, &state).await.map_err(failed)? else { break };
+        state = before;
+    }
+    hold(state, &mut Versions::new()).await.map(Some)
 }
 
 async fn list(

@@ -485,6 +485,7 @@ impl<'a> Attempt<'a> {
         // A replacement writes all values in each attempt, while the retry of a first push only completes them.
         let run = if rules.leaves_values() { self.run_id() } else { self.attempt_id() };
         (record.origin, record.input) = (self.origin(run), Some(input.clone()));
+        record.request = self.survey.object.request();
         let due = self.run.due().map(Timestamp::as_second);
         let terms = self.run.credentials().unwrap_or_default().into_values().filter_map(|it| it.term);
         let expires = terms.map(|term| term.expires.as_second()).min();
@@ -556,7 +557,7 @@ impl<'a> Attempt<'a> {
                 let mut prior = None;
                 if let Some(mut known) = known {
                     known.standing =
-                        seed::standing(self.survey.view, remote, &known, (policy, &input, found)).await?;
+                        seed::standing(&self.survey, remote, &known, (policy, &input, found)).await?;
                     prior = Some(known.standing);
                     // Saved at once, because the next change of the source would hide it.
                     self.survey.ledger.put(Record { wait: None, ..known });

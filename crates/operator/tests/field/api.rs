@@ -54,6 +54,8 @@ struct State {
     /// The states of PushSecrets, of Secrets with `managedFields` and of deleted objects since the last compaction,
     /// by their resource versions.
     history: BTreeMap<u64, (Place, Json)>,
+    /// Whether the history has all Secrets.
+    remembers_secrets: bool,
     watches: Vec<Watch>,
     seen: Vec<Seen>,
     /// Bytes that watches carried.
@@ -152,6 +154,10 @@ impl Server {
         let orphans: Vec<Place> = orphans.map(|(place, _)| place.clone()).collect();
         orphans.iter().for_each(|place| drop(self.remove(&mut state, place)));
         !orphans.is_empty()
+    }
+
+    pub(crate) fn remember_secrets(&self) {
+        self.state.lock().remembers_secrets = true;
     }
 
     /// Forgets all earlier states, as etcd does after some minutes.
@@ -266,7 +272,7 @@ impl Server {
             new["metadata"]["managedFields"].take();
         }
         drop_nulls(&mut new["metadata"]);
-        let is_tracked = place.0 == "secrets" && state.tracks_fields;
+        let is_tracked = place.0 == "secrets" && (state.tracks_fields || state.remembers_secrets);
         if place.0 == "pushsecrets" || is_tracked || new["metadata"]["deletionTimestamp"].is_string() {
             state.history.insert(state.version, (place.clone(), new.clone()));
         }

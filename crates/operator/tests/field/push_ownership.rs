@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::push_world::{Pushing, entries, legacy, push_secret, redirected};
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret, redirected};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -508,4 +508,48 @@ async fn two_entries_with_one_address_and_different_values_fail() {
     test.provider("readable", json!({"flat": true, "fingerprint": "f", "unsure": true}));
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
+}
+
+#[tokio::test]
+async fn an_equal_value_follows_its_source_only_while_the_history_shows_it_unchanged() {
+    for (remote, source, has_history, expected) in [
+        ("1", "3", true, "3"),
+        ("theirs", "1", true, "theirs"),
+        ("theirs", "3", true, "theirs"),
+        ("1", "3", false, "1"),
+    ] {
+        let test = Pushing::new();
+        test.backends.set("main/k", "", "1");
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.backends.set("main/k", "", remote);
+        test.source(source);
+        test.world.api.edit(SECRETS, "ns", "source", |it| it["metadata"]["labels"] = json!({"chart": "2"}));
+        if !has_history {
+            test.world.api.compact();
+        }
+        test.world.pass(seconds(60)).await;
+        test.expect_message(
+            "p",
+            if expected == source { SYNCED } else { "was not written by this PushSecret" },
+        );
+        assert_eq!(test.backends.shown(), format!("main/k={expected}"));
+    }
+}
+
+#[tokio::test]
+async fn a_label_reverts_no_value_that_was_pushed_once() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.backends.set("main/k", "", "rotated");
+    for (kind, name, expected) in [
+        ("labels", "chart", "rotated"),
+        ("annotations", "argocd.argoproj.io/tracking-id", "rotated"),
+        ("annotations", "force-sync", "1"),
+    ] {
+        test.world.api.edit(PUSHES, "ns", "p", |it| it["metadata"][kind][name] = "x".into());
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), format!("main/k={expected}"), "{name}");
+    }
 }

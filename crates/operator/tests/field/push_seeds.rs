@@ -232,7 +232,9 @@ async fn a_value_that_is_pushed_once_outlasts_its_source() {
     test.start().await;
     test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
     test.world.api.delete_object("secrets", "ns", "source");
-    test.world.api.edit("pushsecrets", "ns", "p", |object| object["metadata"]["labels"] = json!({"a": "b"}));
+    test.world
+        .api
+        .edit("pushsecrets", "ns", "p", |object| object["metadata"]["annotations"] = json!({"a": "b"}));
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/k=1");
     test.expect_message("p", "nothing is deleted");

@@ -22,6 +22,7 @@ pub(crate) struct Pushing {
 impl Pushing {
     pub(crate) fn new() -> Self {
         let this = Self { world: World::new(), backends: Arc::default() };
+        this.world.api.remember_secrets();
         this.source("1");
         this.store("s", json!({}));
         this

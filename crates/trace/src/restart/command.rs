@@ -19,6 +19,7 @@ use super::record::{Attempt, KeyChange};
 use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
+use super::tried::{self, Comparisons};
 use super::{Action, Report, Step, progress, unverified};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
@@ -128,7 +129,7 @@ pub fn roll<'a>(
     progress: &'a mut (dyn FnMut(&str) + Send),
 ) -> BoxFuture<'a, Result<Reports, Error>> {
     Box::pin(async move {
-        let command = Command { client, request, options };
+        let command = Command { client, request, options, compared: Comparisons::default() };
         match command.scope().await {
             Ok(scope) => command.run(scope, progress).await,
             Err(problem) => Ok(Reports::refusal(&request.namespace, problem)),
@@ -140,6 +141,7 @@ struct Command<'a> {
     client: &'a Client,
     request: &'a Request,
     options: &'a Options,
+    compared: Comparisons,
 }
 
 /// The inputs of each namespace.
@@ -392,6 +394,7 @@ impl Command<'_> {
             tally.problems.values_mut().take(1).for_each(|problems| problems.push(problem.clone()));
             tally.is_stopped = true;
         }
+        let futile = plan::futile(&members, &round.statuses, tally.is_stopped);
         for (index, (member, status)) in members.iter().zip(round.statuses).enumerate() {
             let object = &member.controller.object;
             let status = match (status, member.leaving) {
@@ -424,6 +427,8 @@ impl Command<'_> {
                 .extend(member.suspect.iter().filter(|_| !member.stale.is_empty()).map(|(_, by)| by.clone()));
             tally.statuses.insert(object.clone(), status);
         }
+        let steps = tally.steps.values_mut().flatten();
+        steps.filter(|(object, _)| futile.contains(object)).for_each(|(_, step)| step.fix.clear());
         !round.is_unrecorded
     }
 
@@ -463,7 +468,7 @@ impl Command<'_> {
             }
             evaluator.uses.retain(|(pod, _)| self.selects(inventory, &pod.workload));
             holders.extend(evaluator.all(self.client, secret.as_ref()).await);
-            let times = times(subject);
+            let times = tried::last_changes(subject);
             for (workload, member) in &mut members {
                 let named = member.named.contains(input).then(|| Use::implicit(input, ""));
                 let uses = member.uses().filter(|usage| usage.is_of(input.kind, &input.name));
@@ -560,8 +565,10 @@ impl Command<'_> {
                 }
             }
             for (input, holds) in recorded {
-                let times = self.times(evidence, input).await;
                 for ((cause, hold), holders) in holds {
+                    let times = self.times(evidence, input, Some(hold.started)).await;
+                    // A deletion is no newer value, because the object can come back as it was.
+                    let times = times.filter(|it| !it.is_empty());
                     let by = members.get(&cause);
                     let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
                     let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, input));
@@ -588,13 +595,19 @@ impl Command<'_> {
         failures
     }
 
-    /// The last change of each key of `input`, or `None` if it cannot be read.
-    async fn times(&self, evidence: &Evidence, input: &Input) -> Option<BTreeMap<String, i64>> {
+    /// The times of the keys of `input` for a restart that `started` then, or `None` if it cannot be read.
+    async fn times(
+        &self,
+        evidence: &Evidence,
+        input: &Input,
+        started: Option<i64>,
+    ) -> Option<BTreeMap<String, i64>> {
         if let Some((_, subject)) = evidence.subjects.iter().find(|(own, _)| own == input) {
-            return Some(times(subject));
+            return Some(tried::times(self.client, &self.compared, subject, started).await);
         }
         let key = ObjectKey::new(&evidence.namespace, &input.name);
-        Subject::read_as(self.client, input.kind, key, None).await.ok().map(|it| times(&it))
+        let subject = Subject::read_as(self.client, input.kind, key, None).await.ok()?;
+        Some(tried::times(self.client, &self.compared, &subject, started).await)
     }
 
     /// The workloads that a restart would give a value with which another has not worked, each with both.
@@ -625,8 +638,8 @@ impl Command<'_> {
             if users.is_empty() {
                 continue;
             }
-            let times = self.times(evidence, &input).await;
             for witness in witnesses {
+                let times = self.times(evidence, &input, witness.tried(&input)).await;
                 let doubted = times.as_ref().map(|times| witness.doubted(&input, times));
                 let gets = |it: &&&Member<'e>| {
                     doubted.as_ref().is_none_or(|keys| suspects::would_get(it, &input, keys))
@@ -793,11 +806,6 @@ impl Tally {
             && !any(|it| matches!(it, Status::Failed(_)))
             && (has_work || (is_rolling && (wait || any(|it| matches!(it, Status::Waiting(_))))))
     }
-}
-
-/// The last change of each key.
-fn times(subject: &Subject) -> BTreeMap<String, i64> {
-    subject.timeline.iter().flat_map(|it| it.changes()).map(|(key, since)| (key.clone(), since)).collect()
 }
 
 /// The status of a workload whose last stale pod is terminating. It delays no other workload.

@@ -63,9 +63,12 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
             let same = |it: &&Halt| (&it.by, it.started, it.provisional) == (&by, started, provisional);
             let known = seats.iter().filter_map(|it| Some(&it.halts.get(lane)?.halt)).find(same);
             let reason = known.map_or(reason, |it| &it.reason).clone();
-            let keys = known.map(|it| &it.keys).filter(|it| !it.is_empty()).unwrap_or(keys);
+            let (keys, implied) = match known.filter(|it| !it.keys.is_empty()) {
+                Some(known) => (known.keys.clone(), known.implied.clone()),
+                None => (keys.clone(), seat.implied_in(*lane)),
+            };
             let since = (!provisional).then(|| known.and_then(|it| it.since).unwrap_or(Time(seat.now)));
-            add(*lane, Halt { by, started, keys: keys.clone(), reason, provisional, since });
+            add(*lane, Halt { by, started, keys, implied, reason, provisional, since });
         }
     }
     for (lane, Recorded { halt, is_cured }) in recorded() {
@@ -87,8 +90,11 @@ pub(super) fn of<'a>(seats: &[Seat<'a>]) -> BTreeMap<Lane<'a>, Halt> {
                 if seat.has_downtime && halt.provisional && is_proven => {}
             Some((Stage::Due { is_repair, .. }, _)) if *is_repair || is_retried => add(*lane, kept(true)),
             Some((Stage::Rolling(..), seat)) if is_open => {
-                let keys = seat.carries.get(lane).filter(|it| !it.is_empty()).unwrap_or(&halt.keys).clone();
-                add(*lane, Halt { started: restarted.unwrap_or(halt.started), keys, ..kept(true) });
+                let (keys, implied) = match seat.carries.get(lane).filter(|it| !it.is_empty()) {
+                    Some(keys) => (keys.clone(), seat.implied_in(*lane)),
+                    None => (halt.keys.clone(), halt.implied.clone()),
+                };
+                add(*lane, Halt { started: restarted.unwrap_or(halt.started), keys, implied, ..kept(true) });
             }
             _ if (is_open && is_proven) || (*is_cured && !is_ailing) => {}
             _ => add(*lane, kept(false)),

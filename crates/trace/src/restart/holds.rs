@@ -5,7 +5,7 @@
 //! | The workload that caused it | The hold |
 //! |---|---|
 //! | has a pod that works and has read the keys since | is void |
-//! | has no pod in trouble, and every key has a newer value | is void |
+//! | has no pod in trouble, and every key has a value that is known to be another | is void |
 //! | can be restarted by this command | puts it before all others |
 //! | otherwise | blocks every restart that would deliver one of the keys |
 
@@ -38,6 +38,7 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
             by: object.to_string(),
             namespace: object.namespace.clone().filter(|_| object.namespace != own.namespace),
             started: halt.started.max(by.changes.get(input)?.changed + 1),
+            implied: &by.implied(input) & &keys,
             keys,
         };
         (own != object && !hold.keys.is_empty()).then(|| (input.clone(), hold))
@@ -56,7 +57,7 @@ pub(super) fn recorded(holder: &Controller) -> impl Iterator<Item = (&Input, Hol
     })
 }
 
-/// `times` are the last changes of the keys, if they could be read. `by` is `None` if it has been deleted.
+/// `times` are those of [`super::tried::times`], if the object could be read. `by` is `None` if it has been deleted.
 pub(super) fn standing(
     hold: &Hold,
     input: &Input,
@@ -66,7 +67,7 @@ pub(super) fn standing(
 ) -> Standing {
     let by = by.filter(|it| {
         (it.named.contains(input) || it.has_use_of(input))
-            && hold.keys.iter().all(|key| it.asks_for(input, key))
+            && hold.keys.iter().all(|key| it.can_retry(input, key, &hold.implied))
     });
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
     let changed = |key: &String| times.map_or(Some(hold.started - 1), |it| it.get(key).copied());

@@ -35,7 +35,7 @@ pub(super) fn seats<'s>(
     open.extend(assessed.iter().flat_map(|it| it.halts.keys()));
     let mut caused = BTreeMap::<&str, BTreeSet<_>>::new();
     for (input, halt) in assessed.iter().flat_map(|it| &it.halts) {
-        caused.entry(&halt.by).or_default().extend(halt.keys.iter().map(|key| (input, key)));
+        caused.entry(&halt.by).or_default().extend(halt.keys.iter().map(|key| (input, key, &halt.implied)));
     }
     let mut worked = BTreeMap::new();
     let mut untried = |member: &'s Member<'_>, attempt: Option<&'s Attempt>| {
@@ -69,6 +69,9 @@ pub(super) fn seats<'s>(
                     && progress::is_starting(member),
                 is_releasing: controller.is_releasing,
                 untried: untried(member, attempt),
+                implied: (member.changes.keys().chain(member.incidental.keys()))
+                    .flat_map(|input| member.implied(input).into_iter().map(move |key| (input, key)))
+                    .collect(),
                 restarted: attempt.map(|it| it.started).or(controller.restarted_at),
                 doubt: doubt.or_else(|| exposure?.doubt.clone()),
                 oldest: member.live().map(|pod| pod.created).min(),
@@ -83,12 +86,12 @@ pub(super) fn seats<'s>(
                 halts: BTreeMap::new(),
                 abandoned: BTreeSet::new(),
             };
-            let dropped = caused.get(&*seat.name).into_iter().flatten().filter(|(input, key)| {
+            let dropped = caused.get(&*seat.name).into_iter().flatten().filter(|(input, key, implied)| {
                 let is_wanted =
                     |it: &Member<'_>| it.lacked().any(|it| it == *input) && it.asks_for(input, key);
-                !member.asks_for(input, key) && members.iter().any(is_wanted)
+                !member.can_retry(input, key, implied) && members.iter().any(is_wanted)
             });
-            seat.abandoned.extend(dropped.map(|(input, _)| Lane::Input(input)));
+            seat.abandoned.extend(dropped.map(|(input, ..)| Lane::Input(input)));
             match rules.asked_at {
                 Some(_) => in_command(&mut seat, member, attempt, halts, last_halt),
                 None => in_changes(&mut seat, member, attempt, halts, &open),
@@ -117,20 +120,28 @@ fn in_command(
         .iter()
         .find(|(input, _)| !member.changes.contains_key(input))
         .map(|(input, it)| (input, &it.by));
-    block(seat, member, halted);
+    match (halted, &member.suspect) {
+        (Some((input, by)), _) => block(seat, member, input, by, ""),
+        (None, Some((input, by))) => {
+            let way = format!(
+                "; it waits for a value that is known to differ, or for --exclude {}",
+                record::workload(by)
+            );
+            block(seat, member, input, by, &way);
+        }
+        (None, None) => {}
+    }
     // The others wait for it even if it cannot be restarted.
     if let (Some(input), Stage::Due { .. } | Stage::Stuck(..)) = (&member.blamed, &seat.stage) {
         seat.doubt.get_or_insert_with(|| format!("it has not worked with {input}"));
     }
 }
 
-/// Blocks a restart that would deliver the `halted` input or the member's suspect one.
-fn block(seat: &mut Seat<'_>, member: &Member<'_>, halted: Option<(&Input, &String)>) {
-    if let Some((input, by)) = halted.or(member.suspect.as_ref().map(|(input, by)| (input, by)))
-        && matches!(seat.stage, Stage::Due { is_repair: false, .. })
-    {
+/// Blocks a restart that would deliver `input`, on which `by` has failed.
+fn block(seat: &mut Seat<'_>, member: &Member<'_>, input: &Input, by: &str, advice: &str) {
+    if matches!(seat.stage, Stage::Due { is_repair: false, .. }) {
         let also = if member.changes.contains_key(input) { "" } else { " also" };
-        let why = format!("a restart would{also} deliver {input}, with which {by} has not worked");
+        let why = format!("a restart would{also} deliver {input}, with which {by} has not worked{advice}");
         seat.stage = Stage::Stuck(Hindrance::Blocked, why);
     }
 }
@@ -143,7 +154,9 @@ fn in_changes<'s>(
     halts: &'s BTreeMap<Input, Halt>,
     open: &BTreeSet<&'s Input>,
 ) {
-    block(seat, member, None);
+    if let Some((input, by)) = &member.suspect {
+        block(seat, member, input, by, "");
+    }
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
     let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();
     let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));
@@ -183,9 +196,12 @@ pub(super) fn record(
         |input: &Input| member.stale.contains(input) || trial.is_some_and(|it| it.inputs.contains(input));
     let mut pending = member.controller.record.pending.clone();
     if rules.asked_at.is_some() {
-        // A command needs no proof of a change, and leaves that of the operator. Unless it fails, it resumes what it names.
-        let resumes =
-            |input: &Input| member.changes.contains_key(input) && halts.is_none_or(BTreeMap::is_empty);
+        // A command needs no proof of a change, and leaves that of the operator. It resumes what it names, unless it
+        // fails or the halt blocks it.
+        let resumes = |input: &Input| {
+            member.changes.contains_key(input)
+                && halts.is_none_or(|it| it.is_empty() && member.suspect.is_none())
+        };
         pending.iter_mut().filter(|(input, _)| resumes(input)).for_each(|(_, it)| it.halt = None);
     } else {
         let entry = |(input, change): (&Input, &record::KeyChange)| {

@@ -49,6 +49,8 @@ pub(super) struct Seat<'a> {
     pub(super) is_releasing: bool,
     /// The changed keys that its restart delivers, and with which no workload of its namespace has worked.
     pub(super) untried: BTreeSet<(&'a Input, String)>,
+    /// The changed keys that its pods do not receive through their spec.
+    pub(super) implied: BTreeSet<(&'a Input, String)>,
     /// When it was last restarted. The oldest goes first, so that frequent changes starve none.
     pub(super) restarted: Option<i64>,
     /// The creation of its oldest pod.
@@ -102,6 +104,16 @@ impl<'a> Seat<'a> {
         self.wants.iter().chain(self.carries.keys().filter(|it| !self.wants.contains(it))).copied()
     }
 
+    pub(super) fn implied_in(&self, lane: Lane<'a>) -> BTreeSet<String> {
+        self.implied.iter().filter(|it| Lane::Input(it.0) == lane).map(|it| it.1.clone()).collect()
+    }
+
+    /// Whether its restart tries a key for `other`. An implied key is no test for a workload that receives it.
+    fn tries_for(&self, other: &Self) -> bool {
+        let mut shared = self.untried.intersection(&other.untried);
+        shared.any(|key| !self.implied.contains(key) || other.implied.contains(key))
+    }
+
     /// Whether it is starting, and one of `seats` that normally precedes it is about to try one of its keys.
     fn yields(&self, seats: &[Self]) -> bool {
         let moves = |it: &Self| match it.stage {
@@ -110,8 +122,7 @@ impl<'a> Seat<'a> {
             _ => it.is_reverted,
         };
         let precedes = |it: &Self| (it.wave, it.has_downtime) < (self.wave, true);
-        self.is_starting
-            && seats.iter().any(|it| precedes(it) && moves(it) && !it.untried.is_disjoint(&self.untried))
+        self.is_starting && seats.iter().any(|it| precedes(it) && moves(it) && it.tries_for(self))
     }
 }
 
@@ -174,7 +185,7 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
                 let first =
                     ahead().find_map(|lane| first.get(&lane).copied()).or(earlier.map(|it| &*it.name));
                 let needs_scout = is_risky(seat) && !is_repair && max_parallel != 0;
-                let precedes = |it: &&Seat<'_>| needs_scout && !it.untried.is_disjoint(&seat.untried);
+                let precedes = |it: &&Seat<'_>| needs_scout && it.tries_for(seat);
                 let scout = || scouts.iter().map(|index| &seats[*index]).find(precedes).map(|it| &*it.name);
                 let undone = reverted.iter().map(|it| it.1).filter(|it| it.wave <= seat.wave).find(precedes);
                 let first = first.filter(|_| !is_repair).or(full.map(|it| it[0])).or_else(scout);

@@ -156,12 +156,11 @@ impl<'a> Member<'a> {
         self.working(input).map(|pod| self.last_read(pod, input)).max()
     }
 
-    /// Whether a pod works with the present value of this key.
+    /// Whether a pod has received the present value of this key, and works. An annotation shows no receipt.
     pub(super) fn works_with(&self, input: &Input, key: &str) -> bool {
-        let takes = |pod: &Pod| self.named.contains(input) || pod.uses.iter().any(|it| binds(it, input, key));
         self.change(input).is_some_and(|change| {
             self.working(input).any(|pod| {
-                takes(pod)
+                receives(&pod.uses, input, key)
                     && !self.stale_pods.contains_key(pod.name.as_str())
                     && change.changed < self.last_read(pod, input)
             })
@@ -209,7 +208,31 @@ impl<'a> Member<'a> {
         pod.health.trouble(self.now, wait::PROBATION).or_else(|| is_young.then(young))
     }
 
-    /// Whether its next pod would take this key.
+    /// Whether its next pod would receive this key through its spec, so that it can try the key for others.
+    pub(super) fn will_receive(&self, input: &Input, key: &str) -> bool {
+        match &self.controller.uses {
+            Some(uses) if uses.iter().any(|it| it.is_of(input.kind, &input.name)) => {
+                receives(uses, input, key)
+            }
+            // An injected container is only in the pods.
+            _ => !self.named.contains(input) || self.pods.iter().any(|pod| receives(&pod.uses, input, key)),
+        }
+    }
+
+    /// The changed keys that it is restarted for without receiving them. It may read them through the API, so its
+    /// failure counts against them, and its success takes back only that failure.
+    pub(super) fn implied(&self, input: &Input) -> BTreeSet<String> {
+        let mut keys = self.change(input).map(KeyChange::all_keys).unwrap_or_default();
+        keys.retain(|key| self.asks_for(input, key) && !self.will_receive(input, key));
+        keys
+    }
+
+    /// Whether it still takes a key as it did when it failed with the `implied` ones.
+    pub(super) fn can_retry(&self, input: &Input, key: &str, implied: &BTreeSet<String>) -> bool {
+        self.asks_for(input, key) && (implied.contains(key) || self.will_receive(input, key))
+    }
+
+    /// Whether its next pod may take this key.
     pub(super) fn asks_for(&self, input: &Input, key: &str) -> bool {
         let takes = |usage: &Use| binds(usage, input, key);
         // An injected container is only in the pods.
@@ -278,6 +301,15 @@ impl<'a> Member<'a> {
         self.stale_pods.insert(&pod.name, pod);
         self.outdated.extend(consumer.certain.then(|| (pod.name.as_str(), input.clone())));
     }
+}
+
+/// Whether `uses` deliver this key. A volume that is mounted only in parts, or not at all, does not.
+pub(super) fn receives(uses: &[Use], input: &Input, key: &str) -> bool {
+    uses.iter().filter(|it| binds(it, input, key)).any(|it| match it.kind {
+        UseKind::File => !it.container.is_empty(),
+        UseKind::PullCredential => matches!(key, ".dockerconfigjson" | ".dockercfg"),
+        UseKind::Environment | UseKind::SubPath | UseKind::VolumeCredential => true,
+    })
 }
 
 fn binds(usage: &Use, input: &Input, key: &str) -> bool {

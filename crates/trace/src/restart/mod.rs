@@ -29,6 +29,7 @@ mod stage;
 mod suspects;
 #[cfg(test)]
 mod tests;
+mod tried;
 mod unverified;
 
 use futures::future::BoxFuture;

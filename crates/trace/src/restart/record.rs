@@ -121,6 +121,9 @@ pub(super) struct Halt {
     pub(super) started: i64,
     /// Those that the attempt delivered.
     pub(super) keys: BTreeSet<String>,
+    /// Those of them that its pods did not receive through their spec.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) implied: BTreeSet<String>,
     pub(super) reason: String,
     /// Whether that workload can still succeed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -142,6 +145,11 @@ impl Halt {
     }
 }
 
+/// The `KIND/NAME` in a name that may begin with `NAMESPACE:`.
+pub(super) fn workload(name: &str) -> &str {
+    name.split_once(':').map_or(name, |it| it.1)
+}
+
 /// The failure that stopped a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Hold {
@@ -154,6 +162,9 @@ pub(super) struct Hold {
     #[serde(with = "time")]
     pub(super) started: i64,
     pub(super) keys: BTreeSet<String>,
+    /// Those of them that its pods did not receive through their spec.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) implied: BTreeSet<String>,
 }
 
 impl Hold {
@@ -169,8 +180,14 @@ impl Hold {
 }
 
 impl From<&Halt> for Hold {
-    fn from(Halt { by, started, keys, .. }: &Halt) -> Self {
-        Self { by: by.clone(), namespace: None, started: *started, keys: keys.clone() }
+    fn from(Halt { by, started, keys, implied, .. }: &Halt) -> Self {
+        Self {
+            by: by.clone(),
+            namespace: None,
+            started: *started,
+            keys: keys.clone(),
+            implied: implied.clone(),
+        }
     }
 }
 

@@ -66,6 +66,11 @@ impl<'m, 'a> Witness<'m, 'a> {
         &self.member.controller.object
     }
 
+    /// The start of its restart, if that has delivered `input`.
+    pub(super) fn tried(&self, input: &Input) -> Option<i64> {
+        self.attempt.filter(|it| it.inputs.contains(input)).map(|it| it.started)
+    }
+
     /// Those that [`Self::doubted`] may find a key of.
     pub(super) fn inputs(&self) -> BTreeSet<Input> {
         let member = self.member;
@@ -86,9 +91,7 @@ impl<'m, 'a> Witness<'m, 'a> {
         for (keys, change) in changes {
             let changed = change.changed;
             member.changes = BTreeMap::from([(input.clone(), change)]);
-            let is_abandoned =
-                self.attempt.is_some_and(|it| it.inputs.contains(input) && changed < it.started)
-                    && member.proven(input) <= Some(changed);
+            let is_abandoned = Some(changed) < self.tried(input) && member.proven(input) <= Some(changed);
             let exposure = exposure::of(&member, |_| true, &mut Onsets::default());
             let crashes = plan::crash(member.takers(input), member.now).is_some();
             if is_abandoned || exposure.is_some_and(|(_, it)| it.doubt.is_some() || crashes) {

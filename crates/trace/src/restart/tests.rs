@@ -12,7 +12,7 @@ use super::member::Member;
 use super::onset::Onsets;
 use super::record::{KeyChange, Method};
 use super::stage::{self, Hindrance, Rules, Stage};
-use super::{Controller, RESTARTED_AT, exposure, progress, requirements, unverified};
+use super::{Controller, RESTARTED_AT, exposure, plan, progress, requirements, unverified};
 use crate::cluster::kinds::{DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS};
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
@@ -290,5 +290,64 @@ fn a_change_with_which_no_pod_is_ready_is_no_success() {
         let change = KeyChange { changed: 0, keys: ["a".to_owned()].into(), earlier: [].into() };
         member.changes.insert(Input::new(InputKind::Secret, "db"), change);
         assert_eq!(member.outage().is_some(), expected);
+    }
+}
+
+#[test]
+fn a_pod_proves_only_the_keys_that_it_receives() {
+    let env = json!([{"name": "K", "valueFrom": {"secretKeyRef": {"name": "db", "key": "k"}}}]);
+    let (whole, part) = (
+        json!([{"name": "v", "mountPath": "/v"}]),
+        json!([{"name": "v", "mountPath": "/v", "subPath": "k"}]),
+    );
+    let (all, items) =
+        (json!({"secretName": "db"}), json!({"secretName": "db", "items": [{"key": "k", "path": "k"}]}));
+    let input = Input::new(InputKind::Secret, "db");
+    for (container, source, expected) in [
+        (json!({"env": env}), Value::Null, [true, false]),
+        (json!({}), Value::Null, [false, false]),
+        (json!({"volumeMounts": whole}), all.clone(), [true, true]),
+        (json!({"volumeMounts": whole}), items, [true, false]),
+        (json!({"volumeMounts": part}), all.clone(), [true, false]),
+        (json!({}), all, [false, false]),
+    ] {
+        let mut pod = pod(&json!([{"name": "v", "secret": source}]));
+        let own = &mut pod["spec"]["containers"][0];
+        (own["envFrom"], own["env"]) = (Value::Null, container["env"].clone());
+        own["volumeMounts"] = container["volumeMounts"].clone();
+        let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
+        let mut member =
+            Member { pods: vec![&pod], named: [input.clone()].into(), ..Member::new(&controller, NOW) };
+        let change =
+            KeyChange { changed: 0, keys: ["k", "pw"].map(str::to_owned).into(), earlier: [].into() };
+        member.changes.insert(input.clone(), change);
+        assert_eq!(["k", "pw"].map(|key| member.works_with(&input, key)), expected, "{container} {source}");
+        assert_eq!(
+            ["k", "pw"].map(|key| !member.implied(&input).contains(key)),
+            expected,
+            "{container} {source}"
+        );
+    }
+}
+
+#[test]
+fn evictions_are_advised_only_where_they_would_take_place() {
+    let stuck = |hindrance| Status::Stuck(hindrance, String::new());
+    for (other, wave, is_suspect, expected) in [
+        (Status::Idle, "0", false, true),
+        (Status::Failed(String::new()), "1", false, false),
+        (Status::Idle, "0", true, false),
+        (stuck(Hindrance::Blocked), "0", false, true),
+        (stuck(Hindrance::Blocked), "-1", false, false),
+        (stuck(Hindrance::NeedsEviction), "-1", false, true),
+    ] {
+        let mut neighbour = workload(&json!({"coffer.dev/restart-wave": wave}), &json!({}));
+        neighbour["metadata"]["name"] = "b".into();
+        let controllers =
+            [workload(&json!({}), &json!({})), neighbour].map(|it| parse(&it, &pod(&Value::Null)).0);
+        let mut members = controllers.each_ref().map(|it| Member::new(it, NOW));
+        members[0].suspect = is_suspect.then(|| (Input::new(InputKind::Secret, "db"), String::new()));
+        let futile = plan::futile(&members, &[stuck(Hindrance::NeedsEviction), other.clone()], false);
+        assert_eq!(!futile.contains(&controllers[0].object), expected, "{other:?} {wave}");
     }
 }

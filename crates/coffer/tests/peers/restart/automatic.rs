@@ -589,6 +589,19 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     ns.wait_for(&["b"], NEW);
 }
 
+pub(super) fn a_command_that_a_halt_blocks_leaves_that_halt(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"]);
+    let operator = ns.operator("");
+    ns.rotate(BAD);
+    halt(ns);
+    operator.catch_up();
+    drop(operator);
+    ns.remove("a");
+    for _ in 0..2 {
+        assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/b blocked"]);
+    }
+}
+
 pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_as_current(
     ns: &Namespace<'_>,
 ) {

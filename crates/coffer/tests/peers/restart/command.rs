@@ -314,6 +314,7 @@ pub(super) fn a_failure_that_is_rolled_back_still_holds_its_value(ns: &Namespace
 
     assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/z", ns.name)).code, 0);
     until("the rollback", || ns.holds("z", OLD).then_some(()));
+    let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     ns.restart("secret/other --wait", 0);
     ns.wait_for(&["b"], NEW);
@@ -486,9 +487,42 @@ pub(super) fn a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_comm
     until("the end of its pods", || ns.pods("a").is_empty().then_some(()));
     assert!(ns.actions("secret/db", 1).contains(&"Deployment/b blocked".to_owned()));
     assert_eq!(ns.restarted(), ["a"]);
+    let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
     ns.wait_for(&["b"], NEW);
+}
+
+pub(super) fn a_secret_that_is_created_again_ends_a_failure_only_with_another_value(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({}));
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait", 1);
+    ns.remove("a");
+    let assert_blocked = || {
+        let report = ns.restart("secret/db --wait", 1);
+        assert!(text(&report["workloads"][0]["message"]).ends_with("--exclude Deployment/a"), "{report}");
+    };
+    ns.delete("secrets/db");
+    ns.restart("secret/db", 1);
+    ns.add("secrets/db", content("secrets/db", &[("a", BAD)]));
+    assert_blocked();
+    ns.cluster.compact();
+    assert_blocked();
+    assert!(ns.restarted().is_empty());
+    let _history = ns.cluster.history.read_recursive();
+    ns.rotate(NEW);
+    ns.paste(&format!("coffer restart -n {} secret/db --probation=0s", ns.name));
+    ns.wait_for(&["b"], NEW);
+}
+
+pub(super) fn no_eviction_is_advised_after_a_failure(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    ns.quorum(json!({}));
+    ns.settle();
+    ns.rotate(BAD);
+    let report = ns.restart("secret/db --wait", 1);
+    assert_eq!(actions(&report), ["Deployment/a failed", "StatefulSet/quorum manual"]);
+    assert!(!report.to_string().contains("--evict"), "{report}");
 }
 
 pub(super) fn an_immutable_secret_that_was_created_again_restarts_nothing(ns: &Namespace<'_>) {
@@ -552,6 +586,7 @@ pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
     assert_eq!(overruled, ["Deployment/b failed", "Deployment/c blocked"]);
     ns.remove("b");
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/c blocked"]);
+    let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/c restarted"]);
     assert!(ns.get("deployments/c")["metadata"]["annotations"]["coffer.dev/restart"].is_null());
@@ -570,6 +605,7 @@ pub(super) fn a_failure_outlasts_its_workload_in_another_namespace(ns: &Namespac
     ns.remove("a");
     ns.restart("-A secret/far --wait", 1);
     assert!(other.restarted().is_empty());
+    let _history = ns.cluster.history.read_recursive();
     rotate(NEW);
     ns.restart("-A secret/far --wait", 0);
     other.wait_for(&["a"], NEW);

@@ -81,7 +81,7 @@ impl Copies {
                     continue;
                 }
                 let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-                if halt.is_some_and(|it| it.is_inherited() && trial.has_worked(&it.keys)) {
+                if halt.is_some_and(|it| it.is_inherited() && trial.refutes(it)) {
                     member.cured.insert(input.clone());
                 }
                 if member.stale.is_empty() || !member.lacked().any(|it| it == input) {
@@ -89,7 +89,10 @@ impl Copies {
                 }
                 let is_risky =
                     member.controller.has_downtime && (attempt.is_none() || progress::is_starting(member));
-                let scout = trial.scout(namespace, &change, now).filter(|_| is_risky).cloned();
+                let scout = trial
+                    .scout(namespace, &change, &member.implied(input), now)
+                    .filter(|_| is_risky)
+                    .cloned();
                 match (trial.admit(namespace, &change, now), unexamined.cloned().or(scout)) {
                     (Admission::Proven, _) => {}
                     (Admission::Inherit(halt), _) => {
@@ -162,7 +165,11 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
     let mut finding = Finding { halt: halt.cloned(), ..Finding::default() };
     for member in round.scouts.iter().map(|index| &members[*index]) {
         let change = member.change(input).filter(|_| member.lacked().any(|it| it == input));
-        finding.offered.extend(change.into_iter().flat_map(KeyChange::all_keys));
+        let implied = member.implied(input);
+        for key in change.into_iter().flat_map(KeyChange::all_keys) {
+            let is_received = !implied.contains(&key);
+            *finding.offered.entry(key).or_default() |= is_received;
+        }
     }
     for ((member, status), record) in members.iter().zip(&round.statuses).zip(visit.records) {
         let Some(change) = member.change(input) else { continue };
@@ -170,18 +177,14 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
         finding
             .halt
             .take_if(|it| it.started <= change.changed && it.by == member.controller.object.to_string());
+        let is_renewed = Some(change.changed) < member.renewed(input);
+        // If it is stuck, its old pods stay, as after a reverted restart, but one that was replaced has tried the value.
+        if matches!(status, Status::Stuck(..)) || (*status == Status::Idle && is_renewed) {
+            finding.worked.extend(change.all_keys().into_iter().filter(|key| member.works_with(input, key)));
+            let passed = member.implied(input).into_iter().filter(|_| is_renewed);
+            finding.passed.extend(passed.map(|key| (member.controller.name(false), key)));
+        }
         let activity = match status {
-            Status::Idle if Some(change.changed) < member.renewed(input) => {
-                finding.worked.extend(change.all_keys());
-                Activity::None
-            }
-            // Its old pods stay, as after a reverted restart, but one that was replaced has tried the value.
-            Status::Stuck(..) => {
-                finding
-                    .worked
-                    .extend(change.all_keys().into_iter().filter(|key| member.works_with(input, key)));
-                Activity::None
-            }
             Status::Started(..) | Status::Rolling(..) => Activity::Rolling,
             // A repair waits for no other namespace.
             Status::Deferred(Deferral::Moment) if record.attempt.is_some() => Activity::Rolling,

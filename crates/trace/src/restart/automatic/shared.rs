@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use kube::Client;
 
-use crate::restart::member::Member;
+use crate::restart::member::{self, Member};
 use crate::restart::progress::{self, Progress};
 use crate::restart::record::{Attempt, Record};
 use crate::restart::{requirements, suspects};
@@ -94,8 +94,11 @@ fn unproven(
         *changed = recorded.min(*changed);
     }
     keys.retain(|key, changed| {
-        let mut takers = members.iter().filter(|it| it.has_use_of(input) && it.asks_for(input, key));
-        !takers.any(|it| it.live().any(|pod| *changed < pod.created && it.reservation(pod).is_none()))
+        !members.iter().any(|it| {
+            let is_trier = it.controller.object == trier.controller.object && it.asks_for(input, key);
+            let mut takers = it.live().filter(|pod| is_trier || member::receives(&pod.uses, input, key));
+            takers.any(|pod| *changed < pod.created && it.reservation(pod).is_none())
+        })
     });
     keys
 }

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::restart::record::{Halt, KeyChange};
+use crate::restart::record::{self, Halt, KeyChange};
 
 /// How long a namespace holds the others while its requests fail.
 pub(super) const PATIENCE: Duration = Duration::from_secs(600);
@@ -25,11 +25,13 @@ pub(super) struct Trial {
     /// Those that roll it or are about to, each with the last sign of that.
     trying: BTreeMap<String, Duration>,
     /// The keys that each can soon try without downtime, with the last sign of that.
-    offers: BTreeMap<String, (BTreeSet<String>, Duration)>,
+    offers: BTreeMap<String, (BTreeMap<String, bool>, Duration)>,
     /// Its first round after the delay.
     pub(super) began: Option<Duration>,
     /// The keys with which a workload has worked, each with the first such namespace.
     worked: BTreeMap<String, String>,
+    /// The workloads that have worked with an implied key, each with that key and the first such namespace.
+    passed: BTreeMap<(String, String), String>,
     /// With its namespace. A provisional one becomes final if that stops trying.
     failure: Option<(String, Halt)>,
     pub(super) examined: Duration,
@@ -50,8 +52,10 @@ pub(super) struct Finding {
     pub(super) is_open: bool,
     pub(super) activity: Activity,
     pub(super) worked: BTreeSet<String>,
-    /// The keys that its scouts get.
-    pub(super) offered: BTreeSet<String>,
+    /// The workloads that work with an implied key, each with that key.
+    pub(super) passed: BTreeSet<(String, String)>,
+    /// The keys that its scouts try, each with whether one receives it.
+    pub(super) offered: BTreeMap<String, bool>,
     pub(super) halt: Option<Halt>,
 }
 
@@ -65,12 +69,18 @@ pub(super) enum Activity {
 }
 
 impl Trial {
-    pub(super) fn has_worked(&self, keys: &BTreeSet<String>) -> bool {
-        !self.worked.is_empty() && keys.iter().all(|key| self.worked.contains_key(key))
+    /// Whether all keys of `halt` have worked. For an implied one, the workload that failed can show that.
+    pub(super) fn refutes(&self, halt: &Halt) -> bool {
+        let has_passed = |key: &String| {
+            halt.implied.contains(key)
+                && self.passed.contains_key(&(record::workload(&halt.by).to_owned(), key.clone()))
+        };
+        !(self.worked.is_empty() && halt.keys.is_empty())
+            && halt.keys.iter().all(|key| self.worked.contains_key(key) || has_passed(key))
     }
 
     pub(super) fn is_blank(&self) -> bool {
-        self.open.is_empty() && self.worked.is_empty() && self.failure.is_none()
+        self.open.is_empty() && self.worked.is_empty() && self.passed.is_empty() && self.failure.is_none()
     }
 
     pub(super) fn admit(&self, namespace: &str, change: &KeyChange, now: Duration) -> Admission {
@@ -91,13 +101,22 @@ impl Trial {
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
-    /// Another namespace that can try one of the unproven keys without downtime.
-    pub(super) fn scout(&self, namespace: &str, change: &KeyChange, now: Duration) -> Option<&String> {
+    /// Another namespace that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.
+    pub(super) fn scout(
+        &self,
+        namespace: &str,
+        change: &KeyChange,
+        implied: &BTreeSet<String>,
+        now: Duration,
+    ) -> Option<&String> {
         let mut keys = change.all_keys();
         keys.retain(|key| !self.worked.contains_key(key));
         let mut others =
             self.offers.iter().filter(|(other, (_, seen))| *other != namespace && now < *seen + PATIENCE);
-        others.find(|(_, (offered, _))| !offered.is_disjoint(&keys)).map(|(other, _)| other)
+        let helps = |(key, is_received): (&String, &bool)| {
+            keys.contains(key) && (*is_received || implied.contains(key))
+        };
+        others.find(|(_, (offered, _))| offered.iter().any(helps)).map(|(other, _)| other)
     }
 
     /// Keeps other namespaces waiting until the round of this one has ended.
@@ -108,8 +127,10 @@ impl Trial {
 
     /// Returns whether that is news for the others.
     pub(super) fn note(&mut self, namespace: &str, finding: Finding, now: Duration) -> bool {
-        let Finding { is_open, activity, worked, offered, halt } = finding;
-        let summary = |it: &Self| (it.worked.len(), it.failure.as_ref().is_some_and(|it| !it.1.provisional));
+        let Finding { is_open, activity, worked, passed, offered, halt } = finding;
+        let summary = |it: &Self| {
+            (it.worked.len(), it.passed.len(), it.failure.as_ref().is_some_and(|it| !it.1.provisional))
+        };
         let before = summary(self);
         self.examined = now;
         match is_open {
@@ -130,6 +151,9 @@ impl Trial {
         for key in worked.into_iter().filter(|key| halted.is_none_or(|it| !it.keys.contains(key))) {
             self.worked.entry(key).or_insert_with(|| namespace.to_owned());
         }
+        for pair in passed.into_iter().filter(|(_, key)| halted.is_none_or(|it| !it.keys.contains(key))) {
+            self.passed.entry(pair).or_insert_with(|| namespace.to_owned());
+        }
         if let Some(halt) = halt.filter(|it| self.failure.as_ref().is_none_or(|known| outranks(it, &known.1)))
         {
             self.failure = Some((namespace.to_owned(), halt));
@@ -137,7 +161,7 @@ impl Trial {
         if let Some((_, halt)) = self.failure.as_mut().filter(|it| it.0 == namespace) {
             halt.provisional &= activity != Activity::None;
         }
-        if self.failure.as_ref().is_some_and(|it| self.has_worked(&it.1.keys)) {
+        if self.failure.as_ref().is_some_and(|it| self.refutes(&it.1)) {
             self.failure = None;
         }
         before != summary(self)
@@ -147,6 +171,7 @@ impl Trial {
     pub(super) fn leave(&mut self, namespace: &str, now: Duration) -> bool {
         let is_news = self.note(namespace, Finding::default(), now);
         self.worked.retain(|_, by| by != namespace);
+        self.passed.retain(|_, by| by != namespace);
         is_news
     }
 }
@@ -170,6 +195,7 @@ mod tests {
             by: by.to_owned(),
             started: 11,
             keys: keys(tried),
+            implied: BTreeSet::new(),
             reason: "crashes".to_owned(),
             provisional,
             since: None,
@@ -232,6 +258,18 @@ mod tests {
         assert!(trial.note("a", worked("password"), NOW));
         assert_eq!(admit(&trial, "password", NOW), Admission::Proven);
         assert_eq!(admit(&trial, "password token", NOW), Admission::Try);
+    }
+
+    #[test]
+    fn success_with_an_implied_key_takes_back_only_the_same_workloads_trouble() {
+        for (implied, expected) in [("password", Admission::Try), ("", inherited("password"))] {
+            let trouble = Halt { implied: keys(implied), ..halt("Deployment/x", "password", true) };
+            let passed = Finding {
+                passed: [("Deployment/x".to_owned(), "password".to_owned())].into(),
+                ..Finding::default()
+            };
+            assert_eq!(admit(&after([rolling(Some(trouble)), passed]), "password", NOW), expected);
+        }
     }
 
     #[test]

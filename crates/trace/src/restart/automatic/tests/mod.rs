@@ -3,6 +3,7 @@
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
+mod annotated;
 mod bystanders;
 mod cluster;
 mod recovery;
@@ -353,7 +354,7 @@ impl Run {
     fn needs(&self) -> BTreeSet<String> {
         let cluster = self.cluster.lock();
         let needs = |it: &Workload| {
-            let newest = it.uses.iter().map(|name| cluster.secrets[name].written).max();
+            let newest = it.uses.iter().chain(&it.reloads).map(|name| cluster.secrets[name].written).max();
             it.ready() < REPLICAS || it.pods.iter().any(|pod| Some(pod.created) <= newest)
         };
         cluster.workloads.iter().filter(|(_, it)| needs(it)).map(|(name, _)| name.clone()).collect()

@@ -1,5 +1,7 @@
 //! A `Recreate` Deployment whose neighbour was to try a value, and has gone or was reverted.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::cluster::{Strategy, Version};
@@ -66,7 +68,7 @@ async fn a_round_examines_every_user_of_a_change_that_has_begun() {
     let db = Input::new(InputKind::Secret, "db");
     let examined = |has_begun| {
         let all = inventory.controllers.values().filter(|it| survey::concerns(it, &db, has_begun, false));
-        String::from_iter(all.map(|it| &*it.object.name))
+        String::from_iter(BTreeSet::from_iter(all.map(|it| &*it.object.name)))
     };
     assert_eq!([false, true].map(examined), ["a", "ae"]);
 }

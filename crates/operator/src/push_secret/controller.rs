@@ -416,6 +416,7 @@ impl Controller {
         let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let mut wait = due.into_iter().chain(followed).chain(search).min();
+        let mut recheck = None;
         let is_once = due.is_none() && object.origin.is_none();
         let failed_move = object.status.conditions.iter().find_map(|it| it.message.strip_prefix(MOVE_FAILED));
         if is_once && failed_move.is_some() || !has_failed && wait != Some(Duration::ZERO) {
@@ -430,8 +431,13 @@ impl Controller {
                     if has_failed {
                         return Ok(Outcome::Retry);
                     }
-                    wait = wait.into_iter().chain([RECHECK]).min();
+                    recheck = Some(RECHECK);
+                    wait = wait.into_iter().chain(recheck).min();
                 }
+            }
+            if !has_failed {
+                // The records of upstream and of earlier releases have none.
+                attempt.survey.ledger.complete(object.request().as_ref());
             }
             if attempt.survey.ledger.records().ne(object.ledger.records()) {
                 attempt.save(json!({})).await?;
@@ -487,7 +493,8 @@ impl Controller {
             Ok(_) => {}
             Err(why) => self.event(&object.meta, Severity::Warning, ERRORED, &why),
         }
-        outcome
+        // The push may have left out the store that could not be checked.
+        outcome.map(|outcome| recheck.filter(|_| outcome == Outcome::Done).map_or(outcome, Outcome::After))
     }
 
     /// Asks for a push if the label selector matches a Secret that the last one did not read. Returns the time until
@@ -578,6 +585,7 @@ impl Controller {
                 status["refreshTime"] =
                     rfc3339(object.created.map_or(since, |created| since.max(created))).into();
                 status["syncedResourceVersion"] = object.version().into();
+                attempt.survey.ledger.complete(object.request().as_ref());
                 status
             }
         };

@@ -102,7 +102,7 @@ pub(super) struct Record {
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
     pub(super) input: Option<Input>,
-    /// See [`super::PushSecret::request`].
+    /// The [`super::PushSecret::request`] of the last complete push, unless another has begun since.
     pub(super) request: Option<String>,
     /// The store's version when the value was written once or found equal, or "" if it is unknown.
     pub(super) version: Option<String>,
@@ -381,7 +381,10 @@ impl Ledger {
         for ((store, id), mut records) in groups {
             records.sort_by_key(|record| record.stale);
             let is_untouched = |only: &Record| {
-                only.location.is_none() && only.standing == Standing::Legacy && only.origin.is_none()
+                only.location.is_none()
+                    && only.standing == Standing::Legacy
+                    && only.origin.is_none()
+                    && only.request.is_none()
             };
             let entry = match records[..] {
                 [only] if !only.stale && (is_untouched(only) || stays_legacy(only)) => only.entry.clone(),
@@ -418,6 +421,11 @@ impl Ledger {
 
     pub(super) fn get(&self, key: &Key) -> Option<&Record> {
         self.records.get(key)
+    }
+
+    /// Notes that the current records are those of a complete push for `request`.
+    pub(super) fn complete(&mut self, request: Option<&String>) {
+        self.records.values_mut().filter(|it| !it.stale).for_each(|it| it.request = request.cloned());
     }
 
     /// The written value that expires first, and when.

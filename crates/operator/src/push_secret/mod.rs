@@ -184,11 +184,10 @@ impl PushSecret {
     /// its push. Another push would revert the values that were rotated in the store.
     fn has_pushed_request(&self) -> bool {
         let request = self.request();
-        let is_pushed = |it: &Record| it.request == request && it.standing != Standing::Intended;
         request.is_some()
             && self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
             && !self.ledger.is_empty()
-            && self.ledger.records().filter(|it| !it.stale).all(is_pushed)
+            && self.ledger.records().filter(|it| !it.stale).all(|it| it.request == request)
     }
 
     /// Whether the last push found no source, and so left no record.

@@ -263,7 +263,10 @@ impl<'a> Survey<'a> {
         let (stores, unresolved) = self.stores(spec);
         let selected: BTreeSet<String> = stores.iter().map(|store| store_id(&store.key)).collect();
         let recorded: BTreeSet<String> = self.records().map(|record| record.store.clone()).collect();
-        unresolved.is_empty() && selected == recorded && self.moved_stores().await.is_empty()
+        unresolved.is_empty()
+            && selected == recorded
+            && self.moved_stores().await.is_empty()
+            && self.replaced_stores().await.unwrap_or_default().is_empty()
     }
 
     /// Whether a current entry pushes the source key of the stale `record`, as after an edit of its remote key or store.

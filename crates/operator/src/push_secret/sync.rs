@@ -485,7 +485,6 @@ impl<'a> Attempt<'a> {
         // A replacement writes all values in each attempt, while the retry of a first push only completes them.
         let run = if rules.leaves_values() { self.run_id() } else { self.attempt_id() };
         (record.origin, record.input) = (self.origin(run), Some(input.clone()));
-        record.request = self.survey.object.request();
         let due = self.run.due().map(Timestamp::as_second);
         let terms = self.run.credentials().unwrap_or_default().into_values().filter_map(|it| it.term);
         let expires = terms.map(|term| term.expires.as_second()).min();

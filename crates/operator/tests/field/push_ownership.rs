@@ -540,8 +540,15 @@ async fn an_equal_value_follows_its_source_only_while_the_history_shows_it_uncha
 #[tokio::test]
 async fn a_label_reverts_no_value_that_was_pushed_once() {
     let test = Pushing::new();
-    test.start().await;
+    let (_, operator) = test.start().await;
     test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    operator.abort();
+    test.world.api.edit(PUSHES, "ns", "p", |it| {
+        let entries = it["status"]["syncedPushSecrets"]["SecretStore/s"].as_object_mut().unwrap();
+        // As upstream has left them.
+        entries.values_mut().for_each(|entry| drop(entry.as_object_mut().unwrap().remove("metadata")));
+    });
+    test.start().await;
     test.backends.set("main/k", "", "rotated");
     for (kind, name, expected) in [
         ("labels", "chart", "rotated"),

@@ -96,6 +96,7 @@ fn without_defaults(json: &Json) -> Json {
         Json::Null | Json::Bool(false) => true,
         Json::String(text) => text.is_empty() || DEFAULTS.contains(&(name, text)),
         Json::Array(items) => items.is_empty(),
+        Json::Object(fields) => fields.is_empty(),
         _ => false,
     };
     // The members of these two have names of the user's.
@@ -108,7 +109,7 @@ fn without_defaults(json: &Json) -> Json {
     match json {
         Json::Array(items) => items.iter().map(without_defaults).collect(),
         Json::Object(fields) => {
-            fields.iter().filter(|(name, value)| !is_default(name, value)).map(member).collect()
+            fields.iter().map(member).filter(|(name, value)| !is_default(name, value)).collect()
         }
         other => other.clone(),
     }

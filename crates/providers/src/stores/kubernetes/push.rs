@@ -83,7 +83,7 @@ impl SecretWriter for Client {
                 && secret.metadata.annotations.contains_key("kubernetes.io/service-account.uid") =>
             {
                 Err(config(
-                    "Kubernetes would delete this copy of a ServiceAccount's token; set template.type to Opaque in the PushSecret",
+                    "Kubernetes deletes a ServiceAccount's token in another namespace or cluster; set template.type to Opaque in the PushSecret",
                 ))
             }
             Some(current) if current == secret => Ok(()),

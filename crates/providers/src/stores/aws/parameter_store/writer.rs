@@ -8,15 +8,15 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{ParameterStore, resource};
-use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretWriter};
+use crate::contract::{
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
+};
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, listed, names, tags};
 use crate::stores::cloud::{self, Tags};
 
 const TAG_ACTIONS: tags::Actions =
     tags::Actions { add: "AddTagsToResource", remove: "RemoveTagsFromResource", removes_pairs: false };
-
-const DEFAULT_KEY: &str = "alias/aws/ssm";
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -144,7 +144,9 @@ impl ParameterStore {
         let keys = keys.map_err(|error| {
             error.context("cannot keep the parameter's key; set secretType in the metadata")
         })?;
-        Ok(keys.into_iter().next().unwrap_or_else(|| DEFAULT_KEY.to_owned()))
+        keys.into_iter()
+            .next()
+            .ok_or_else(|| ProviderError::Retryable("AWS does not list the parameter's key yet".to_owned()))
     }
 
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
@@ -178,7 +180,7 @@ fn put_input(name: &str, value: &str, metadata: &Metadata) -> Json {
         "Overwrite": false,
     });
     if metadata.secret_type == "SecureString" {
-        input["KeyId"] = json!(cloud::or(&metadata.kms_key_id, DEFAULT_KEY));
+        input["KeyId"] = json!(cloud::or(&metadata.kms_key_id, "alias/aws/ssm"));
     }
     if metadata.tier.r#type == "Advanced" {
         input["Tier"] = json!("Advanced");

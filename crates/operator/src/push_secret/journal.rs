@@ -94,6 +94,10 @@ impl<'a> Journal<'a> {
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
         (passed.replica, passed.read_back) = (record.replica, record.read_back.clone());
         passed.version = record.version.clone().filter(|_| is_exact);
+        if journal.current.writes_once() && record.origin.is_none() {
+            // No push of the heir reverts an edit, so only an equal source shows that the value is still ours.
+            passed.version.get_or_insert_default();
+        }
         passed.identity.clone_from(&record.identity);
         let origin = known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());
         // Unless the heir has replaced the value or may do so, its rotation has to be requested.

@@ -1,8 +1,8 @@
 //! The records of what a PushSecret wrote, and their form in `status.syncedPushSecrets`. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use coffer_model::eso::push_secret::{Entry, Pushed, UpdatePolicy};
+use coffer_model::eso::push_secret::{DeletionPolicy, Destination, Entry, Pushed, Spec, UpdatePolicy};
 use coffer_providers::contract::{Address, Found};
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,8 @@ pub(super) struct Record {
     pub(super) standing: Standing,
     /// The PushSecret no longer wants the address.
     pub(super) stale: bool,
+    /// Its entry was removed under the deletion policy None, and no push has been complete since.
+    pub(super) exempt: bool,
     /// The address has the name of the source Secret, but was absent while the source existed.
     pub(super) replica: bool,
     /// Whether an ExternalSecret has written the source from this address.
@@ -137,6 +139,7 @@ impl Record {
             location,
             standing,
             stale: false,
+            exempt: false,
             replica: false,
             read_back: ReadBack::No,
             source_owner: None,
@@ -207,6 +210,8 @@ struct Stored {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     stale: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    exempt: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replica: bool,
     #[serde(default, rename = "readBack", skip_serializing_if = "std::ops::Not::not")]
     read_back: bool,
@@ -243,6 +248,7 @@ impl Stored {
             address: record.location.clone(),
             entry: (Some(&record.entry) != holder).then(|| record.entry.clone()),
             stale: record.stale,
+            exempt: record.exempt,
             replica: record.replica,
             read_back: record.read_back == ReadBack::Yes,
             read_back_unknown: record.read_back.unknown_except(&[]),
@@ -266,6 +272,7 @@ impl Stored {
             address: location,
             entry,
             stale,
+            exempt,
             replica,
             read_back,
             read_back_unknown,
@@ -289,6 +296,7 @@ impl Stored {
             location,
             standing,
             stale,
+            exempt,
             replica,
             read_back,
             source_owner,
@@ -387,7 +395,9 @@ impl Ledger {
                     && only.request.is_none()
             };
             let entry = match records[..] {
-                [only] if !only.stale && (is_untouched(only) || stays_legacy(only)) => only.entry.clone(),
+                [only] if !only.stale && !only.exempt && (is_untouched(only) || stays_legacy(only)) => {
+                    only.entry.clone()
+                }
                 _ => encode_entry(&records),
             };
             pushed.entry(store.to_owned()).or_default().insert(id, entry);
@@ -421,6 +431,15 @@ impl Ledger {
 
     pub(super) fn get(&self, key: &Key) -> Option<&Record> {
         self.records.get(key)
+    }
+
+    /// Notes which entries `spec` has dropped without asking for their deletion. A failing push keeps their records.
+    pub(super) fn exempt_removed(&mut self, spec: &Spec) {
+        let listed = HashSet::<&Destination>::from_iter(spec.data.iter().map(|it| &it.route.remote_ref));
+        let keeps = spec.deletion_policy != DeletionPolicy::Delete && spec.data_to.is_empty();
+        for record in self.records.values_mut() {
+            record.exempt = (record.exempt || keeps) && !listed.contains(&record.entry.route.remote_ref);
+        }
     }
 
     /// Notes that the current records are those of a complete push for `request`.

@@ -32,8 +32,10 @@
 //! | It is a whole secret, and only properties of it are wanted | leave |
 //! | Another PushSecret wants it, and only its source or a key of that is missing | hold |
 //! | Only a blocked PushSecret in another namespace wants it | leave |
+//! | Another PushSecret wants it, one of the two writes once, and it may have been replaced | leave |
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
+//! | Its entry was removed under the policy None | leave |
 //! | It may be the source Secret | leave |
 //! | It existed before the first write, and the adopt annotation is not set | leave |
 //! | Its source Secret is no longer selected, but is not known to be deleted | hold |
@@ -195,6 +197,8 @@ pub(super) enum Reason {
     NotWritten,
     #[error("it has no receipt, no marker and no equal value")]
     Unproven,
+    #[error("its entry was removed under deletionPolicy None")]
+    Exempt,
     #[error("it existed before this PushSecret wrote it; delete it by hand if nothing needs it")]
     Predates,
     #[error(

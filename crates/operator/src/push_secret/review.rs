@@ -186,9 +186,19 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) if is_refused(&others[index - own]) => {
                 return Ok(Verdict::Leave(Reason::Contested));
             }
-            Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
+            Fate::Wanted(index) => {
+                let want = &others[index - own];
+                let is_once = survey.object.writes_once() || want.owner.writes_once();
+                return Ok(match is_once && self.may_be_replaced(survey, record, routes).await? {
+                    true => Verdict::Leave(Reason::MayBeReplaced),
+                    false => Verdict::Shared(Box::new(want.clone())),
+                });
+            }
             Fate::Unwanted(unwanted) => unwanted,
         };
+        if record.exempt {
+            return Ok(Verdict::Leave(Reason::Exempt));
+        }
         if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
@@ -231,6 +241,21 @@ impl<'a> Review<'a> {
             Ok(None) => Verdict::Forget,
             Err(reason) => Verdict::Leave(reason),
         })
+    }
+
+    /// Whether a receipt that is passed on could cover someone else's value. An heir keeps a generated one anyway.
+    async fn may_be_replaced(
+        &self,
+        survey: &Survey<'_>,
+        record: &Record,
+        routes: &Routes,
+    ) -> Result<bool, String> {
+        let is_copy = record.standing.is_receipt() && record.origin.is_none();
+        let Some(remote) = routes.iter().flatten().next().filter(|_| is_copy) else { return Ok(false) };
+        match self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))? {
+            Seed::Ours => self.has_changed_alone(survey, remote, record).await,
+            seed => Ok(seed.check(self.find(record, routes).await?).is_err()),
+        }
     }
 
     /// Whether a value without a version may differ from its source, although that is unchanged since the last push.

@@ -187,6 +187,7 @@ impl<'a> Attempt<'a> {
     pub(super) async fn push(&mut self, spec: &Spec) -> Result<Finished, String> {
         let (controller, object) = (self.controller, self.survey.object);
         let (shared, meta) = (&controller.shared, &object.meta);
+        self.survey.ledger.exempt_removed(spec);
         // Stores come first, so that a generator never runs without a destination.
         let (stores, unresolved) = self.survey.stores(spec);
         if stores.is_empty() {

@@ -560,3 +560,15 @@ async fn a_label_reverts_no_value_that_was_pushed_once() {
         assert_eq!(test.backends.shown(), format!("main/k={expected}"), "{name}");
     }
 }
+
+#[tokio::test]
+async fn an_entry_that_was_removed_under_none_is_not_deleted_later() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k", "b>l"]), "deletionPolicy", json!("None"))).await;
+    test.edit("p", "data", entries(&["b>l", "missing>m"])).await;
+    test.world.api.edit(PUSHES, "ns", "p", |it| it["spec"] = push_secret(&["b>l"])["spec"].take());
+    test.world.pass(seconds(60)).await;
+    test.expect_event("p", "removed under deletionPolicy None");
+    assert_eq!(test.finalize("p").await, "main/k=1");
+}

@@ -647,3 +647,28 @@ async fn a_writer_that_cannot_compare_deletes_by_its_receipt() {
     test.apply("p", push_secret(&["a>k"])).await;
     assert_eq!(test.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn a_rename_passes_on_no_receipt_for_a_value_that_was_rotated_in_the_store() {
+    let periodic = push_secret(&["a>k"]);
+    let once = with(periodic.clone(), "refreshInterval", json!("0s"));
+    let seeding = with(periodic.clone(), "updatePolicy", json!("IfNotExists"));
+    for versions in [json!(null), json!("all")] {
+        for (old, new, is_early) in
+            [(&once, &once, true), (&periodic, &seeding, true), (&periodic, &seeding, false)]
+        {
+            let test = Pushing::new();
+            test.provider("readable", json!({"versions": versions}));
+            test.start().await;
+            test.apply("p", old.clone()).await;
+            if is_early {
+                test.backends.set("main/k", "", "rotated");
+            }
+            test.apply("q", new.clone()).await;
+            assert_eq!(test.finalize("p").await, if is_early { "main/k=rotated" } else { "main/k=1" });
+            test.backends.set("main/k", "", "rotated");
+            test.world.pass(seconds(600)).await;
+            assert_eq!(test.finalize("q").await, "main/k=rotated", "{versions} {new}");
+        }
+    }
+}

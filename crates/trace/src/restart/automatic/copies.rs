@@ -89,11 +89,9 @@ impl Copies {
                 }
                 let is_risky =
                     member.controller.has_downtime && (attempt.is_none() || progress::is_starting(member));
-                let scout = trial
-                    .scout(namespace, &change, &member.implied(input), now)
-                    .filter(|_| is_risky)
-                    .cloned();
-                match (trial.admit(namespace, &change, now), unexamined.cloned().or(scout)) {
+                let implied = member.implied(input);
+                let scout = trial.scout(namespace, &change, &implied, now).filter(|_| is_risky).cloned();
+                match (trial.admit(namespace, &change, &implied, now), unexamined.cloned().or(scout)) {
                     (Admission::Proven, _) => {}
                     (Admission::Inherit(halt), _) => {
                         member.cured.remove(input);

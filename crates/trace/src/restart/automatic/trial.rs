@@ -6,9 +6,12 @@
 //! |---|---|
 //! | have all worked | goes on |
 //! | include an unproven one with which another namespace has failed | inherits that halt, which its record then keeps |
+//! | have all worked, or are implied for it and for a workload that has passed | goes on |
 //! | are unproven while another namespace is trying | waits |
 //! | include an unproven one for which another namespace has a scout | waits, if it would stop all its pods |
 //! | otherwise | tries them |
+//!
+//! Once a workload has passed with an implied key, a failure with that implied key halts only those that receive it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -83,19 +86,31 @@ impl Trial {
         self.open.is_empty() && self.worked.is_empty() && self.passed.is_empty() && self.failure.is_none()
     }
 
-    pub(super) fn admit(&self, namespace: &str, change: &KeyChange, now: Duration) -> Admission {
+    pub(super) fn admit(
+        &self,
+        namespace: &str,
+        change: &KeyChange,
+        implied: &BTreeSet<String>,
+        now: Duration,
+    ) -> Admission {
         let mut keys = change.all_keys();
         keys.retain(|key| !self.worked.contains_key(key));
         if keys.is_empty() {
             return Admission::Proven;
         }
+        let has_passed = |key: &String| implied.contains(key) && self.passed.keys().any(|it| it.1 == *key);
+        let have_all_passed = keys.iter().all(has_passed);
         if let Some((other, halt)) = self.failure.as_ref().filter(|it| it.0 != namespace && !it.1.provisional)
         {
             keys.retain(|key| halt.keys.is_empty() || halt.keys.contains(key));
+            keys.retain(|key| !(halt.implied.contains(key) && has_passed(key)));
             if !keys.is_empty() {
                 let (by, started) = (format!("{other}:{}", halt.by), change.changed + 1);
                 return Admission::Inherit(Halt { by, started, keys, ..halt.clone() });
             }
+        }
+        if have_all_passed {
+            return Admission::Proven;
         }
         let first = self.trying.iter().find(|(other, seen)| *other != namespace && now < **seen + PATIENCE);
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
@@ -203,7 +218,12 @@ mod tests {
     }
 
     fn admit(trial: &Trial, changed: &str, now: Duration) -> Admission {
-        trial.admit("b", &KeyChange { changed: 10, keys: keys(changed), earlier: BTreeSet::new() }, now)
+        trial.admit(
+            "b",
+            &KeyChange { changed: 10, keys: keys(changed), earlier: BTreeSet::new() },
+            &keys(""),
+            now,
+        )
     }
 
     fn after(findings: impl IntoIterator<Item = Finding>) -> Trial {
@@ -269,6 +289,36 @@ mod tests {
                 ..Finding::default()
             };
             assert_eq!(admit(&after([rolling(Some(trouble)), passed]), "password", NOW), expected);
+        }
+    }
+
+    #[test]
+    fn success_with_an_implied_key_frees_only_those_that_do_not_receive_it_either() {
+        let passed = || Finding {
+            passed: [("Deployment/y".to_owned(), "password".to_owned())].into(),
+            ..rolling(None)
+        };
+        let local = Halt { implied: keys("password"), ..halt("Deployment/x", "password", false) };
+        let failed_locally = || rolling(Some(local.clone()));
+        let halted = || Admission::Inherit(Halt { by: "a:Deployment/x".to_owned(), ..local.clone() });
+        let wait = || Admission::Wait("a".to_owned());
+        for (findings, changed, implied, expected) in [
+            (vec![rolling(None)], "password", "password", wait()),
+            (vec![passed()], "password", "password", Admission::Proven),
+            (vec![passed()], "password", "", wait()),
+            (vec![passed()], "password token", "password", wait()),
+            (vec![passed()], "password token", "password token", wait()),
+            (vec![failed_locally()], "password", "password", halted()),
+            (vec![passed(), failed_locally()], "password", "password", Admission::Proven),
+            (vec![passed(), failed_locally()], "password", "", halted()),
+            (vec![passed(), failed("password")], "password", "password", inherited("password")),
+        ] {
+            let change = KeyChange { changed: 10, keys: keys(changed), earlier: BTreeSet::new() };
+            assert_eq!(
+                after(findings).admit("b", &change, &keys(implied), NOW),
+                expected,
+                "{changed}, {implied}"
+            );
         }
     }
 

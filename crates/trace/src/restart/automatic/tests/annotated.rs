@@ -64,3 +64,21 @@ async fn its_failure_halts_the_change_until_it_works() {
     run.cluster.lock().workloads.get_mut("a").unwrap().pods.retain(|it| !it.is_broken);
     run.settle(Run::is_finished, "its new pod did not end the halt").await;
 }
+
+#[tokio::test]
+async fn its_success_lets_its_like_in_other_namespaces_go_on_side_by_side() {
+    let mut runs = copied();
+    for (run, names) in runs.iter_mut().zip(["abc", "a"]) {
+        names.chars().for_each(|name| annotate(run, &name.to_string()));
+        run.write("db", false);
+    }
+    for _ in 0..80 {
+        side_by_side(&mut runs, 1).await;
+        if runs[1].has_restarted("a") {
+            break;
+        }
+    }
+    runs[1].check(runs[1].has_restarted("a"), "the copy was not restarted");
+    let restarted = ["a", "c"].map(|it| runs[0].has_restarted(it));
+    runs[0].check(restarted == [true, false], "the copy has to wait for exactly one workload");
+}

@@ -125,7 +125,7 @@ pub(crate) fn is_unreadable(error: &Error) -> bool {
     matches!(error, Error::Api(status) if matches!(status.reason.as_str(), "InternalError" | "StorageReadError"))
 }
 
-fn is_transient(error: &Error) -> bool {
+pub(crate) fn is_transient(error: &Error) -> bool {
     match error {
         Error::Api(status) => matches!(status.code, 401 | 408 | 429 | 500..) && !is_unreadable(error),
         _ => true,
@@ -204,6 +204,11 @@ impl Secret {
         Some(listed.map(|_| found))
     }
 
+    /// The object of this name at `revision`, also from before a deletion. `None` for a kind without values.
+    pub(crate) async fn at(&self, client: &Client, revision: u64) -> Option<Result<Option<Self>, Error>> {
+        self.list(client, &path_at(self.kind, &self.key(), revision)).await
+    }
+
     /// An object of this name in the history that passes `test`, also from before a deletion.
     ///
     /// The steps back double, and halve at a compaction. They can miss an object that existed only briefly.
@@ -211,7 +216,7 @@ impl Secret {
         let (mut compacted, mut read, mut step) = (0, self.version().parse::<u64>().ok()?, 1_u64);
         while compacted + 1 < read {
             let revision = read - step.min((read - compacted) / 2);
-            match self.list(client, &path_at(self.kind, &self.key(), revision)).await? {
+            match self.at(client, revision).await? {
                 Ok(Some(found)) if test(&found) => return Some(found),
                 Ok(_) => (read, step) = (revision, step.saturating_mul(2)),
                 Err(Error::Api(status)) if status.code == 410 => compacted = revision,
@@ -334,7 +339,7 @@ impl Secret {
         }
     }
 
-    fn changes(&self) -> BTreeMap<String, key_changes::Change> {
+    pub(crate) fn changes(&self) -> BTreeMap<String, key_changes::Change> {
         key_changes::read(&self.metadata, &self.data.keys().map(String::as_str).collect::<Vec<_>>())
     }
 

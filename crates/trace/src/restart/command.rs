@@ -19,7 +19,7 @@ use super::record::{Attempt, KeyChange};
 use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
-use super::tried::{self, Comparisons};
+use super::tried::{self, Comparisons, Tried};
 use super::{Action, Report, Step, progress, unverified};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
@@ -32,7 +32,7 @@ use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
 
 /// The shortest pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The rounds after the end of a rollout that repeat a failed write of a record.
+/// The rounds after the end of a rollout that repeat a failed write of a record, or a failed read of a tried value.
 const REWRITES: u32 = 3;
 /// The time for which requests may fail, or a disruption budget may refuse, before the rollout ends.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -129,7 +129,7 @@ pub fn roll<'a>(
     progress: &'a mut (dyn FnMut(&str) + Send),
 ) -> BoxFuture<'a, Result<Reports, Error>> {
     Box::pin(async move {
-        let command = Command { client, request, options, compared: Comparisons::default() };
+        let command = Command { client, request, options };
         match command.scope().await {
             Ok(scope) => command.run(scope, progress).await,
             Err(problem) => Ok(Reports::refusal(&request.namespace, problem)),
@@ -141,7 +141,6 @@ struct Command<'a> {
     client: &'a Client,
     request: &'a Request,
     options: &'a Options,
-    compared: Comparisons,
 }
 
 /// The inputs of each namespace.
@@ -154,6 +153,12 @@ struct Evidence {
     /// Describes the named ExternalSecrets that are not ready.
     unsynced: Vec<String>,
     inventory: Inventory,
+}
+
+impl Evidence {
+    fn named(&self) -> (&str, &[(Input, Subject)]) {
+        (&self.namespace, &self.subjects)
+    }
 }
 
 /// What the recorded failures mean in one round.
@@ -181,6 +186,7 @@ struct Tally {
     culprits: BTreeSet<String>,
     /// Whether a workload that was in trouble has been reverted, deleted or scaled down.
     is_stopped: bool,
+    compared: Comparisons,
 }
 
 impl Command<'_> {
@@ -258,17 +264,17 @@ impl Command<'_> {
         let (mut error, mut round_began, mut rewrites) = (None, begun, 0);
         let end = loop {
             if error.is_none() {
-                let is_recorded = self.round(&engine, &evidence, &mut tally).await;
+                let is_settled = self.round(&engine, &evidence, &mut tally).await;
                 if request.dry_run || !tally.continues(request.wait) {
                     // The next command depends on the records, and a controller's own update can get in their way.
-                    if is_recorded || rewrites == REWRITES {
+                    if is_settled || rewrites == REWRITES {
                         break None;
                     }
                     rewrites += 1;
                 }
                 let open = tally.statuses.iter().filter(|(_, it)| **it != Status::Idle);
                 let open: BTreeSet<_> = open.filter_map(|(it, _)| it.namespace.as_ref()).collect();
-                scope.retain(|namespace, _| !is_recorded || open.contains(namespace));
+                scope.retain(|namespace, _| !is_settled || open.contains(namespace));
                 self.show(&tally, &mut shown, progress);
             }
             let now = clock.monotonic();
@@ -366,9 +372,12 @@ impl Command<'_> {
         Ok(problems)
     }
 
-    /// Returns whether every workload has its record.
+    /// Returns whether every workload has its record, and no transient error has left a value in doubt.
     async fn round(&self, engine: &Engine, evidence: &[Evidence], tally: &mut Tally) -> bool {
-        let (mut members, failures) = (Vec::new(), self.failures(evidence).await);
+        if self.request.dry_run {
+            tally.started.clear();
+        }
+        let (mut members, failures) = (Vec::new(), self.failures(evidence, &mut tally.compared).await);
         for evidence in evidence {
             members.extend(self.survey(evidence, &failures, tally).await);
         }
@@ -429,7 +438,7 @@ impl Command<'_> {
         }
         let steps = tally.steps.values_mut().flatten();
         steps.filter(|(object, _)| futile.contains(object)).for_each(|(_, step)| step.fix.clear());
-        !round.is_unrecorded
+        !(tally.compared.end_round() || round.is_unrecorded)
     }
 
     /// Returns the selected workloads that can be rolled, and notes the advice of a trace for all that are selected.
@@ -444,7 +453,7 @@ impl Command<'_> {
         let foreign = |test| self.foreign(evidence, members.values(), test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
         let untried = foreign(progress::is_untried);
-        let mut doubted = self.doubted(evidence, &members).await;
+        let mut doubted = self.doubted(evidence, &members, &mut tally.compared).await;
         members.retain(|workload, _| self.selects(inventory, workload));
         for (workload, member) in &mut members {
             let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
@@ -549,7 +558,7 @@ impl Command<'_> {
     }
 
     /// Evaluates the holds of earlier commands, and the halts of automatic restarts.
-    async fn failures(&self, all: &[Evidence]) -> Failures {
+    async fn failures(&self, all: &[Evidence], compared: &mut Comparisons) -> Failures {
         let members = all.iter().flat_map(|it| self.members(&it.inventory));
         let (members, mut failures) = (BTreeMap::from_iter(members), Failures::default());
         for evidence in all {
@@ -566,9 +575,10 @@ impl Command<'_> {
             }
             for (input, holds) in recorded {
                 for ((cause, hold), holders) in holds {
-                    let times = self.times(evidence, input, Some(hold.started)).await;
+                    let tried = Some(Tried { started: hold.started, version: None });
+                    let times = compared.times(self.client, evidence.named(), input, tried).await;
                     // A deletion is no newer value, because the object can come back as it was.
-                    let times = times.filter(|it| !it.is_empty());
+                    let times = times.filter(|it| !it.last.is_empty());
                     let by = members.get(&cause);
                     let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
                     let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, input));
@@ -595,26 +605,12 @@ impl Command<'_> {
         failures
     }
 
-    /// The times of the keys of `input` for a restart that `started` then, or `None` if it cannot be read.
-    async fn times(
-        &self,
-        evidence: &Evidence,
-        input: &Input,
-        started: Option<i64>,
-    ) -> Option<BTreeMap<String, i64>> {
-        if let Some((_, subject)) = evidence.subjects.iter().find(|(own, _)| own == input) {
-            return Some(tried::times(self.client, &self.compared, subject, started).await);
-        }
-        let key = ObjectKey::new(&evidence.namespace, &input.name);
-        let subject = Subject::read_as(self.client, input.kind, key, None).await.ok()?;
-        Some(tried::times(self.client, &self.compared, &subject, started).await)
-    }
-
     /// The workloads that a restart would give a value with which another has not worked, each with both.
     async fn doubted<'e>(
         &self,
         evidence: &'e Evidence,
         members: &BTreeMap<&'e ObjectRef, Member<'e>>,
+        compared: &mut Comparisons,
     ) -> BTreeMap<&'e ObjectRef, (Input, &'e ObjectRef)> {
         let mut witnesses = BTreeMap::<_, Vec<_>>::new();
         for member in members.values().filter(|it| !self.excludes(&it.controller.object)) {
@@ -639,7 +635,8 @@ impl Command<'_> {
                 continue;
             }
             for witness in witnesses {
-                let times = self.times(evidence, &input, witness.tried(&input)).await;
+                let times =
+                    compared.times(self.client, evidence.named(), &input, witness.tried(&input)).await;
                 let doubted = times.as_ref().map(|times| witness.doubted(&input, times));
                 let gets = |it: &&&Member<'e>| {
                     doubted.as_ref().is_none_or(|keys| suspects::would_get(it, &input, keys))

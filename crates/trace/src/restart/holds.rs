@@ -17,6 +17,7 @@ use super::Controller;
 use super::member::Member;
 use super::onset::Onsets;
 use super::record::{Halt, Hold};
+use super::tried::Times;
 use crate::consumers::pod::Pod;
 use crate::secret::Timeline;
 use crate::{Input, UseKind};
@@ -57,11 +58,11 @@ pub(super) fn recorded(holder: &Controller) -> impl Iterator<Item = (&Input, Hol
     })
 }
 
-/// `times` are those of [`super::tried::times`], if the object could be read. `by` is `None` if it has been deleted.
+/// `times` is `None` if the object cannot be read, and `by` if the workload has been deleted.
 pub(super) fn standing(
     hold: &Hold,
     input: &Input,
-    times: Option<&BTreeMap<String, i64>>,
+    times: Option<&Times>,
     by: Option<&Member<'_>>,
     is_selected: bool,
 ) -> Standing {
@@ -70,9 +71,13 @@ pub(super) fn standing(
             && hold.keys.iter().all(|key| it.can_retry(input, key, &hold.implied))
     });
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
-    let changed = |key: &String| times.map_or(Some(hold.started - 1), |it| it.get(key).copied());
-    let keys = hold.keys.iter().filter_map(|key| Some((key.clone(), changed(key)?)));
-    let doubted = BTreeMap::from_iter(keys.filter(|(_, changed)| is_ailing || *changed < hold.started));
+    let doubt = |key: &String| match times {
+        Some(times) if !is_ailing && hold.started <= *times.presumed.get(key)? => None,
+        Some(times) => times.last.get(key).copied(),
+        // Any pod may lack the value.
+        None => Some(i64::MAX),
+    };
+    let doubted = BTreeMap::from_iter(hold.keys.iter().filter_map(|key| Some((key.clone(), doubt(key)?))));
     match by {
         Some(by) if Some(hold.started) <= by.proven(input) => Standing::Void,
         _ if doubted.is_empty() && !is_ailing => Standing::Void,

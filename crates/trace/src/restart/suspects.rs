@@ -11,6 +11,7 @@ use super::member::{self, Member};
 use super::onset::Onsets;
 use super::progress::{self, Progress};
 use super::record::{self, Attempt, Record};
+use super::tried::{Times, Tried};
 use super::{exposure, plan};
 use crate::Input;
 use crate::cluster::object::{Object, string};
@@ -66,9 +67,10 @@ impl<'m, 'a> Witness<'m, 'a> {
         &self.member.controller.object
     }
 
-    /// The start of its restart, if that has delivered `input`.
-    pub(super) fn tried(&self, input: &Input) -> Option<i64> {
-        self.attempt.filter(|it| it.inputs.contains(input)).map(|it| it.started)
+    /// Its restart, if that has delivered `input`.
+    pub(super) fn tried(&self, input: &Input) -> Option<Tried> {
+        let attempt = self.attempt.filter(|it| it.inputs.contains(input))?;
+        Some(Tried { started: attempt.started, version: attempt.versions.get(input).cloned() })
     }
 
     /// Those that [`Self::doubted`] may find a key of.
@@ -83,19 +85,21 @@ impl<'m, 'a> Witness<'m, 'a> {
     }
 
     /// Those of the last changes of the keys of `input` that it has tried without success.
-    pub(super) fn doubted(&self, input: &Input, times: &BTreeMap<String, i64>) -> BTreeMap<String, i64> {
+    pub(super) fn doubted(&self, input: &Input, times: &Times) -> BTreeMap<String, i64> {
         let uses = self.member.uses().filter(|usage| usage.is_of(input.kind, &input.name));
-        let changes = uses.flat_map(|usage| member::key_changes(usage, times));
+        let changes = uses.flat_map(|usage| member::key_changes(usage, &times.presumed));
         let changes = BTreeMap::from_iter(changes.map(|it| (it.keys.clone(), it)));
         let (mut member, mut doubted) = (self.member.clone(), BTreeMap::new());
         for (keys, change) in changes {
             let changed = change.changed;
             member.changes = BTreeMap::from([(input.clone(), change)]);
-            let is_abandoned = Some(changed) < self.tried(input) && member.proven(input) <= Some(changed);
+            let is_abandoned = Some(changed) < self.tried(input).map(|it| it.started)
+                && member.proven(input) <= Some(changed);
             let exposure = exposure::of(&member, |_| true, &mut Onsets::default());
             let crashes = plan::crash(member.takers(input), member.now).is_some();
             if is_abandoned || exposure.is_some_and(|(_, it)| it.doubt.is_some() || crashes) {
-                doubted.extend(keys.into_iter().map(|key| (key, changed)));
+                doubted
+                    .extend(keys.into_iter().filter_map(|key| times.last.get(&key).map(|last| (key, *last))));
             }
         }
         doubted

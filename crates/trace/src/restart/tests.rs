@@ -8,10 +8,13 @@ use serde_json::{Value, json};
 use super::admission::Skipped;
 use super::automatic::{Reason, news};
 use super::engine::Status;
+use super::holds::{self, Standing};
 use super::member::Member;
 use super::onset::Onsets;
-use super::record::{KeyChange, Method};
+use super::record::{Attempt, Hold, KeyChange, Method};
 use super::stage::{self, Hindrance, Rules, Stage};
+use super::suspects::{self, Revisions, Witness};
+use super::tried::Times;
 use super::{Controller, RESTARTED_AT, exposure, plan, progress, requirements, unverified};
 use crate::cluster::kinds::{DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS};
 use crate::consumers::Holder;
@@ -350,4 +353,30 @@ fn evictions_are_advised_only_where_they_would_take_place() {
         let futile = plan::futile(&members, &[stuck(Hindrance::NeedsEviction), other.clone()], false);
         assert_eq!(!futile.contains(&controllers[0].object), expected, "{other:?} {wave}");
     }
+}
+
+#[test]
+fn a_bad_value_that_returns_is_kept_from_pods_that_are_newer_than_its_failure() {
+    let (input, started, pod) = (Input::new(InputKind::Secret, "db"), NOW - 10, pod(&Value::Null));
+    let (mut failed, _) = parse(&workload(&json!({}), &pod["spec"]), &pod);
+    (failed.wanted, failed.is_updated) = (0, true);
+    failed.record.attempt = Some(Attempt::new(started, failed.method, [input.clone()].into()));
+    let (failed, revisions) = (Member::new(&failed, NOW), Revisions::default());
+    let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
+    let other = Member { pods: vec![&pod], ..Member::new(&controller, NOW) };
+    let (by, keys) = ("Deployment/a".to_owned(), ["pw".to_owned()].into());
+    let hold = Hold { by, namespace: None, started, keys, implied: [].into() };
+    let is_held = |times: Option<&Times>| {
+        matches!(holds::standing(&hold, &input, times, Some(&failed), true),
+            Standing::Blocks(keys) if suspects::would_get(&other, &input, &keys))
+    };
+    for (last, presumed, expected) in
+        [(pod.created + 1, started - 1, true), (pod.created - 1, started - 1, false), (NOW, NOW, false)]
+    {
+        let [last, presumed] = [last, presumed].map(|time| [("pw".to_owned(), time)].into());
+        let times = Times { last, presumed };
+        let doubted = Witness::new(&failed, &revisions).doubted(&input, &times);
+        assert_eq!([is_held(Some(&times)), suspects::would_get(&other, &input, &doubted)], [expected; 2]);
+    }
+    assert!(is_held(None));
 }

@@ -511,7 +511,9 @@ pub(super) fn a_secret_that_is_created_again_ends_a_failure_only_with_another_va
     assert!(ns.restarted().is_empty());
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
-    ns.paste(&format!("coffer restart -n {} secret/db --probation=0s", ns.name));
+    // The version that was tried is compacted, so this could be its value again.
+    assert_blocked();
+    ns.paste(&format!("coffer restart -n {} secret/db --probation=0s --exclude Deployment/a", ns.name));
     ns.wait_for(&["b"], NEW);
 }
 

@@ -31,9 +31,8 @@ impl Controller {
     /// fail or never come, because deleting the ExternalSecret would delete the Secret. A deleted ExternalSecret
     /// also leaves its Secret to a successor that waits for it, as after a rename.
     pub(super) async fn release(&self, object: &ExternalSecret) -> Result<Release, ApiError> {
-        let spec = object.spec.as_deref().ok();
-        let keeps_target = spec.is_some_and(|spec| spec.target.creation != CreationPolicy::Owner);
-        if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || object.deleting) {
+        let keeps_target = object.creation().is_some_and(|creation| creation != CreationPolicy::Owner);
+        if !object.targets_secret(&object.target()) || !(keeps_target || object.deleting) {
             return Ok(Release::Done);
         }
         if keeps_target {
@@ -69,9 +68,8 @@ impl Controller {
             && !origin::must_stay(object, secret)
             && hand_over(object, &waiting, &mut secret.clone()).is_none();
         waiting.retain(|other| {
-            let creation = other.spec.as_deref().map(|spec| spec.target.creation);
             self.shared.manages(other)
-                && !matches!(creation, Ok(CreationPolicy::None | CreationPolicy::Merge))
+                && !matches!(other.creation(), Some(CreationPolicy::None | CreationPolicy::Merge))
         });
         let is_awaited = is_doomed && waiting.iter().all(|other| lacks_values(other));
         waiting.first().filter(|_| is_awaited).map(|other| other.key.name.clone())
@@ -264,16 +262,16 @@ fn keeper<'a>(
 /// Chooses the successor of `owner`, if there is one, and marks `secret` for it.
 fn hand_over<'a>(
     owner: &ExternalSecret,
-    waiting: &'a [Arc<ExternalSecret>],
+    all: &'a [Arc<ExternalSecret>],
     secret: &mut Secret,
 ) -> Option<&'a ExternalSecret> {
-    let preferred = keeper(owner, waiting, secret);
-    let mut waiting = waiting.iter().filter_map(|other| Some((&**other, other.spec.as_deref().ok()?)));
+    let preferred = keeper(owner, all, secret);
+    let mut waiting = all.iter().filter_map(|other| Some((&**other, other.spec.as_deref().ok()?)));
     let generating = waiting.clone().find(|(_, spec)| spec.has_generators() || spec.renders_random);
-    let writing = waiting.clone().find(|(_, spec)| spec.target.creation != CreationPolicy::None);
+    let writing = all.iter().map(Arc::as_ref).find(|other| other.creation() != Some(CreationPolicy::None));
     // Lasting values get no label, so that the checks of a takeover protect them from a faulty successor.
     if takeover::has_only_copy(owner, Some(&*secret))
-        && let Some(successor) = preferred.or(generating.or(writing).map(|(other, _)| other))
+        && let Some(successor) = preferred.or(generating.map(|(other, _)| other)).or(writing)
     {
         let annotations = secret.metadata.annotations.get_or_insert_default();
         annotations.insert(origin::HANDED_TO.to_owned(), successor.uid.clone());

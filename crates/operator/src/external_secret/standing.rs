@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
 use coffer_model::annotations::rotation::{RETIRE, Stage, Undone, WHEN_UNUSED};
 use coffer_model::secret::Secret;
@@ -126,6 +127,17 @@ impl Controller {
             return Ok(standing);
         }
         let target = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
+        // Under Orphan, no repair would record the lease of a store again.
+        let has_lost_lease = was_exported
+            && spec.is_periodic()
+            && !(spec.has_generators() || spec.target.immutable)
+            && spec.target.creation == CreationPolicy::Orphan
+            && !(standing.is_traced || has_companion)
+            && target.as_ref().is_some_and(|it| it.annotation(HASH_ANNOTATION).is_none());
+        if has_lost_lease {
+            standing.due.insert(STORES.to_owned(), self.shared.clock.now());
+            return Ok(standing);
+        }
         let step = match standing.is_traced || has_companion {
             true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
             false => self.without_rotation(object, target).await?,

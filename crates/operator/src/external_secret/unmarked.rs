@@ -6,7 +6,7 @@ use coffer_model::eso::template::TemplateMetadata;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_resolver::managed::Owned;
-use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 
 use super::controller::Controller;
@@ -21,7 +21,8 @@ impl Controller {
         let generates = spec.has_generators() || spec.renders_random;
         let applies = (generates || provenance::never_refreshes(spec))
             && spec.target.manifest.is_none()
-            && spec.target.creation.repairs_drift()
+            && (spec.target.creation.repairs_drift()
+                || generates && spec.target.creation == CreationPolicy::Orphan)
             && takeover::has_synced(object)
             && object.previous_target().is_none();
         if !applies || self.is_secret_intact(object, spec).await? {

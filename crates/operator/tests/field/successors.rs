@@ -321,3 +321,38 @@ async fn a_password_that_has_not_moved_yet_outlasts_a_rename_of_its_external_sec
     assert!(world.events("old").contains("secret a stays"), "{}", world.events("old"));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_mistyped_interval_in_a_successor_loses_no_secret() {
+    let target = json!({"name": "t"});
+    for object in [password(target.clone()), with(external_secret("s", "1h", &["k=k"]), "target", target)] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", object.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = (world.secret("t"), uid(&world, "t"));
+        replace_old(&world, with(object.clone(), "refreshInterval", json!("365d"))).await;
+        assert!(before.0.is_some() && (world.secret("t"), uid(&world, "t")) == before);
+        world.api.edit(ES, "ns", "es", |it| it["spec"] = object["spec"].clone());
+        world.pass_collecting(seconds(90)).await;
+        assert!((world.secret("t"), uid(&world, "t")) == before);
+        assert_eq!(state(&world, "es"), SYNCED);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn orphan_applies_although_the_interval_is_mistyped() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    world.api.edit(ES, "ns", "es", |it| {
+        (it["spec"]["refreshInterval"], it["spec"]["target"]["creationPolicy"]) =
+            ("1d".into(), "Orphan".into());
+    });
+    world.settle().await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert!(before.is_some() && world.secret("t") == before);
+    operator.end().await;
+}

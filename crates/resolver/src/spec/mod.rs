@@ -55,8 +55,28 @@ pub struct ExternalSecret {
     pub deleting: bool,
     /// The spec, or why it is invalid.
     pub spec: Result<Arc<Spec>, Error>,
+    /// Present if the spec is invalid.
+    intended: Option<Box<Intended>>,
     /// The result of the last sync.
     pub status: Status,
+}
+
+/// What an invalid spec still says about its target. A typo elsewhere must not let a Secret be deleted.
+#[derive(Debug, Clone)]
+struct Intended {
+    name: String,
+    creation: Option<CreationPolicy>,
+    is_generic: bool,
+}
+
+impl Intended {
+    fn of(target: &Json) -> Self {
+        Self {
+            name: target["name"].as_str().unwrap_or_default().to_owned(),
+            creation: target["creationPolicy"].as_str().and_then(CreationPolicy::parse),
+            is_generic: target["manifest"].is_object(),
+        }
+    }
 }
 
 /// A valid spec, with its defaults applied.
@@ -298,6 +318,7 @@ impl ExternalSecret {
             source_versions,
             finalizers,
             deleting: metadata.deletion_timestamp.is_some(),
+            intended: spec.is_err().then(|| Box::new(Intended::of(&object.spec["target"]))),
             spec,
             status,
         })
@@ -324,14 +345,26 @@ impl ExternalSecret {
 
     /// Name of the Secret.
     pub fn target(&self) -> ObjectKey {
-        let name = self.spec.as_ref().map_or("", |spec| spec.target.name.as_str());
-        let name = if name.is_empty() { &self.key.name } else { name };
+        let name = self
+            .spec
+            .iter()
+            .map(|spec| &spec.target.name)
+            .chain(self.intended.iter().map(|it| &it.name))
+            .next();
+        let name = name.filter(|name| !name.is_empty()).unwrap_or(&self.key.name);
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
     /// Whether its target is the Secret `key`, and not a generic target of that name.
     pub fn targets_secret(&self, key: &ObjectKey) -> bool {
-        self.target() == *key && !self.spec.as_ref().is_ok_and(|spec| spec.target.manifest.is_some())
+        let is_generic = self.spec.as_ref().is_ok_and(|spec| spec.target.manifest.is_some())
+            || self.intended.as_ref().is_some_and(|it| it.is_generic);
+        self.target() == *key && !is_generic
+    }
+
+    /// The creation policy, if even an invalid spec shows it.
+    pub fn creation(&self) -> Option<CreationPolicy> {
+        self.spec.as_ref().map(|spec| spec.target.creation).ok().or_else(|| self.intended.as_ref()?.creation)
     }
 
     /// Whether the status names the target as the Secret that was last written.

@@ -699,7 +699,10 @@ async fn the_successor_of_a_renamed_external_secret_replaces_the_lease_in_time()
 
 #[tokio::test]
 async fn a_secret_that_loses_its_annotations_gets_its_next_lease_in_time() {
-    for (object, has_history) in [(with_password(leased("24h")), true), (leased("24h"), false)] {
+    let orphan = with(leased("24h"), "target", json!({"creationPolicy": "Orphan"}));
+    for (object, has_history) in
+        [(with_password(leased("24h")), true), (orphan, true), (leased("24h"), false)]
+    {
         let mut site = Site::new(object, (600, 6000), 0, None);
         site.start().await;
         site.pass(100).await;

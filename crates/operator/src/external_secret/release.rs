@@ -68,8 +68,11 @@ impl Controller {
             && !origin::must_stay(object, secret)
             && hand_over(object, &waiting, &mut secret.clone()).is_none();
         waiting.retain(|other| {
-            self.shared.manages(other)
-                && !matches!(other.creation(), Some(CreationPolicy::None | CreationPolicy::Merge))
+            // Once it is valid, a merging one inherits the Secret.
+            let may_write = |creation| {
+                creation != CreationPolicy::None && (creation != CreationPolicy::Merge || other.spec.is_err())
+            };
+            self.shared.manages(other) && other.creation().is_none_or(may_write)
         });
         let is_awaited = is_doomed && waiting.iter().all(|other| lacks_values(other));
         waiting.first().filter(|_| is_awaited).map(|other| other.key.name.clone())

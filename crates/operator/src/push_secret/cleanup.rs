@@ -275,7 +275,8 @@ impl Attempt<'_> {
             }
             Verdict::Shared(want) => {
                 self.leave_generated(std::slice::from_ref(record)).await?;
-                let passed = self.journal.hand_over(record, &want).await;
+                let is_unreadable = self.survey.open(&want.record.store).await.is_ok_and(|it| !it.compares());
+                let passed = self.journal.hand_over(record, &want, is_unreadable).await;
                 passed
                     .map_err(|error| format!("could not pass its receipt to another PushSecret: {error}"))?;
                 left.push((record, (HANDED_OVER, want.describe(&meta.namespace))));

@@ -82,7 +82,13 @@ impl<'a> Journal<'a> {
 
     /// Passes `record` on to the PushSecret that still wants its address, so that the last one deletes the value.
     /// A copy that stayed behind would outlive that value, and could then delete a foreign one.
-    pub(super) async fn hand_over(&self, record: &Record, want: &Want) -> Result<(), ApiError> {
+    /// `is_unreadable` means that the store never returns its values.
+    pub(super) async fn hand_over(
+        &self,
+        record: &Record,
+        want: &Want,
+        is_unreadable: bool,
+    ) -> Result<(), ApiError> {
         let heir = self.controller.cache.get(&want.owner.meta.key());
         let heir = heir.filter(|heir| heir.meta.uid == want.owner.meta.uid && !heir.meta.is_deleting());
         let mut journal = Journal::new(self.controller, heir.ok_or_else(gone)?);
@@ -94,7 +100,7 @@ impl<'a> Journal<'a> {
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
         (passed.replica, passed.read_back) = (record.replica, record.read_back.clone());
         passed.version = record.version.clone().filter(|_| is_exact);
-        if journal.current.writes_once() && record.origin.is_none() {
+        if journal.current.writes_once() && record.origin.is_none() && !is_unreadable {
             // No push of the heir reverts an edit, so only an equal source shows that the value is still ours.
             passed.version.get_or_insert_default();
         }

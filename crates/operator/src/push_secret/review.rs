@@ -189,10 +189,12 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) => {
                 let want = &others[index - own];
                 let is_once = survey.object.writes_once() || want.owner.writes_once();
-                return Ok(match is_once && self.may_be_replaced(survey, record, routes).await? {
-                    true => Verdict::Leave(Reason::MayBeReplaced),
-                    false => Verdict::Shared(Box::new(want.clone())),
-                });
+                return Ok(
+                    match is_once && self.may_be_replaced(survey, record, routes).await.unwrap_or(true) {
+                        true => Verdict::Leave(Reason::MayBeReplaced),
+                        false => Verdict::Shared(Box::new(want.clone())),
+                    },
+                );
             }
             Fate::Unwanted(unwanted) => unwanted,
         };

@@ -325,11 +325,14 @@ async fn a_password_that_has_not_moved_yet_outlasts_a_rename_of_its_external_sec
 #[tokio::test]
 async fn a_mistyped_interval_in_a_successor_loses_no_secret() {
     let target = json!({"name": "t"});
-    for object in [password(target.clone()), with(external_secret("s", "1h", &["k=k"]), "target", target)] {
+    let stored = with(external_secret("s", "1h", &["k=k"]), "target", target.clone());
+    for (mut object, creation) in [(password(target), "Owner"), (stored.clone(), "Owner"), (stored, "Merge")]
+    {
         let world = setting();
         world.api.put(ES, "ns", "old", object.clone());
         let operator = world.start("operator", |_| {}).await;
         let before = (world.secret("t"), uid(&world, "t"));
+        object["spec"]["target"]["creationPolicy"] = creation.into();
         replace_old(&world, with(object.clone(), "refreshInterval", json!("365d"))).await;
         assert!(before.0.is_some() && (world.secret("t"), uid(&world, "t")) == before);
         world.api.edit(ES, "ns", "es", |it| it["spec"] = object["spec"].clone());

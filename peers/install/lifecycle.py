@@ -104,13 +104,13 @@ def webhook_rejects_a_bad_manifest() -> None:
     until(lambda: expected in refusal("kubectl", "create", "-f-", given=BAD))
 
 
-def nothing_was_forbidden(*accounts: str) -> None:
-    """Checks the audit log, in which each of `accounts` must appear."""
+def nothing_was_forbidden(*accounts: str, but: str = "") -> None:
+    """Checks the audit log, in which each of `accounts` must appear. The URI `but` may be forbidden."""
     events = [json.loads(line) for line in AUDIT_LOG.read_text().split("\n")[:-1]]
     for account in accounts:
         own = [event for event in events if event["user"]["username"] == f"system:serviceaccount:{account}"]
         denied = [event for event in own if event["annotations"]["authorization.k8s.io/decision"] != "allow"]
-        forbidden = {(event["verb"], event["requestURI"]) for event in denied}
+        forbidden = {(event["verb"], event["requestURI"]) for event in denied if event["requestURI"] != but}
         assert own and not forbidden, f"{account} made {len(own)} requests; forbidden: {forbidden}"
         print(f"  {account}: {len(own)} requests, none forbidden")
 
@@ -212,11 +212,21 @@ def the_replicator_copies_from_another_etcd() -> None:
     )
     source = {"servers": [ACTIVE_ETCD], "secretName": "active-etcd"}
     OPTIONS["sync"] = {"create": True, "source": source, "target": {"servers": [OWN_ETCD]}}
+    # This cluster has objects of its own, so the replicator ends with a plan, and Helm must not wait for it.
+    run("helm", "upgrade", "coffer", str(CHART), "-n=coffer", "--values=-", given=json.dumps(OPTIONS))
+    logs = "logs -n coffer -l app.kubernetes.io/name=coffer-sync --tail=-1"
+    OPTIONS["sync"]["approve"] = until(lambda: re.findall(r"--approve (\S+)", kubectl(logs)), PATIENCE)[0]
+    assert not kubectl("get namespace copied --ignore-not-found -o name")
     helm(f"upgrade coffer {CHART} -n coffer", OPTIONS)
     until(lambda: get("namespace copied"), PATIENCE)
     assert "ignore-equal.txt" in run(COFFER, "sync", "explain", "/registry/clusterrolebindings/coffer-sync")
     names = ["coffer", "coffer-cert-controller", "coffer-key-manager", "coffer-sync"]
     nothing_was_forbidden("kube-system:coffer-key-agent", *(f"coffer:{name}" for name in names))
+    # The operator does nothing on a Standby, and the next steps need it.
+    del OPTIONS["sync"]
+    helm(f"upgrade coffer {CHART} -n coffer", OPTIONS)
+    await_gone("pods -n coffer -l app.kubernetes.io/name=coffer-sync")
+    kubectl("delete configmap etcd-sync -n kube-public")
 
 
 def uninstall_deletes_no_secret() -> None:
@@ -245,7 +255,8 @@ def a_scoped_release_needs_only_its_namespace() -> None:
         apply(namespace, FAKE.replace("VALUE", "scoped"))
     await_value("team", "fake", "k", "scoped")
     assert "status" not in get("externalsecret fake -n shop")
-    nothing_was_forbidden("team:team-coffer")
+    # A role in one namespace cannot read the marker of a Standby.
+    nothing_was_forbidden("team:team-coffer", but="/api/v1/namespaces/kube-public/configmaps/etcd-sync")
     helm("uninstall team -n team")
     await_gone("pods -n team")
 

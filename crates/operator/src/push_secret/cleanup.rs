@@ -222,7 +222,7 @@ impl Attempt<'_> {
 
     /// Holds or gives up a `record` whose value the store does not delete.
     fn keep<'r>(&self, record: &'r Record, leftover: Leftover, left: &mut Left<'r>) {
-        if leftover == Leftover::Irrecoverable && self.survey.can_hold(record) {
+        if leftover == Leftover::Irrecoverable && !self.survey.is_ending && self.survey.can_hold(record) {
             self.report_held(record, leftover);
         } else {
             left.push((record, (LEFT, leftover.to_string())));

@@ -437,7 +437,7 @@ impl Controller {
             }
             if !has_failed {
                 // The records of upstream and of earlier releases have none.
-                attempt.survey.ledger.complete(object.request().as_ref());
+                attempt.survey.ledger.complete(object.request());
             }
             if attempt.survey.ledger.records().ne(object.ledger.records()) {
                 attempt.save(json!({})).await?;
@@ -510,8 +510,7 @@ impl Controller {
             object.ledger.records().filter_map(|record| Some(record.input.as_ref()?.secret.clone()));
         let read = self.followed.names(&key).unwrap_or_else(|| recorded.collect());
         // The push repeats a list that failed, and reports the error.
-        if !source::names(&self.shared, &key.namespace, selector).await.is_ok_and(|all| all.is_subset(&read))
-        {
+        if !source::names(&self.shared, object, selector).await.is_ok_and(|all| all.is_subset(&read)) {
             self.followed.postpone(&key);
         }
         None
@@ -585,7 +584,7 @@ impl Controller {
                 status["refreshTime"] =
                     rfc3339(object.created.map_or(since, |created| since.max(created))).into();
                 status["syncedResourceVersion"] = object.version().into();
-                attempt.survey.ledger.complete(object.request().as_ref());
+                attempt.survey.ledger.complete(object.request());
                 status
             }
         };

@@ -106,6 +106,8 @@ pub(super) struct Record {
     pub(super) input: Option<Input>,
     /// The [`super::PushSecret::request`] of the last complete push, unless another has begun since.
     pub(super) request: Option<String>,
+    /// The [`super::PushSecret::recipe`] of the last write.
+    pub(super) recipe: Option<String>,
     /// The store's version when the value was written once or found equal, or "" if it is unknown.
     pub(super) version: Option<String>,
     /// A store that may not recognize its values has returned this one after the write.
@@ -146,6 +148,7 @@ impl Record {
             origin: None,
             input: None,
             request: None,
+            recipe: None,
             version: None,
             recognized: false,
             restated: None,
@@ -226,6 +229,8 @@ struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     request: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    recipe: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     recognized: bool,
@@ -256,6 +261,7 @@ impl Stored {
             origin: record.origin.clone(),
             input: record.input.clone(),
             request: record.request.clone(),
+            recipe: record.recipe.clone(),
             version: record.version.clone(),
             recognized: record.recognized,
             restated: record.restated.clone(),
@@ -280,6 +286,7 @@ impl Stored {
             origin,
             input,
             request,
+            recipe,
             version,
             recognized,
             restated,
@@ -303,6 +310,7 @@ impl Stored {
             origin,
             input,
             request,
+            recipe,
             version,
             recognized,
             restated,
@@ -431,6 +439,11 @@ impl Ledger {
 
     pub(super) fn get(&self, key: &Key) -> Option<&Record> {
         self.records.get(key)
+    }
+
+    /// Whether a current record has the source key of `record`.
+    pub(super) fn continues(&self, record: &Record) -> bool {
+        self.records().any(|it| !it.stale && it.entry.route.secret_key == record.entry.route.secret_key)
     }
 
     /// Notes which entries `spec` has dropped without asking for their deletion. A failing push keeps their records.

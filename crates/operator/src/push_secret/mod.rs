@@ -18,6 +18,7 @@ mod journal;
 mod ledger;
 mod locks;
 mod offline;
+mod once;
 mod orphaning;
 mod ownership;
 mod rehearse;
@@ -43,8 +44,9 @@ use serde_json::{Value as Json, json};
 
 use self::generated::{GeneratedOnce, Origin};
 use self::ledger::{Ledger, Location, Record};
+use self::once::Once;
 use self::ownership::{Rules, Standing};
-use crate::object::{ADOPT, Meta, is_bookkeeping, is_from_backup};
+use crate::object::{ADOPT, Meta, is_from_backup};
 use crate::view::View;
 
 pub(crate) use copies::Copies;
@@ -74,6 +76,10 @@ pub(crate) struct PushSecret {
     /// Present if each push may bring new values.
     rotation: Option<Origin>,
     created: Option<Timestamp>,
+    /// The UID of its controller.
+    parent: Option<String>,
+    /// Present if the interval is 0.
+    once: Option<Once>,
 }
 
 impl PushSecret {
@@ -95,7 +101,23 @@ impl PushSecret {
         let was_random = |origin: &Origin| ledger.records().any(|record| origin.has_recipe_of(record));
         let origin = certain.or_else(|| origin_if_random.clone().filter(was_random));
         let rotation = Origin::if_rotating(object);
-        Self { meta, spec, deletion_policy, status, ledger, origin, origin_if_random, rotation, created }
+        let once = spec.as_ref().ok().and_then(|spec| Once::of(&meta, spec, &object["spec"]));
+        let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+        let parent =
+            owners.find(|it| it["controller"] == true).and_then(|it| it["uid"].as_str()).map(str::to_owned);
+        Self {
+            meta,
+            spec,
+            deletion_policy,
+            status,
+            ledger,
+            origin,
+            origin_if_random,
+            rotation,
+            created,
+            parent,
+            once,
+        }
     }
 
     /// A copy whose origin follows the texts of its template instead of its records, if that makes a difference.
@@ -170,24 +192,6 @@ impl PushSecret {
 
     fn has_failed(&self) -> bool {
         self.status.conditions.iter().any(|condition| condition.reason == controller::ERRORED)
-    }
-
-    /// With an interval of 0, a digest of the annotations that can ask for another push.
-    fn request(&self) -> Option<String> {
-        let mut annotations = self.meta.annotations.clone();
-        annotations.retain(|name, _| !is_bookkeeping(name));
-        let is_once = self.spec.as_ref().is_ok_and(|spec| interval(spec) == Ok(Duration::ZERO));
-        is_once.then(|| coffer_model::hash::json_hash(&json!(annotations))[..8].to_owned())
-    }
-
-    /// Whether it has an interval of 0, and only labels or the annotations of deployment tools have changed since
-    /// its push. Another push would revert the values that were rotated in the store.
-    fn has_pushed_request(&self) -> bool {
-        let request = self.request();
-        request.is_some()
-            && self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
-            && !self.ledger.is_empty()
-            && self.ledger.records().filter(|it| !it.stale).all(|it| it.request == request)
     }
 
     /// Whether the last push found no source, and so left no record.

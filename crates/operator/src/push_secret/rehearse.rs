@@ -85,7 +85,7 @@ impl Rehearsal<'_> {
             self.note(Action::Skip, "", NOT_MANAGED);
             return Ok(());
         }
-        let (sources, generated) = match source::peek(view, &object.meta, &spec.selector).await? {
+        let (sources, generated) = match source::peek(view, object, &spec.selector).await? {
             Peeked::Secrets(mut sources, versions) => {
                 self.survey.versions = versions;
                 source::render(view, &object.meta, spec, &mut sources).await??;
@@ -244,6 +244,14 @@ impl Rehearsal<'_> {
             Ok(known) => known,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
+        if found != Found::Absent
+            && let Some(known) = known
+                .as_ref()
+                .filter(|it| it.store == remote.id && self.survey.would_repeat(it, &write.entry, source))
+        {
+            self.wanted.insert(known.key());
+            return self.add(Action::Skip, &record, &"it was written once");
+        }
         let claim = (&location, known.as_ref(), rules);
         match Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut Some(found)))
             .await

@@ -110,8 +110,17 @@ impl<'a> Review<'a> {
         let budget = Budget::current().for_rehearsal();
         let bundles = predict(&budget, Box::pin(bundles(survey, stale, sources).map(Ok))).await?;
         let seeds = Box::pin(seed::compare(survey, stale)).await;
-        let needed =
-            stale.iter().filter(|record| survey.is_moved(record) || lacks_source(survey, sources, record));
+        // A parent that renames its child may have edited a remote key too.
+        let (parent, namespace) = (&survey.object.parent, &survey.object.meta.namespace);
+        let siblings = cache.select(namespace, |_, other| {
+            (parent.is_some() && other.parent == *parent && is_rival(survey.object, other))
+                .then(|| other.clone())
+        });
+        let needed = stale.iter().filter(|record| {
+            survey.is_moved(record)
+                || lacks_source(survey, sources, record)
+                || siblings.iter().any(|it| it.ledger.continues(record))
+        });
         let with_history = needed.filter_map(|record| record.location.clone()).collect();
         let dependents = Box::pin(dependents::reasons(survey, sources, stale)).await;
         Ok(Self { cache, sources, unrecorded, bundles, seeds, with_history, dependents, _budget: budget })
@@ -420,7 +429,7 @@ pub(super) async fn last_sources(
             })
         }));
     };
-    let peeked = source::peek(view, meta, &spec.selector).await;
+    let peeked = source::peek(view, survey.object, &spec.selector).await;
     let Peeked::Secrets(mut sources, versions) =
         peeked.map_err(|error| format!("could not get source secret: {error}"))?
     else {
@@ -485,7 +494,7 @@ async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> 
                     Err(format!("cannot tell what PushSecret {name} wants: {error}"))
                 }
             };
-            match source::peek(view, &object.meta, &spec.selector).await {
+            match source::peek(view, object, &spec.selector).await {
                 Ok(Peeked::Secrets(found, _)) if !found.is_empty() => sources = found,
                 // The source may be mistyped or late, and the entries of `data` are still wanted.
                 Ok(_) => {}

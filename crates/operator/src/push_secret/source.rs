@@ -15,10 +15,12 @@ use coffer_resolver::render::{TemplateSources, render_template};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::informer;
 use coffer_template::{Engine, Limit, Meter};
-use kube::api::ListParams;
+use kube::api::{ListParams, ObjectMeta};
 
+use super::PushSecret;
 use super::copies::Tokens;
 use super::ledger::Input;
+use super::ownership::Standing;
 use crate::generator::{self, Run};
 use crate::lookup::{EARLIER_STATES, SecretPages, secret_before};
 use crate::object::Meta;
@@ -45,9 +47,14 @@ pub(super) enum Found {
     OtherClass,
 }
 
-pub(super) async fn read(view: &View, owner: &Meta, source: &Source, run: &mut Run) -> Result<Found, String> {
+pub(super) async fn read(
+    view: &View,
+    owner: &PushSecret,
+    source: &Source,
+    run: &mut Run,
+) -> Result<Found, String> {
     match (peek(view, owner, source).await?, &source.generator_ref) {
-        (Peeked::Generated, Some(reference)) => generate(view, owner, reference, run).await,
+        (Peeked::Generated, Some(reference)) => generate(view, &owner.meta, reference, run).await,
         (Peeked::Secrets(secrets, versions), _) => {
             // An earlier spec may have used a generator.
             run.supersede(GENERATOR_STATE_KEY);
@@ -66,16 +73,16 @@ pub(super) enum Peeked {
     Generated,
 }
 
-pub(super) async fn peek(view: &View, owner: &Meta, source: &Source) -> Result<Peeked, String> {
+pub(super) async fn peek(view: &View, owner: &PushSecret, source: &Source) -> Result<Peeked, String> {
     let mut versions = Versions::new();
     match (&source.secret, &source.generator_ref) {
         (Some(SecretSource { name: Some(name), .. }), _) => {
-            let secret = get(view, &owner.namespace, &name.0, &mut versions).await?;
+            let secret = get(view, &owner.meta.namespace, &name.0, &mut versions).await?;
             Ok(secret.map_or(Peeked::Absent, |secret| Peeked::Secrets(vec![secret], versions)))
         }
         (_, Some(_)) => Ok(Peeked::Generated),
         (Some(SecretSource { selector: Some(selector), .. }), _) => {
-            Ok(Peeked::Secrets(list(view, &owner.namespace, selector, &mut versions).await?, versions))
+            Ok(Peeked::Secrets(list(view, owner, selector, &mut versions).await?, versions))
         }
         _ => Err("no secret selector provided".to_owned()),
     }
@@ -121,14 +128,14 @@ pub(super) async fn earlier(
 
 async fn list(
     view: &View,
-    namespace: &str,
+    owner: &PushSecret,
     selector: &Selector,
     versions: &mut Versions,
 ) -> Result<Vec<SourceSecret>, String> {
-    let mut pages = SecretPages::new(namespace, &selector.valid()?.to_string());
+    let mut pages = SecretPages::new(&owner.meta.namespace, &selector.valid()?.to_string());
     let mut sources = Vec::new();
     while let Some(page) = pages.next(&view.api).await.map_err(|error| error.to_string())? {
-        for secret in page {
+        for secret in page.into_iter().filter(|it| !is_copy(owner, &it.metadata)) {
             sources.push(hold(secret, versions).await?);
         }
     }
@@ -138,12 +145,25 @@ async fn list(
 /// The names of the Secrets that `selector` matches. It reads no value.
 pub(super) async fn names(
     view: &View,
-    namespace: &str,
+    owner: &PushSecret,
     selector: impl ToString,
 ) -> Result<BTreeSet<String>, ApiError> {
-    let secrets: kube::Api<wire::Watched> = informer::dynamic(view.api.client().clone(), &SECRETS, namespace);
+    let secrets: kube::Api<wire::Watched> =
+        informer::dynamic(view.api.client().clone(), &SECRETS, &owner.meta.namespace);
     let list = secrets.list_metadata(&ListParams::default().labels(&selector.to_string())).await?;
-    Ok(list.items.into_iter().filter_map(|item| item.metadata.name).collect())
+    Ok(list
+        .items
+        .into_iter()
+        .map(|it| it.metadata)
+        .filter(|it| !is_copy(owner, it))
+        .filter_map(|it| it.name)
+        .collect())
+}
+
+/// Whether `owner` has created this Secret. It has the labels of its source, so the selector matches it too.
+fn is_copy(owner: &PushSecret, secret: &ObjectMeta) -> bool {
+    secret.uid.is_some()
+        && owner.ledger.records().any(|it| it.standing == Standing::Created && it.identity == secret.uid)
 }
 
 async fn generate(

@@ -271,9 +271,7 @@ impl<'a> Survey<'a> {
 
     /// Whether a current entry pushes the source key of the stale `record`, as after an edit of its remote key or store.
     pub(super) fn is_moved(&self, record: &Record) -> bool {
-        let is_successor =
-            |other: &Record| !other.stale && other.entry.route.secret_key == record.entry.route.secret_key;
-        !self.is_ending && self.ledger.records().any(is_successor)
+        !self.is_ending && self.ledger.continues(record)
     }
 
     /// Whether `record` may stay. It would keep its store from being deleted.

@@ -196,7 +196,7 @@ impl<'a> Attempt<'a> {
         if self.survey.stop.is_cancelled() {
             return Err(RemoteError::Stopping.into());
         }
-        let mut secrets = match source::read(shared, meta, &spec.selector, &mut self.run).await {
+        let mut secrets = match source::read(shared, object, &spec.selector, &mut self.run).await {
             Ok(source::Found::Secrets(secrets, versions)) => {
                 (self.survey.versions, self.survey.is_pushing) = (versions, true);
                 secrets
@@ -497,6 +497,13 @@ impl<'a> Attempt<'a> {
         write.check_key()?;
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
+        let is_repeated = |known: &Record| {
+            known.store == remote.id && self.survey.would_repeat(known, &write.entry, source)
+        };
+        // After a deletion, a push restores what has gone with it.
+        if !self.retracted && known.as_ref().is_some_and(is_repeated) {
+            return Ok(Settled::Skipped);
+        }
         let (claim, mut inspected) = ((location, known.as_ref(), rules), None);
         if let Some(circle::Obstacle { message, outdated }) =
             Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut inspected))
@@ -620,7 +627,8 @@ impl<'a> Attempt<'a> {
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let needs_version = is_watched || version.is_some();
-        let receipt = Record { standing, input: Some(input), version, tokens, ..record };
+        let recipe = object.recipe().filter(|_| object.origin.is_none()).cloned();
+        let receipt = Record { standing, input: Some(input), recipe, version, tokens, ..record };
         Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version })))
     }
 

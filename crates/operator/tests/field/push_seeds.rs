@@ -477,7 +477,7 @@ async fn a_random_value_from_template_from_is_pushed_once() {
         operator.abort();
         test.source("new");
         test.start().await;
-        test.edit("p", "deletionPolicy", json!("None")).await;
+        test.edit("p", "secretStoreRefs", json!([{"name": "s", "kind": "SecretStore"}])).await;
         assert_eq!(test.backends.shown() == before, stays, "{text}");
         test.expect_message("p", "synced successfully");
         let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
@@ -671,4 +671,21 @@ async fn a_rename_passes_on_no_receipt_for_a_value_that_was_rotated_in_the_store
             assert_eq!(test.finalize("q").await, "main/k=rotated", "{versions} {new}");
         }
     }
+}
+
+#[tokio::test]
+async fn neither_a_retry_nor_another_edit_repeats_a_write_under_an_interval_of_zero() {
+    let test = Pushing::new();
+    test.backends.set("main/taken", "", "theirs");
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k", "b>taken"]), "refreshInterval", json!("0s"))).await;
+    test.backends.set("main/k", "", "rotated");
+    test.world.pass(seconds(600)).await;
+    test.edit("p", "data", entries(&["a>k", "b>l"])).await;
+    test.world.pass(seconds(600)).await;
+    test.source("3");
+    test.edit("p", "deletionPolicy", json!("None")).await;
+    assert_eq!(test.backends.shown(), "main/k=rotated main/l=2 main/taken=theirs");
+    test.adopt("p").await;
+    assert_eq!(test.backends.shown(), "main/k=3 main/l=2 main/taken=theirs");
 }

@@ -595,3 +595,21 @@ async fn an_address_passes_to_a_neighbour_when_its_store_is_repointed_or_deselec
         test.expect_message("q", "synced successfully");
     }
 }
+
+#[tokio::test]
+async fn a_selector_leaves_out_the_copy_that_its_push_has_created() {
+    let test = Pushing::new();
+    test.world.api.put(SECRETS, "ns", "copy", json!({"data": {"a": encode("1")}}));
+    let uid = test.world.api.get(SECRETS, "ns", "copy").unwrap()["metadata"]["uid"].take();
+    test.store("s", json!({"uid": uid}));
+    test.start().await;
+    test.apply(
+        "p",
+        with(push_secret(&["a>copy"]), "selector", json!({"secret": {"selector": {"matchLabels": {}}}})),
+    )
+    .await;
+    test.source("3");
+    test.world.pass(seconds(60)).await;
+    test.expect_message("p", "synced successfully");
+    assert_eq!(test.backends.shown(), "main/copy=3");
+}

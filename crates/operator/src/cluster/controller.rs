@@ -7,6 +7,7 @@ use std::time::Duration;
 use coffer_model::eso::Condition;
 use coffer_model::eso::cluster::Failure;
 use coffer_model::secret::Secret;
+use coffer_resolver::spec::CreationPolicy;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
@@ -32,6 +33,8 @@ use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
+/// 30 days.
+const LONG_INTERVAL: Duration = Duration::from_secs(720 * 3600);
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
 
 pub(super) struct Parent {
@@ -266,7 +269,8 @@ impl Controller {
         for child in &mut children {
             let is_wanted = child.key.name == name && targets.contains(&child.key.namespace);
             if self.kind.is_external_secret() && !is_wanted {
-                child.has_only_copy = self.has_only_copy(child, &mut report).await?;
+                child.has_only_copy = self.has_only_copy(child, &mut report).await?
+                    || !targets.contains(&child.key.namespace) && self.rarely_generates(&child.key);
             }
         }
 
@@ -409,6 +413,19 @@ impl Controller {
         let key = object.previous_target().unwrap_or_else(|| object.target());
         let secret = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
         Ok(takeover::has_only_copy(&object, secret.as_ref()))
+    }
+
+    /// Whether the ExternalSecret `key` owns a password with an interval that stands for "never", and no other parent
+    /// waits for it.
+    fn rarely_generates(&self, key: &ObjectKey) -> bool {
+        let (object, child) = (self.shared.caches.external_secrets.get(key), self.children.get(key));
+        let is_awaited = child.as_deref().and_then(Option::as_ref).is_some_and(|it| !it.waiting.is_empty());
+        !is_awaited
+            && object.iter().flat_map(|it| &it.spec).any(|spec| {
+                takeover::may_generate_passwords(spec)
+                    && spec.target.creation == CreationPolicy::Owner
+                    && LONG_INTERVAL <= spec.interval
+            })
     }
 
     /// Gives the parent's policy None to a PushSecret that gets no other edit, because the garbage collector

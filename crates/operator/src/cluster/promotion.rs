@@ -14,7 +14,7 @@ use crate::shared::Shared;
 /// Attempts to remove the finalizer while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;
 
-/// If a parent waits for the name of this deleted object, or its deleted parent leaves values, makes the deletion
+/// If a parent waits for the name of this deleted object, or its own parent has come to leave values, makes the deletion
 /// an orphaning one, removes `finalizer` and returns true. Reads from the API server, because the parent may be only
 /// milliseconds old.
 pub(crate) async fn make_way(
@@ -38,12 +38,11 @@ pub(crate) async fn make_way(
         Err(error) if error.is_not_found() || error.code == 403 => return Ok(false),
         parents => parents?,
     };
-    let (deleted, living): (Vec<Parent>, _) =
-        parents.into_iter().partition(|parent| parent.meta.is_deleting());
-    let waiting = waiting_parent(shared, &living, key).await?;
-    // In a foreground deletion, the garbage collector deletes a child that has not got the last edit of its parent.
+    let living = Vec::from_iter(parents.iter().filter(|parent| !parent.meta.is_deleting()));
+    let waiting = waiting_parent(shared, living.clone(), key).await?;
+    // A foreground deletion, or that of the namespace, deletes a child that has not got the last edit of its parent.
     let leaves = |parent: &&Parent| parent.spec.as_ref().is_ok_and(|(spec, _)| !destroys(kind, &spec.child));
-    if waiting.is_none() && !deleted.iter().any(|parent| leaves(&parent)) {
+    if waiting.is_none() && !parents.iter().any(|parent| leaves(&parent)) {
         return Ok(false);
     }
     let read = async || {
@@ -52,20 +51,22 @@ pub(crate) async fn make_way(
     };
     let Some((meta, object)) = read().await? else { return Ok(true) };
     let reference = meta.reference(resource);
-    // Deleting a living parent's own child asks for new values.
     let owners = object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
     let owns = |parent: &&Parent| owners.iter().any(|owner| owner["uid"] == parent.meta.uid);
     let child = Child::parse(kind, meta, &object);
-    let is_destructive = destroys(kind, &object["spec"]);
-    if child.is_some_and(|child| living.iter().filter(owns).any(|parent| parent.meta.name == child.parent)) {
-        return Ok(false);
-    }
+    let own = parents
+        .iter()
+        .filter(owns)
+        .find(|it| child.as_ref().is_some_and(|child| child.parent == it.meta.name));
     let text = match waiting {
-        Some(parent) => format!("its values stay for the child of {} {parent}", kind.parent.kind),
-        None if is_destructive && deleted.iter().filter(owns).any(|parent| leaves(&parent)) => {
+        _ if destroys(kind, &object["spec"]) && own.as_ref().is_some_and(leaves) => {
             format!("its values stay, as the policy of its {} says", kind.parent.kind)
         }
-        None => return Ok(false),
+        // Deleting a living parent's own child asks for new values.
+        Some(parent) if own.is_none_or(|it| it.meta.is_deleting()) => {
+            format!("its values stay for the child of {} {parent}", kind.parent.kind)
+        }
+        _ => return Ok(false),
     };
     api.delete_orphaning(resource, key, Preconditions { uid, resource_version: "" }).await?;
     shared.recorder.record(&reference, Severity::Normal, "HandedOver", text);
@@ -83,10 +84,9 @@ pub(crate) async fn make_way(
 /// The name of a living parent that wants a child at `key`.
 async fn waiting_parent(
     shared: &Shared,
-    parents: &[Parent],
+    mut parents: Vec<&Parent>,
     key: &ObjectKey,
 ) -> Result<Option<String>, ApiError> {
-    let mut parents = Vec::from_iter(parents);
     parents.retain(|it| it.spec.as_ref().is_ok_and(|(spec, _)| spec.child_name(&it.meta) == key.name));
     if parents.is_empty() {
         return Ok(None);

@@ -83,7 +83,7 @@ pub(super) fn awaits_values(owner: &ExternalSecret, spec: &Spec, secret: &Secret
 }
 
 /// Whether `secret` existed at the last refresh of `owner`.
-fn precedes_refresh(owner: &ExternalSecret, secret: &Secret) -> bool {
+pub(super) fn precedes_refresh(owner: &ExternalSecret, secret: &Secret) -> bool {
     let created = secret.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
     created <= owner.status.refresh_time.map(|time| time.as_second())
 }

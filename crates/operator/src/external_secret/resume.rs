@@ -296,8 +296,5 @@ impl Cleared {
 /// Whether every generator of `spec` issues credentials that may expire, and a refresh replaces them anyway. Without
 /// their record, their end is unknown.
 fn rotates_only_tokens(spec: &Spec) -> bool {
-    const MAY_LAST: [&str; 7] = ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"];
-    spec.is_periodic()
-        && !spec.target.immutable
-        && spec.generators().all(|(_, it)| !MAY_LAST.contains(&it.kind.as_str()))
+    spec.is_periodic() && !spec.target.immutable && !takeover::may_generate_passwords(spec)
 }

@@ -501,9 +501,14 @@ pub(super) fn has_synced(owner: &ExternalSecret) -> bool {
 
 /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
 fn has_written(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
-    // Nothing restores a deleted Orphan at once, so a person may have made another of its name.
-    let is_replaced =
-        spec.target.creation == CreationPolicy::Orphan && existing.annotation(HASH_ANNOTATION).is_none();
+    // Nothing restores a deleted Orphan at once, nor the Secret of one that fails, so a person may have made another.
+    let is_unrestored = match spec.target.creation {
+        CreationPolicy::Owner => {
+            owner.status.ready() == "False" && !placeholder::precedes_refresh(owner, existing)
+        }
+        creation => creation == CreationPolicy::Orphan,
+    };
+    let is_replaced = is_unrestored && existing.annotation(HASH_ANNOTATION).is_none();
     let mut references = existing.metadata.owner_references.iter().flatten();
     has_synced(owner) && !is_replaced
         || target::manages_content(owner, existing)
@@ -575,6 +580,12 @@ pub(super) fn check_omission(
 /// Whether the generated values are meant to last.
 pub(super) fn generates_once(spec: &Spec) -> bool {
     spec.renders_random || spec.has_generators() && values_last(spec)
+}
+
+/// Whether a generator of `spec` may make values that never expire, and that nothing else has.
+pub(crate) fn may_generate_passwords(spec: &Spec) -> bool {
+    const KINDS: [&str; 7] = ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"];
+    spec.generators().any(|(_, it)| KINDS.contains(&it.kind.as_str()))
 }
 
 fn values_last(spec: &Spec) -> bool {

@@ -643,3 +643,38 @@ async fn a_merge_leaves_what_it_wrote_first_if_a_manifest_declares_it_too() {
     );
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_secret_that_was_made_by_hand_during_a_failure_is_not_overwritten() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", crate::world::external_secret("s", "1m", &["k=k"]));
+    let operator = world.start("operator", |_| {}).await;
+    world.remote.remove("k");
+    world.pass(seconds(100)).await;
+    world.api.delete_object(SECRETS, "ns", "es");
+    world.api.put(SECRETS, "ns", "es", json!({"data": {"k": encode("hand"), "mine": encode("1")}}));
+    world.remote.set("k", "v");
+    world.pass(seconds(600)).await;
+    assert_eq!(shown(world.secret("es")), "k=hand mine=1");
+    adopt(&world).await;
+    assert_eq!(shown(world.secret("es")), "k=v");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_generator_without_values_takes_nothing_out_of_a_secret() {
+    for (policy, entries) in [("Retain", &["k=k"][..]), ("Merge", &["k=k"]), ("Delete", &[])] {
+        let world = setting();
+        world.api.put("fakes", "ns", "f", json!({"spec": {"data": {"made": "v"}}}));
+        let mut es = crate::world::external_secret("s", "1m", entries);
+        es["spec"]["dataFrom"] = json!([{"sourceRef": {"generatorRef": {"kind": "Fake", "name": "f"}}}]);
+        es["spec"]["target"] = json!({"deletionPolicy": policy});
+        world.api.put(ES, "ns", "es", es);
+        let operator = world.start("operator", |_| {}).await;
+        world.api.put("fakes", "ns", "f", json!({"spec": {"data": {}}}));
+        world.pass(seconds(200)).await;
+        assert!(shown(world.secret("es")).contains("made=v"), "{policy}");
+        assert_eq!(state(&world, "es"), FAILED, "{policy}");
+        operator.end().await;
+    }
+}

@@ -81,7 +81,7 @@ impl Resolver {
             for (index, entry) in spec.data_from.iter().enumerate() {
                 let generated = match generators.generate(index).await {
                     Ok(None) => continue,
-                    Ok(Some(map)) => reader.refine(entry, map.into()).await,
+                    Ok(Some(map)) => reader.refine(index, entry, map.into()).await,
                     Err(error) => Err(error),
                 };
                 maps[index] = generated.map_err(|error| absent.error(EntryPath::DataFrom(index), error))?;

@@ -126,15 +126,22 @@ impl<'a> Reader<'a> {
                 map
             }
         };
+        self.refine(index, entry, map).await
+    }
+
+    pub(super) async fn refine(
+        &self,
+        index: usize,
+        entry: &FromEntry,
+        map: Arc<SecretMap>,
+    ) -> Result<SecretMap, Error> {
         if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
             self.unmatched.lock().insert(index, entry);
         } else if map.is_empty() {
-            self.stores.lock().empty_entries.push(EntryPath::DataFrom(index));
+            let stores = &mut *self.stores.lock();
+            stores.empty_entries.push(EntryPath::DataFrom(index));
+            stores.has_empty_generator |= matches!(entry.source, Source::Generator(_));
         }
-        self.refine(entry, map).await
-    }
-
-    pub(super) async fn refine(&self, entry: &FromEntry, map: Arc<SecretMap>) -> Result<SecretMap, Error> {
         let (entry, engine) = (entry.clone(), self.resolver.engine.clone());
         let work = move |meter: &Meter| -> Result<SecretMap, Error> {
             let size = budget::size(&map);

@@ -1,4 +1,4 @@
-//! The `find` entries without matches, and the `extract` entries of empty secrets. Pure.
+//! The `find` entries without matches, the `extract` entries of empty secrets, and the generators without values. Pure.
 //!
 //! One that has never matched is harmless, but one that stops matching takes its values out of the Secret. The
 //! Secret lists those that had no matches when it was written, so the difference is known after a restart.
@@ -25,7 +25,8 @@ impl Unmatched {
         let search = match &entry.source {
             Source::Find(find) => json!([find.path, find.name, find.tags, store]).to_string(),
             Source::Extract(remote) => json!([remote.remote.key, remote.property, store]).to_string(),
-            Source::Nothing | Source::Generator(_) => return,
+            Source::Generator(reference) => json!([reference.kind, reference.name]).to_string(),
+            Source::Nothing => return,
         };
         self.0.insert(index, hash::text_hash(&search)[..12].to_owned());
     }

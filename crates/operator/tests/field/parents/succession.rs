@@ -491,3 +491,42 @@ async fn an_idle_parent_does_not_cancel_the_last_policy_of_a_deleted_one() {
     assert_eq!(family.child("app"), Json::Null);
     assert!(before.is_some() && family.test.world.secret("app") == before);
 }
+
+#[tokio::test]
+async fn the_policy_of_a_living_parent_applies_to_a_child_that_was_deleted_before_it_got_that() {
+    let mut family = Family::running(PUSH, &json!({})).await;
+    family.operator.take().unwrap().1.abort();
+    let api = family.test.world.api.clone();
+    api.edit(PUSH.parents, "", "app", |parent| {
+        parent["spec"][PUSH.spec_field]["deletionPolicy"] = "None".into();
+        parent["spec"]["namespaceSelectors"] = json!([team("other")]);
+    });
+    api.delete_object(PUSH.children, "ns", "app");
+    family.restart().await;
+    family.test.world.pass_collecting(seconds(60)).await;
+    assert!(family.test.backends.shown().starts_with("main/k="));
+}
+
+#[tokio::test]
+async fn a_child_that_is_renamed_together_with_its_remote_key_keeps_the_history() {
+    let family = Family::running(PUSH, &json!({})).await;
+    family.test.store("s", json!({"history": true}));
+    family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
+        parent["spec"]["pushSecretName"] = "renamed".into();
+        parent["spec"][PUSH.spec_field]["data"][0]["match"]["remoteRef"]["remoteKey"] = "l".into();
+    });
+    family.test.world.pass_collecting(seconds(600)).await;
+    assert_eq!(family.child("app"), Json::Null);
+    assert_eq!(Vec::from_iter(family.test.backends.objects.lock().keys()), ["main/k", "main/l"]);
+}
+
+#[tokio::test]
+async fn a_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
+    let mut family = Family::new(PULL, &generated("Password", "t", "8760h")["spec"]);
+    family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+    family.restart().await;
+    let (world, before) = (&family.test.world, family.test.world.secret("app"));
+    world.namespace("ns", json!({}));
+    world.pass_collecting(seconds(60)).await;
+    assert!(before.is_some() && world.secret("app") == before);
+}

@@ -97,6 +97,19 @@ impl Part {
         }
     }
 
+    /// Whether it may define this variable or path. An object that is not among `others` may have any key.
+    fn may_define(&self, target: &str, others: &OtherKeys) -> bool {
+        let may_have = |key: &str| {
+            self.from.as_ref().is_some_and(|(resource, name)| {
+                others.get(&(resource.plural, name.clone())).is_none_or(|all| all.iter().any(|it| it == key))
+            })
+        };
+        match &self.key {
+            Some(key) => self.target == target && (!self.optional || may_have(key)),
+            None => target.strip_prefix(&self.target).is_some_and(may_have),
+        }
+    }
+
     fn name_of(&self, kind: InputKind) -> Option<&str> {
         self.from.as_ref().filter(|(resource, _)| *resource == kind.resource()).map(|(_, name)| name.as_str())
     }
@@ -179,6 +192,35 @@ impl Use {
             .filter(|part| !self.owns(part) && part.key.is_none())
             .filter_map(|part| part.from.clone())
             .collect()
+    }
+
+    /// The objects whose key names [`Self::delivers`] depends on, each with whether it is optional.
+    pub(crate) fn layers(&self) -> impl Iterator<Item = (Input, bool)> {
+        let overlaps = |part: &Part| {
+            let mut own = self.parts.iter().filter(|it| self.owns(it));
+            own.any(|it| it.target.starts_with(&part.target) || part.target.starts_with(&it.target))
+        };
+        let later = self.parts.iter().skip_while(|part| !self.owns(part));
+        later
+            .filter(move |it| !self.owns(it) && (it.key.is_none() || it.optional) && overlaps(it))
+            .filter_map(|part| {
+                let input = |kind| Some((Input::new(kind, part.name_of(kind)?), part.optional));
+                InputKind::ALL.into_iter().find_map(input)
+            })
+    }
+
+    /// Whether `key` is certain to end up in a variable or file that no later definition overrides.
+    pub(crate) fn delivers(&self, key: &str, others: &OtherKeys) -> bool {
+        let mut targets = BTreeSet::new();
+        for part in &self.parts {
+            match &part.key {
+                _ if !self.owns(part) => targets.retain(|it: &String| !part.may_define(it, others)),
+                Some(other) if other != key => drop(targets.remove(&part.target)),
+                Some(_) => targets.extend([part.target.clone()]),
+                None => targets.extend([format!("{}{key}", part.target)]),
+            }
+        }
+        targets.into_iter().any(|target| self.locate(target).is_some())
     }
 
     /// The Secret's key for each variable or absolute path, given the `keys` that the Secret has or had.

@@ -1,6 +1,7 @@
 //! A rollout that somebody asks for. It repeats rounds until nothing is left for it to do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_lang::label_selector::LabelSelector;
@@ -13,6 +14,7 @@ use serde::Serialize;
 
 use super::engine::{Engine, Status};
 use super::holds::{self, Standing};
+use super::layers::Layers;
 use super::member::{self, Member};
 use super::plan::{self, Planner};
 use super::record::{Attempt, KeyChange};
@@ -25,7 +27,7 @@ use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Pod;
-use crate::consumers::uses::Use;
+use crate::consumers::uses::{OtherKeys, Use};
 use crate::gather::Subject;
 use crate::target::{self, Target};
 use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
@@ -153,6 +155,8 @@ struct Evidence {
     /// Describes the named ExternalSecrets that are not ready.
     unsynced: Vec<String>,
     inventory: Inventory,
+    /// For [`Member::layers`].
+    layers: Arc<OtherKeys>,
 }
 
 impl Evidence {
@@ -340,12 +344,9 @@ impl Command<'_> {
                 let key = ObjectKey::new(namespace, &input.name);
                 subjects.push((input.clone(), Subject::read_as(self.client, input.kind, key, None).await?));
             }
-            all.push(Evidence {
-                namespace: namespace.clone(),
-                subjects,
-                unsynced,
-                inventory: self.inventory(namespace).await,
-            });
+            let inventory = self.inventory(namespace).await;
+            let layers = layers(&inventory, inputs).read(self.client, namespace).await?;
+            all.push(Evidence { namespace: namespace.clone(), subjects, unsynced, inventory, layers });
         }
         Ok(all)
     }
@@ -448,8 +449,8 @@ impl Command<'_> {
         failures: &Failures,
         tally: &mut Tally,
     ) -> Vec<Member<'e>> {
-        let Evidence { namespace, subjects, unsynced, inventory } = evidence;
-        let mut members = self.members(inventory);
+        let Evidence { namespace, subjects, unsynced, inventory, .. } = evidence;
+        let mut members = self.members(evidence);
         let foreign = |test| self.foreign(evidence, members.values(), test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
         let untried = foreign(progress::is_untried);
@@ -537,8 +538,10 @@ impl Command<'_> {
     }
 
     /// A workload that has failed on or is trying an input which only its annotations name counts as using that.
-    fn members<'e>(&self, inventory: &'e Inventory) -> BTreeMap<&'e ObjectRef, Member<'e>> {
+    fn members<'e>(&self, evidence: &'e Evidence) -> BTreeMap<&'e ObjectRef, Member<'e>> {
+        let Evidence { inventory, layers, .. } = evidence;
         let mut members = Member::all(inventory, self.request.probation);
+        members.values_mut().for_each(|member| member.layers = layers.clone());
         let failed =
             inventory.controllers.values().flat_map(holds::recorded).map(|(input, _, by)| (input, by));
         let trying = inventory.controllers.values().flat_map(|it| {
@@ -559,7 +562,7 @@ impl Command<'_> {
 
     /// Evaluates the holds of earlier commands, and the halts of automatic restarts.
     async fn failures(&self, all: &[Evidence], compared: &mut Comparisons) -> Failures {
-        let members = all.iter().flat_map(|it| self.members(&it.inventory));
+        let members = all.iter().flat_map(|it| self.members(it));
         let (members, mut failures) = (BTreeMap::from_iter(members), Failures::default());
         for evidence in all {
             let mut recorded = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
@@ -827,6 +830,14 @@ fn describe(status: &Status) -> String {
         Status::Waiting(first) => format!("it waits for {first}"),
         Status::Halted(halt) => format!("it was left alone, because {} failed", halt.by),
     }
+}
+
+/// Those over the `named` inputs, and over the ones with a recorded failure.
+fn layers(inventory: &Inventory, named: &BTreeSet<Input>) -> Layers {
+    let failed = inventory.controllers.values().flat_map(holds::recorded).map(|it| it.0);
+    let inputs = BTreeSet::from_iter(failed.chain(named));
+    let members = Member::all(inventory, Duration::ZERO);
+    Layers::over(members.values().flat_map(Member::uses).filter(|it| inputs.contains(&it.input())))
 }
 
 /// A workload whose kind may not be listed is reported as such. Any other gap could hide a restart under way.

@@ -1,6 +1,7 @@
 //! A workload with its pods and the changes that concern it. Pure. Times are Unix seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::ObjectRef;
@@ -42,6 +43,8 @@ pub(super) struct Member<'a> {
     pub(super) undone: Option<Attempt>,
     /// The inputs that its annotations name, and that it may use without saying so.
     pub(super) named: BTreeSet<Input>,
+    /// The key names of the objects that can override its inputs, as far as they are known.
+    pub(super) layers: Arc<OtherKeys>,
     /// The inputs whose halt in its record no longer speaks against their values.
     pub(super) cured: BTreeSet<Input>,
     /// The halts of copies in other namespaces.
@@ -95,6 +98,7 @@ impl<'a> Member<'a> {
             frozen: BTreeMap::new(),
             undone: None,
             named: BTreeSet::new(),
+            layers: Arc::default(),
             cured: BTreeSet::new(),
             inherited: BTreeMap::new(),
             awaits_copy: None,
@@ -160,7 +164,7 @@ impl<'a> Member<'a> {
     pub(super) fn works_with(&self, input: &Input, key: &str) -> bool {
         self.change(input).is_some_and(|change| {
             self.working(input).any(|pod| {
-                receives(&pod.uses, input, key)
+                self.receives(&pod.uses, input, key)
                     && !self.stale_pods.contains_key(pod.name.as_str())
                     && change.changed < self.last_read(pod, input)
             })
@@ -208,14 +212,34 @@ impl<'a> Member<'a> {
         pod.health.trouble(self.now, wait::PROBATION).or_else(|| is_young.then(young))
     }
 
+    /// Whether `uses` deliver this key. A volume that is mounted only in parts, or not at all, does not. Neither does
+    /// a source that a later one overrides, or may override.
+    pub(super) fn receives(&self, uses: &[Use], input: &Input, key: &str) -> bool {
+        let delivers = |it: &&Use| it.is_of(input.kind, &input.name) && it.delivers(key, &self.layers);
+        uses.iter().filter(delivers).any(|it| match it.kind {
+            UseKind::File => !it.container.is_empty(),
+            UseKind::PullCredential => matches!(key, ".dockerconfigjson" | ".dockercfg"),
+            UseKind::Environment | UseKind::SubPath | UseKind::VolumeCredential => true,
+        })
+    }
+
+    /// Whether an object with unknown keys can override `input`, so that it may receive its implied keys after all.
+    pub(super) fn has_unknown_layer(&self, input: &Input) -> bool {
+        let mut layers = self.uses().filter(|it| it.is_of(input.kind, &input.name)).flat_map(Use::layers);
+        layers.any(|(it, _)| !self.layers.contains_key(&(it.kind.resource().plural, it.name)))
+    }
+
     /// Whether its next pod would receive this key through its spec, so that it can try the key for others.
     pub(super) fn will_receive(&self, input: &Input, key: &str) -> bool {
         match &self.controller.uses {
             Some(uses) if uses.iter().any(|it| it.is_of(input.kind, &input.name)) => {
-                receives(uses, input, key)
+                self.receives(uses, input, key)
             }
             // An injected container is only in the pods.
-            _ => !self.named.contains(input) || self.pods.iter().any(|pod| receives(&pod.uses, input, key)),
+            _ => {
+                self.pods.iter().any(|pod| self.receives(&pod.uses, input, key))
+                    || !(self.named.contains(input) || self.uses().any(|it| binds(it, input, key)))
+            }
         }
     }
 
@@ -301,15 +325,6 @@ impl<'a> Member<'a> {
         self.stale_pods.insert(&pod.name, pod);
         self.outdated.extend(consumer.certain.then(|| (pod.name.as_str(), input.clone())));
     }
-}
-
-/// Whether `uses` deliver this key. A volume that is mounted only in parts, or not at all, does not.
-pub(super) fn receives(uses: &[Use], input: &Input, key: &str) -> bool {
-    uses.iter().filter(|it| binds(it, input, key)).any(|it| match it.kind {
-        UseKind::File => !it.container.is_empty(),
-        UseKind::PullCredential => matches!(key, ".dockerconfigjson" | ".dockercfg"),
-        UseKind::Environment | UseKind::SubPath | UseKind::VolumeCredential => true,
-    })
 }
 
 fn binds(usage: &Use, input: &Input, key: &str) -> bool {

@@ -14,6 +14,7 @@ mod exposure;
 mod halts;
 mod holds;
 mod lanes;
+mod layers;
 mod machine;
 mod member;
 mod onset;

@@ -334,6 +334,41 @@ fn a_pod_proves_only_the_keys_that_it_receives() {
 }
 
 #[test]
+fn a_pod_does_not_prove_a_key_that_a_later_definition_may_override() {
+    let db = |prefix: &str| json!({"secretRef": {"name": "db"}, "prefix": prefix});
+    let map = |name: &str, prefix: &str| json!({"configMapRef": {"name": name}, "prefix": prefix});
+    let optional = |key: &str| json!([{"name": "pw", "valueFrom": {"configMapKeyRef": {"name": "fix", "key": key, "optional": true}}}]);
+    let known = [("fix", "pw"), ("settings", "level"), ("long", "DB_pw")]
+        .map(|(name, key)| (("configmaps", name.to_owned()), vec![key.to_owned()]));
+    let input = Input::new(InputKind::Secret, "db");
+    for (sources, env, expected) in [
+        ([db(""), map("settings", "")], Value::Null, true),
+        ([db(""), map("fix", "")], Value::Null, false),
+        ([map("fix", ""), db("")], Value::Null, true),
+        ([db("DB_"), map("fix", "")], Value::Null, true),
+        ([db("DB_"), map("fix", "DB_")], Value::Null, false),
+        ([db("DB_"), map("long", "")], Value::Null, false),
+        ([db(""), map("unknown", "")], Value::Null, false),
+        ([db(""), map("unknown", "X_")], Value::Null, true),
+        ([db(""), map("settings", "")], json!([{"name": "pw", "value": "x"}]), false),
+        ([db(""), map("settings", "")], json!([{"name": "pw", "value": "x$(pw)"}]), true),
+        ([db(""), map("settings", "")], optional("pw"), false),
+        ([db(""), map("settings", "")], optional("absent"), true),
+    ] {
+        let mut pod = pod(&Value::Null);
+        let own = &mut pod["spec"]["containers"][0];
+        (own["envFrom"], own["env"]) = (json!(sources), env.clone());
+        let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
+        let layers = std::sync::Arc::new(known.clone().into());
+        let mut member = Member { pods: vec![&pod], layers, ..Member::new(&controller, NOW) };
+        let change = KeyChange { changed: 0, keys: ["pw".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(input.clone(), change);
+        let found = [member.works_with(&input, "pw"), member.will_receive(&input, "pw")];
+        assert_eq!(found, [expected; 2], "{sources:?} {env}");
+    }
+}
+
+#[test]
 fn evictions_are_advised_only_where_they_would_take_place() {
     let stuck = |hindrance| Status::Stuck(hindrance, String::new());
     for (other, wave, is_suspect, expected) in [

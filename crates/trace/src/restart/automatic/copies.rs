@@ -89,7 +89,8 @@ impl Copies {
                 }
                 let is_risky =
                     member.controller.has_downtime && (attempt.is_none() || progress::is_starting(member));
-                let implied = member.implied(input);
+                let mut implied = member.implied(input);
+                implied.retain(|_| !member.has_unknown_layer(input));
                 let scout = trial.scout(namespace, &change, &implied, now).filter(|_| is_risky).cloned();
                 match (trial.admit(namespace, &change, &implied, now), unexamined.cloned().or(scout)) {
                     (Admission::Proven, _) => {}

@@ -38,10 +38,10 @@ use self::notices::Notices;
 pub(super) use self::notices::news;
 pub use self::notices::{Listener, Notice, Reason};
 use self::survey::{Proven, Survey};
-use super::Controller;
 use super::engine::{Engine, Status};
 use super::reloader::Choice;
 use super::stage::{Deferral, Rules};
+use super::{Controller, layers};
 use crate::cluster::object::Object;
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
@@ -290,6 +290,7 @@ impl Restarter {
         let contents: Contents =
             ordered.filter_map(|it| Some((it.input.clone(), it.hash(&self.hasher)?))).collect();
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
+        layers::fill(self.api.client(), namespace, &mut members).await?;
         shared::hold(self.api.client(), namespace, &mut members, &records).await?;
         let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
         self.copies.lock().admit(&visit, &mut members);

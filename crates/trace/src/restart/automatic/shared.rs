@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use kube::Client;
 
-use crate::restart::member::{self, Member};
+use crate::restart::member::Member;
 use crate::restart::progress::{self, Progress};
 use crate::restart::record::{Attempt, Record};
 use crate::restart::{requirements, suspects};
@@ -96,7 +96,7 @@ fn unproven(
     keys.retain(|key, changed| {
         !members.iter().any(|it| {
             let is_trier = it.controller.object == trier.controller.object && it.asks_for(input, key);
-            let mut takers = it.live().filter(|pod| is_trier || member::receives(&pod.uses, input, key));
+            let mut takers = it.live().filter(|pod| is_trier || it.receives(&pod.uses, input, key));
             takers.any(|pod| *changed < pod.created && it.reservation(pod).is_none())
         })
     });

@@ -83,6 +83,8 @@ pub(super) struct Workload {
     pub(super) strategy: Strategy,
     pub(super) symptom: Symptom,
     pub(super) uses: Vec<&'static str>,
+    /// A Secret that precedes its first one with the same prefix.
+    pub(super) overridden: Option<&'static str>,
     /// The only Secret that it is restarted for, instead of all.
     pub(super) reloads: Option<&'static str>,
     pub(super) wave: u64,
@@ -126,7 +128,10 @@ impl Workload {
     }
 
     fn spec(&self) -> Value {
-        let sources = Value::from_iter(self.uses.iter().map(|name| json!({"secretRef": {"name": name}})));
+        let all = self.overridden.iter().zip(&self.uses).chain(self.uses.iter().zip(&self.uses));
+        let sources = Value::from_iter(
+            all.map(|(name, prefix)| json!({"secretRef": {"name": name}, "prefix": prefix})),
+        );
         let probe = (self.symptom != Symptom::Flaps).then(|| json!({}));
         json!({"nodeName": "n", "containers": [{"name": "c", "readinessProbe": probe, "envFrom": sources}]})
     }

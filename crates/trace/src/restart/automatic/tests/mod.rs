@@ -6,6 +6,7 @@
 mod annotated;
 mod bystanders;
 mod cluster;
+mod layered;
 mod recovery;
 mod shared;
 mod starting;
@@ -30,6 +31,7 @@ use super::survey::{self, Proven};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::restart::engine::Engine;
+use crate::restart::layers;
 use crate::restart::stage::Rules;
 use crate::secret::Timeline;
 use crate::{Input, InputKind, Options};
@@ -100,6 +102,7 @@ impl Run {
                 strategy: strategies[random.below(3 + u64::from(evicts)) as usize],
                 symptom: symptoms[random.below(2 + u64::from(name != BROKEN)) as usize],
                 uses: Vec::from_iter(SECRETS.into_iter().filter(|_| random.one_in(2))),
+                overridden: None,
                 reloads: None,
                 wave: random.below(2),
                 record: Value::Null,
@@ -289,6 +292,9 @@ impl Run {
         )
         .members;
         let records = Vec::from_iter(members.iter().map(|it| self.engine.record(it.controller)));
+        if let Err(error) = layers::fill(&client(&self.cluster), "n", &mut members).await {
+            return self.log.push(format!("{}: {error}", inventory.now.as_second()));
+        }
         if let Err(error) = super::shared::hold(&client(&self.cluster), "n", &mut members, &records).await {
             return self.log.push(format!("{}: {error}", inventory.now.as_second()));
         }
@@ -354,7 +360,8 @@ impl Run {
     fn needs(&self) -> BTreeSet<String> {
         let cluster = self.cluster.lock();
         let needs = |it: &Workload| {
-            let newest = it.uses.iter().chain(&it.reloads).map(|name| cluster.secrets[name].written).max();
+            let names = it.uses.iter().chain(&it.reloads).chain(&it.overridden);
+            let newest = names.map(|name| cluster.secrets[name].written).max();
             it.ready() < REPLICAS || it.pods.iter().any(|pod| Some(pod.created) <= newest)
         };
         cluster.workloads.iter().filter(|(_, it)| needs(it)).map(|(name, _)| name.clone()).collect()

@@ -78,10 +78,11 @@ fn delivered<'r>(
     all
 }
 
-/// The changes that `attempt` has delivered to `trier`, and with which no pod works.
+/// The keys that `attempt` has delivered to `trier`, and with which no pod works, each with its last possible change.
 ///
 /// A write of any key moves the times of all, so one that no pod of `trier` has followed counts with the time in the
 /// record. Somebody else's restart has none there, and may have delivered a value from just before its start.
+/// Another workload's pod from between the start and that write proves nothing, because a bad value can have returned.
 fn unproven(
     members: &[Member<'_>],
     trier: &Member<'_>,
@@ -90,14 +91,16 @@ fn unproven(
 ) -> BTreeMap<String, i64> {
     let recorded = attempt.carried.get(input).map_or(attempt.started - 1, |it| it.0);
     let mut keys = requirements::taken(trier, input, object);
-    for changed in keys.values_mut().filter(|time| trier.live().all(|pod| pod.created < **time)) {
-        *changed = recorded.min(*changed);
-    }
-    keys.retain(|key, changed| {
+    keys.retain(|key, last| {
+        let is_followed = trier.live().any(|pod| *last <= pod.created);
+        let tried = if is_followed { *last } else { recorded.min(*last) };
         !members.iter().any(|it| {
             let is_trier = it.controller.object == trier.controller.object && it.asks_for(input, key);
             let mut takers = it.live().filter(|pod| is_trier || it.receives(&pod.uses, input, key));
-            takers.any(|pod| *changed < pod.created && it.reservation(pod).is_none())
+            takers.any(|pod| {
+                let is_between = !is_trier && attempt.started < pod.created && pod.created <= *last;
+                tried < pod.created && !is_between && it.reservation(pod).is_none()
+            })
         })
     });
     keys

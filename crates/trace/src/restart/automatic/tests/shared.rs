@@ -1,6 +1,6 @@
 //! Two changes whose workloads share an object that causes no restarts.
 
-use super::cluster::Version;
+use super::cluster::{Symptom, Version};
 use super::{Run, TICK, sharing};
 
 /// `a` uses `db`, `b` uses `api`, and both use the unwatched `tls`. `c` uses only `api`, and goes after `b`.
@@ -59,6 +59,19 @@ async fn a_new_leader_knows_a_failed_key_after_a_write_of_its_object() {
     run.check(!run.has_restarted("b") && run.has_restarted("c"), "only b has to wait");
     run.write("tls", false);
     run.settle(|run| run.has_restarted("b"), "the correction did not release b").await;
+}
+
+#[tokio::test]
+async fn a_failed_value_that_returns_is_kept_from_pods_that_started_in_between() {
+    let mut run = failed().await;
+    run.cluster.lock().workloads.get_mut("a").unwrap().symptom = Symptom::Hangs;
+    run.write("tls", false);
+    run.cluster.lock().workloads.get_mut("b").unwrap().pods.clear();
+    run.rounds(4).await;
+    run.write("tls", true);
+    run.write("api", false);
+    run.rounds(30).await;
+    run.check(!run.has_restarted("b") && run.has_restarted("c"), "only b has to wait");
 }
 
 #[tokio::test]

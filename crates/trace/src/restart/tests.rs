@@ -369,6 +369,18 @@ fn a_pod_does_not_prove_a_key_that_a_later_definition_may_override() {
 }
 
 #[test]
+fn a_workload_is_not_told_about_its_own_failure_as_about_another() {
+    let (controller, _) = parse(&workload(&json!({}), &json!({})), &pod(&Value::Null));
+    for (by, is_own) in [(controller.name(false), true), (format!("other:{}", controller.name(false)), false)]
+    {
+        let halt = json!({"by": by, "started": "2026-01-01T00:00:00Z", "keys": [], "reason": ""});
+        let status = Status::Halted(serde_json::from_value(halt).unwrap());
+        let (_, message) = news(&Member::new(&controller, NOW), &status, true).unwrap();
+        assert_eq!([message.starts_with("its earlier failure"), !message.contains(&by)], [is_own; 2]);
+    }
+}
+
+#[test]
 fn evictions_are_advised_only_where_they_would_take_place() {
     let stuck = |hindrance| Status::Stuck(hindrance, String::new());
     for (other, wave, is_suspect, expected) in [

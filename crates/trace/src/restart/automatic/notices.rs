@@ -169,6 +169,9 @@ pub(in crate::restart) fn news(
             (Reason::RestartPostponed, format!("it waits for {first}, which is in a lower wave"))
         }
         Status::Retrying(why) => (Reason::RestartPostponed, why.clone()),
+        Status::Halted(halt) if halt.by == member.controller.name(false) => {
+            (Reason::RestartHalted, format!("its earlier failure still halts the change; {RESUME}"))
+        }
         Status::Halted(halt) => {
             (Reason::RestartHalted, format!("it was left alone, because {} failed; {RESUME}", halt.by))
         }

@@ -37,8 +37,9 @@ pub fn each(serve_v1beta1: bool) -> impl Iterator<Item = Json> {
             && let Some([v1, v1beta1]) = crd["spec"]["versions"].as_array_mut().map(Vec::as_mut_slice)
         {
             v1beta1["served"] = true.into();
-            for field in ["schema", "additionalPrinterColumns"] {
-                v1beta1[field] = v1[field].clone();
+            // The API server rejects versions with equal schemas unless their selectable fields are equal too.
+            for field in ["schema", "additionalPrinterColumns", "selectableFields"] {
+                v1.get(field).inspect(|value| v1beta1[field] = (*value).clone());
             }
             add_v1beta1_defaults(&mut v1beta1["schema"]);
         }

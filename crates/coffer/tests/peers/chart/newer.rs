@@ -205,11 +205,17 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
         .to_string()
         .replace("Password", "Later")
         .replace("password", "later");
+    // As in ESO 0.16, both versions have the old defaults.
+    let mut old = of_kind("ExternalSecret").expect("a CRD");
+    old["spec"]["versions"][0]["schema"] = old["spec"]["versions"][1]["schema"].clone();
+    for version in old["spec"]["versions"].as_array_mut().expect("versions") {
+        version["selectableFields"].take();
+    }
     std::fs::create_dir_all(earlier.join("templates")).expect("a directory");
     for (name, content) in [
         ("Chart.yaml", "{apiVersion: v2, name: earlier, version: 1.0.0}".to_owned()),
         ("templates/later.yaml", later),
-        ("templates/es.yaml", of_kind("ExternalSecret").expect("a CRD").to_string().replace("{{", "")),
+        ("templates/es.yaml", old.to_string().replace("{{", "")),
     ] {
         std::fs::write(earlier.join(name), content).expect("a file");
     }

@@ -110,7 +110,10 @@ impl Snapshot {
         }
         // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
         // Coffer adds the second owner to one that ESO generated once.
-        if ["/several-sources", "/merge", "/generated", "/template-from"].iter().any(|name| id.contains(name))
+        // ESO 2.9 edits the stores, and Coffer then records them in a target that may be deleted.
+        if ["/several-sources", "/merge", "/generated", "/template-from", "/partial"]
+            .iter()
+            .any(|name| id.contains(name))
         {
             secret["metadata"]["resourceVersion"].take();
         }

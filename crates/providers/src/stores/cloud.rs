@@ -29,6 +29,13 @@ pub(super) fn is_managed(tags: &Tags) -> bool {
     tags.get(MANAGED_BY).is_some_and(|manager| manager == MANAGER)
 }
 
+/// The error for a new member whose dotted name readers now resolve as a path.
+pub(super) fn would_hide(property: &str) -> ProviderError {
+    config(format!(
+        "the property {property:?} would hide the nested value that readers get under that name; use another property"
+    ))
+}
+
 /// The error for a secret without the marker. `message` is upstream's.
 pub(super) fn not_managed(message: &str, key: &str) -> ProviderError {
     config(format!(
@@ -170,6 +177,10 @@ pub(super) fn inspect_property(
         return Ok(Found::by_encoding(push, current.map(SecretBytes::expose), value));
     }
     let Some(current) = current.filter(|current| !current.is_empty()) else { return Ok(Found::Absent) };
+    if !is_json(current) {
+        // It has no property that IfNotExists could leave, and none can be added.
+        return Ok(Found::Absent);
+    }
     Ok(match sjson::slot(utf8(current).unwrap_or_default(), path)? {
         Slot::Vacant => Found::Absent,
         Slot::String(stored) => Found::by_encoding(push, Some(stored.as_bytes()), value),

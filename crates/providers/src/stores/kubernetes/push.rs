@@ -15,6 +15,7 @@ use crate::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
     SecretsClient, config,
 };
+use crate::stores::cloud;
 use crate::stores::location::{backend, confirmed_properties, server};
 
 /// The names under which a pod reaches its own API server. Addresses use the first.
@@ -244,6 +245,10 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
     if push.remote.property.is_empty() {
         secret.data =
             source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();
+    } else if !secret.data.contains_key(&push.remote.property)
+        && secret.data_value(&push.remote.property).is_ok_and(|it| it.is_some())
+    {
+        return Err(cloud::would_hide(&push.remote.property));
     } else {
         secret.data.insert(push.remote.property.clone(), BASE64_STANDARD.encode(push.bytes()?));
     }

@@ -362,10 +362,20 @@ fn updated(current: Option<&Fields>, property: &str, value: &[u8]) -> Result<Fie
             .ok_or_else(|| config(format!("error unmarshalling {what}: invalid JSON format")));
     }
     let mut fields = current.cloned().unwrap_or_default();
+    if hides_nested(&fields, property) {
+        return Err(cloud::would_hide(property));
+    }
     match fields.insert(property.to_owned(), kv::canonical(&go_json::string(value, true))?) {
         Some(old) if !old.starts_with('"') => Err(config(format!("error converting {property} to string"))),
         _ => Ok(fields),
     }
+}
+
+/// Whether readers of `property` get a nested value, to which they would prefer a new field of that name.
+fn hides_nested(fields: &Fields, property: &str) -> bool {
+    property.contains('.')
+        && !fields.contains_key(property)
+        && kv::find(&encode(fields), property).is_ok_and(|it| it.is_some())
 }
 
 pub(super) fn parse_fields(object: &[u8]) -> Option<Fields> {

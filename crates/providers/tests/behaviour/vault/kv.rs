@@ -202,3 +202,14 @@ async fn a_number_that_the_server_spells_differently_makes_no_further_version() 
     assert_eq!(entry.inspect(value).await, Ok(Found::Marked { equal: true }));
     assert_eq!(entry.inspect(br#"{"ratio":1.5}"#).await, Ok(Found::Marked { equal: false }));
 }
+
+#[tokio::test]
+async fn a_dotted_property_hides_no_nested_value() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "dotted", &[]).await;
+    push(&clients, &push_ref("app", ""), br#"{"db":{"password":"real"}}"#).await.unwrap();
+    let error = push(&clients, &push_ref("app", "db.password"), b"other").await.unwrap_err();
+    assert!(error.to_string().contains("would hide"), "{error}");
+    push(&clients, &push_ref("app", "db.user"), b"app").await.unwrap();
+    assert_eq!(read(&clients, "app", "db.password").await.unwrap(), "real");
+}

@@ -163,7 +163,8 @@ impl Controller {
                 end
             }
         };
-        Ok((self.end(waiting.as_deref().unwrap_or(object), end, now).await?, true))
+        let has_expired = standing.expires.is_some_and(|expires| expires <= self.shared.clock.now());
+        Ok((self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?, true))
     }
 
     /// An earlier failure may say more, so it stays.
@@ -475,11 +476,20 @@ impl Controller {
         }
     }
 
-    /// Writes what happened into the status, and says when to look again.
-    async fn end(&self, object: &ExternalSecret, end: End, started: Timestamp) -> Result<Outcome, ApiError> {
+    /// Writes what happened into the status, and says when to look again. `has_expired` is about the earlier values.
+    async fn end(
+        &self,
+        object: &ExternalSecret,
+        end: End,
+        started: Timestamp,
+        has_expired: bool,
+    ) -> Result<Outcome, ApiError> {
         let (spec, started) = (object.spec.as_deref().ok(), end.since.unwrap_or(started));
         let conclusion = conclusion_of(object, end.ending);
-        let mut new = self.status_after(object, &end);
+        let mut new = match has_expired && matches!(end.ending, Ending::ImmutableKept | Ending::Retained) {
+            true => self.status_after(object, &Ending::Expired.into()),
+            false => self.status_after(object, &end),
+        };
         if let Some(binding) = end.binding {
             new.binding = binding;
         }

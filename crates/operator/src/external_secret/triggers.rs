@@ -7,7 +7,7 @@ use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::annotations::rotation::RETIRE;
 use coffer_model::{Object, hash};
 use coffer_resolver::render::source_resource;
-use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::Change;
@@ -142,8 +142,12 @@ impl Controller {
         let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
         // A Secret of others concerns only those that could not take it.
         self.wake(change.key, &Link::Secret(&change.key.name), &|object| {
-            let is_concerned =
-                managed || object.status.ready() != "True" || machine::says_missing(&object.status);
+            // A refresh that has just found it missing has not written that into the status yet.
+            let is_awaited = change.old.is_none() && object.creation() == Some(CreationPolicy::Merge);
+            let is_concerned = managed
+                || is_awaited
+                || object.status.ready() != "True"
+                || machine::says_missing(&object.status);
             is_concerned && !self.is_own_echo(&object.key, change)
                 || change.new.as_ref().is_some_and(|meta| anchor::may_be_wrong(object, change.key, meta))
         });

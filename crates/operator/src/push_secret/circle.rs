@@ -9,6 +9,7 @@ use coffer_model::eso::push_secret::{Entry, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, RemoteKey, RemoteRef, SourceSecret};
 use coffer_providers::strategies::compile_name;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Source};
@@ -141,6 +142,8 @@ pub(super) async fn obstacle(
     };
     let is_unchanged = known.input.as_ref() == Some(&survey.input(source))
         || known.entry == write.entry && survey.is_value_of(known, source);
+    let has_same_value = !is_unchanged && has_same_value(survey, known, (source, &write.entry)).await?;
+    let is_unchanged = is_unchanged || has_same_value;
     let readers = readers(survey, (source, &write.entry), location, is_unchanged).await;
     if readers.is_empty() {
         return Ok(None);
@@ -153,6 +156,10 @@ pub(super) async fn obstacle(
     }
     let own = Record::new(&remote.id, &write.entry, Some(location.clone()), known.standing).key();
     let mut record = survey.ledger.get(&own).unwrap_or(known).clone();
+    if has_same_value {
+        // The history that has shown this ends long before the wait may.
+        record.input = Some(survey.input(source));
+    }
     let version = survey.input(source).version;
     let wait = record.wait.take().filter(|wait| wait.version == version);
     let now = survey.view.clock.now();
@@ -173,6 +180,32 @@ pub(super) async fn obstacle(
     record.wait = pending.map(|_| wait);
     survey.ledger.put(record);
     Ok(pending.map(|reader| Obstacle { message: message(location, &reader.object), outdated }))
+}
+
+/// Whether only other keys of `source` were edited since `known`, according to the API server's history.
+async fn has_same_value(
+    survey: &mut Survey<'_>,
+    known: &Record,
+    (source, entry): (&SourceSecret, &Entry),
+) -> Result<bool, String> {
+    let is_plain =
+        known.entry == *entry && survey.object.spec.as_ref().is_ok_and(|spec| spec.template.is_none());
+    let input = known.input.as_ref().filter(|it| is_plain && it.secret == source.name);
+    let (Some(input), Some(value)) = (input, source.data.get(&entry.route.secret_key)) else {
+        return Ok(false);
+    };
+    if !survey
+        .writers_of(&source.name)
+        .iter()
+        .any(|writer| writer.refreshes() && !reads(writer, entry, is_latest).is_empty())
+    {
+        return Ok(false);
+    }
+    let _charge = Budget::current().temporary();
+    let earlier = super::source::earlier(survey.view, &source.namespace, input).await?;
+    Ok(earlier.is_some_and(|(it, version)| {
+        version == input.version && it.data.get(&entry.route.secret_key) == Some(value)
+    }))
 }
 
 /// The writers of `source` that may read `location`, unless the source has a newer value.

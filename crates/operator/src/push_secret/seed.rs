@@ -87,7 +87,8 @@ async fn has_earlier_value(survey: &Survey<'_>, remote: &Remote, record: &Record
     let (view, meta, spec) = (survey.view, &survey.object.meta, survey.object.spec.clone()?);
     let Some(input) = record.input.as_ref().filter(|it| !it.secret.is_empty()) else { return Ok(false) };
     let _charge = Budget::current().temporary();
-    let mut earlier = Vec::from_iter(source::earlier(view, &meta.namespace, input).await?);
+    let mut earlier =
+        Vec::from_iter(source::earlier(view, &meta.namespace, input).await?.map(|(source, _)| source));
     let is_rendered = source::render(view, meta, &spec, &mut earlier).await?.is_ok();
     let (true, Some(earlier), Some(store)) =
         (is_rendered, earlier.first(), view.store(&survey.key_of(&remote.id)))

@@ -105,12 +105,12 @@ async fn get(
     }
 }
 
-/// The source as `input` has read it, or the oldest state since then that the API server still has.
+/// The source as `input` has read it, or the oldest state since then that the API server still has, with its version.
 pub(super) async fn earlier(
     view: &View,
     namespace: &str,
     input: &Input,
-) -> Result<Option<SourceSecret>, String> {
+) -> Result<Option<(SourceSecret, String)>, String> {
     let key = ObjectKey::new(namespace, &input.secret);
     let failed = |error| format!("could not read an earlier state of Secret {}: {error}", key.name);
     let Some(mut state) = view.api.get::<Secret>(&SECRETS, &key).await.map_err(failed)? else {
@@ -123,7 +123,8 @@ pub(super) async fn earlier(
         let Some(before) = secret_before(&view.api, &key, &state).await.map_err(failed)? else { break };
         state = before;
     }
-    hold(state, &mut Versions::new()).await.map(Some)
+    let version = state.resource_version().to_owned();
+    Ok(Some((hold(state, &mut Versions::new()).await?, version)))
 }
 
 async fn list(

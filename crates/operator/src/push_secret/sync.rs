@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{Found, SourceSecret};
+use coffer_providers::contract::{Found, ProviderError, SourceSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
@@ -500,9 +500,12 @@ impl<'a> Attempt<'a> {
         let is_repeated = |known: &Record| {
             known.store == remote.id && self.survey.would_repeat(known, &write.entry, source)
         };
-        // After a deletion, a push restores what has gone with it.
-        if !self.retracted && known.as_ref().is_some_and(is_repeated) {
-            return Ok(Settled::Skipped);
+        if known.as_ref().is_some_and(is_repeated) {
+            match remote.inspect(source, write).await {
+                // A login may be allowed only to write.
+                Ok(Found::Absent) | Err(RemoteError::Inspect(ProviderError::Auth(_))) => {}
+                found => return Ok(found.map(|_| Settled::Skipped)?),
+            }
         }
         let (claim, mut inspected) = ((location, known.as_ref(), rules), None);
         if let Some(circle::Obstacle { message, outdated }) =

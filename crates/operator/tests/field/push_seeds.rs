@@ -682,7 +682,10 @@ async fn neither_a_retry_nor_another_edit_repeats_a_write_under_an_interval_of_z
     test.backends.set("main/k", "", "rotated");
     test.world.pass(seconds(600)).await;
     test.edit("p", "data", entries(&["a>k", "b>l"])).await;
-    test.world.pass(seconds(600)).await;
+    test.edit("p", "data", entries(&["a>k"])).await;
+    test.edit("p", "data", entries(&["a>k", "b>l"])).await;
+    test.backends.objects.lock().remove("main/l");
+    test.edit("p", "secretStoreRefs", json!([{"name": "s", "kind": "SecretStore"}])).await;
     test.source("3");
     test.edit("p", "deletionPolicy", json!("None")).await;
     assert_eq!(test.backends.shown(), "main/k=rotated main/l=2 main/taken=theirs");

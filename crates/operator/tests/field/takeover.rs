@@ -678,3 +678,26 @@ async fn a_generator_without_values_takes_nothing_out_of_a_secret() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_merge_notices_a_secret_that_returns_before_its_absence_is_reported() {
+    let world = setting();
+    world.store("s", json!({}));
+    world.api.put(SECRETS, "ns", "db", json!({}));
+    world.api.put(ES, "ns", "es", reading(json!({"name": "db", "creationPolicy": "Merge"})));
+    let (api, is_due) = (world.api.clone(), std::sync::atomic::AtomicBool::new(true));
+    let interceptor = std::sync::Arc::new(move |_: &http::Method, _: &_, body: &mut Json| {
+        if body.to_string().contains("SecretMissing")
+            && is_due.swap(false, std::sync::atomic::Ordering::Relaxed)
+        {
+            api.put(SECRETS, "ns", "db", json!({}));
+        }
+        crate::api::Fault::None
+    });
+    let client = world.api.intercepted_client("operator", interceptor);
+    let operator = world.start("operator", |config| config.client = client).await;
+    world.api.delete_object(SECRETS, "ns", "db");
+    world.pass(seconds(5)).await;
+    assert_eq!(shown(world.secret("db")), "k=v");
+    operator.end().await;
+}

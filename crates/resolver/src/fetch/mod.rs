@@ -29,7 +29,7 @@ pub struct Fetched {
     pub data: SecretMap,
     /// The entries that were left out because their store does not have them.
     pub absent: Vec<EntryPath>,
-    /// Empty unless the deletion policy is `Retain`.
+    /// Has only generators unless the deletion policy is `Retain`.
     pub unmatched: Unmatched,
     /// Empty if the deletion policy is `Retain`.
     pub stores: ReadStores,
@@ -76,6 +76,7 @@ impl Resolver {
         {
             return Err(absent.error(*first, Error::of_read(ProviderError::NotFound)));
         }
+        let has_generators = generators.is_some() && spec.has_generators();
         // Generators run last, so that retries against a failing store issue no credentials.
         if let Some(generators) = generators {
             for (index, entry) in spec.data_from.iter().enumerate() {
@@ -92,7 +93,8 @@ impl Resolver {
             data.append(&mut map);
         }
         let expires = reader.expires();
-        let (unmatched, stores, versions) = reader.finish();
+        let (unmatched, mut stores, versions) = reader.finish();
+        stores.has_only_empty_generators = data.is_empty() && has_generators;
         Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions, expires })
     }
 }

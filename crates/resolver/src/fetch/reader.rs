@@ -135,12 +135,12 @@ impl<'a> Reader<'a> {
         entry: &FromEntry,
         map: Arc<SecretMap>,
     ) -> Result<SecretMap, Error> {
-        if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
+        // Nothing records the edits of a generator, so its empty result is no proof under any policy.
+        let is_generated = matches!(entry.source, Source::Generator(_));
+        if map.is_empty() && (is_generated || self.spec.target.deletion == DeletionPolicy::Retain) {
             self.unmatched.lock().insert(index, entry);
         } else if map.is_empty() {
-            let stores = &mut *self.stores.lock();
-            stores.empty_entries.push(EntryPath::DataFrom(index));
-            stores.has_empty_generator |= matches!(entry.source, Source::Generator(_));
+            self.stores.lock().empty_entries.push(EntryPath::DataFrom(index));
         }
         let (entry, engine) = (entry.clone(), self.resolver.engine.clone());
         let work = move |meter: &Meter| -> Result<SecretMap, Error> {

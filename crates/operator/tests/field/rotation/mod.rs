@@ -720,3 +720,14 @@ async fn a_secret_that_loses_its_annotations_gets_its_next_lease_in_time() {
         assert!(site.world.secret(NAME).unwrap().remove("password") == password);
     }
 }
+
+#[tokio::test]
+async fn an_immutable_secret_whose_lease_has_ended_is_never_ready_again() {
+    let mut site = Site::new(with(leased("1m"), "target", json!({"immutable": true})), (600, 6000), 0, None);
+    site.start().await;
+    site.pass(601).await;
+    for _ in 0..10 {
+        site.pass(25).await;
+        assert_eq!(site.ready(), "False CredentialExpired");
+    }
+}

@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
 use crate::contract::{
-    Document, Find, Found, ProviderError, Push, RemoteRef, Result, Scope, SecretMap, config,
+    Document, Find, Found, ProviderError, Push, PushRef, RemoteRef, Result, Scope, SecretMap, config,
 };
 use crate::sjson::{Rest, Slot};
 use crate::strategies::compile_name;
@@ -177,15 +177,16 @@ pub(super) fn inspect_property(
         return Ok(Found::by_encoding(push, current.map(SecretBytes::expose), value));
     }
     let Some(current) = current.filter(|current| !current.is_empty()) else { return Ok(Found::Absent) };
-    if !is_json(current) {
-        // It has no property that IfNotExists could leave, and none can be added.
-        return Ok(Found::Absent);
-    }
     Ok(match sjson::slot(utf8(current).unwrap_or_default(), path)? {
         Slot::Vacant => Found::Absent,
         Slot::String(stored) => Found::by_encoding(push, Some(stored.as_bytes()), value),
         Slot::Other => Found::Foreign,
     })
+}
+
+/// Whether `current` is no JSON document, although `remote` names a property of it.
+pub(super) fn lacks_properties(remote: &PushRef, current: Option<&SecretBytes>) -> bool {
+    !remote.property.is_empty() && current.is_some_and(|current| !is_json(current))
 }
 
 /// What remains of `current` without the value that [`with_property`] wrote at `path`, which is not empty.

@@ -123,5 +123,7 @@ async fn a_property_is_merged_and_removed_alone() {
     assert_eq!(project.stored("db").unwrap(), br#"{"user":"ada","port":1.50}"#);
     for (key, property) in [("name:plain", "a"), ("name:db", "port"), ("name:db", "user.first")] {
         assert_eq!(Entry::new(&clients, key, property).inspect(b"v").await, Ok(Found::Foreign), "{property}");
+        let entry = Entry::new(&clients, key, property);
+        assert_eq!(entry.writer.lacks_value(&entry.destination).await, Ok(key == "name:plain"));
     }
 }

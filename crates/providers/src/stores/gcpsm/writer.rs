@@ -108,6 +108,14 @@ impl SecretWriter for Client {
             .and_then(|secret| secret["createTime"].as_str().map(str::to_owned)))
     }
 
+    async fn lacks_value(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+        if remote.property.is_empty() {
+            return Ok(false);
+        }
+        let current = self.access(&remote.key, "latest", true).await?.map(|current| current.content);
+        Ok(cloud::lacks_properties(remote, current.as_deref()))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let PushRef { key, property } = push.remote;
         let Some(secret) = self.secret(key).await? else { return Ok(Found::Absent) };

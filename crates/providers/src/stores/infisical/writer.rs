@@ -12,7 +12,7 @@ use crate::contract::{
 use crate::https::segment;
 use crate::sjson::Rest;
 use crate::stores::cloud::{
-    inspect_property, property_part, text_value, utf8, with_property, without_property,
+    inspect_property, lacks_properties, property_part, text_value, utf8, with_property, without_property,
 };
 use crate::stores::location::backend;
 use crate::{json, property};
@@ -67,6 +67,10 @@ impl SecretWriter for Api {
             path,
             property_part(&remote.property)?,
         ))
+    }
+
+    async fn lacks_value(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+        Ok(lacks_properties(remote, self.current(remote).await?.as_ref()))
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

@@ -13,8 +13,8 @@ use crate::contract::{
 };
 use crate::sjson::Rest;
 use crate::stores::cloud::{
-    empties_in_steps, inspect_property, members, name_pattern, or, property_part, property_value,
-    with_property, without_property,
+    empties_in_steps, inspect_property, lacks_properties, members, name_pattern, or, property_part,
+    property_value, with_property, without_property,
 };
 use crate::stores::location::{backend, is_gone};
 use crate::{json, property};
@@ -157,6 +157,11 @@ impl SecretWriter for Api {
 
     async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
         Ok(self.locate(&Name::parse(&remote.key)?).await?.map(|secret| secret.id))
+    }
+
+    async fn lacks_value(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
+        let Some(secret) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(false) };
+        Ok(lacks_properties(remote, self.latest(&secret.id).await?.1.as_ref()))
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

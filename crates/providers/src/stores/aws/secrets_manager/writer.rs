@@ -179,8 +179,17 @@ impl SecretWriter for SecretsManager {
     }
 
     async fn lacks_value(&self, Destination { remote, .. }: &Destination) -> Result<bool> {
-        let secret = self.describe(&self.names.of(&remote.key)).await?;
-        Ok(secret.is_some_and(|it| !it["DeletedDate"].is_null() || current_version(&it).is_empty()))
+        let name = self.names.of(&remote.key);
+        let Some(secret) = self.describe(&name).await? else { return Ok(false) };
+        if !secret["DeletedDate"].is_null() || current_version(&secret).is_empty() {
+            return Ok(true);
+        }
+        // A login may not be allowed to read another's secret.
+        if remote.property.is_empty() || !cloud::is_managed(&tags::decode(&secret["Tags"])) {
+            return Ok(false);
+        }
+        let current = self.read(name, "").await?.map(|document| document.content);
+        Ok(cloud::lacks_properties(remote, current.as_deref()))
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

@@ -502,8 +502,9 @@ impl<'a> Attempt<'a> {
         };
         if known.as_ref().is_some_and(is_repeated) {
             match remote.inspect(source, write).await {
-                // A login may be allowed only to write.
-                Ok(Found::Absent) | Err(RemoteError::Inspect(ProviderError::Auth(_))) => {}
+                Ok(Found::Absent) => {}
+                // A login may be allowed only to write, and nothing shows that the value has gone.
+                Err(RemoteError::Inspect(ProviderError::Auth(_))) => return Ok(Settled::Skipped),
                 found => return Ok(found.map(|_| Settled::Skipped)?),
             }
         }

@@ -94,7 +94,7 @@ impl Resolver {
         }
         let expires = reader.expires();
         let (unmatched, mut stores, versions) = reader.finish();
-        stores.has_only_empty_generators = data.is_empty() && has_generators;
+        stores.has_empty_generator |= data.is_empty() && has_generators;
         Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions, expires })
     }
 }

@@ -24,8 +24,8 @@ pub struct ReadStores {
     has_edited: bool,
     last_created: Option<Timestamp>,
     pub(super) empty_entries: Vec<EntryPath>,
-    /// Whether there is no value at all, although a generator has run. Nothing records its edits.
-    pub(super) has_only_empty_generators: bool,
+    /// Whether a generator has returned nothing, and no other check covers that. Nothing records its edits.
+    pub(super) has_empty_generator: bool,
 }
 
 impl ReadStores {
@@ -49,7 +49,7 @@ impl ReadStores {
     /// Whether one may lead elsewhere than at the last sync of `owner`, whose target has the annotation `recorded`.
     pub fn are_untried(&self, owner: &ExternalSecret, recorded: Option<&str>) -> bool {
         match (recorded, owner.status.refresh_time) {
-            _ if self.has_only_empty_generators => true,
+            _ if self.has_empty_generator => true,
             (Some(recorded), _) => recorded != self.digest(),
             (None, Some(synced)) => self.has_edited || Some(synced) < self.last_created,
             (None, None) => false,

@@ -137,7 +137,12 @@ impl<'a> Reader<'a> {
     ) -> Result<SecretMap, Error> {
         // Nothing records the edits of a generator, so its empty result is no proof under any policy.
         let is_generated = matches!(entry.source, Source::Generator(_));
-        if map.is_empty() && (is_generated || self.spec.target.deletion == DeletionPolicy::Retain) {
+        if map.is_empty() && is_generated && self.spec.target.manifest.is_some() {
+            // A generic target does not list what was empty before.
+            let stores = &mut *self.stores.lock();
+            stores.empty_entries.push(EntryPath::DataFrom(index));
+            stores.has_empty_generator = true;
+        } else if map.is_empty() && (is_generated || self.spec.target.deletion == DeletionPolicy::Retain) {
             self.unmatched.lock().insert(index, entry);
         } else if map.is_empty() {
             self.stores.lock().empty_entries.push(EntryPath::DataFrom(index));

@@ -37,11 +37,13 @@ pub fn each(serve_v1beta1: bool) -> impl Iterator<Item = Json> {
             && let Some([v1, v1beta1]) = crd["spec"]["versions"].as_array_mut().map(Vec::as_mut_slice)
         {
             v1beta1["served"] = true.into();
-            // The API server rejects versions with equal schemas unless their selectable fields are equal too.
-            for field in ["schema", "additionalPrinterColumns", "selectableFields"] {
-                v1.get(field).inspect(|value| v1beta1[field] = (*value).clone());
+            for field in ["schema", "additionalPrinterColumns"] {
+                v1beta1[field] = v1[field].clone();
             }
             add_v1beta1_defaults(&mut v1beta1["schema"]);
+            // The API server rejects versions that have equal schemas but other selectable fields, and v1 may get
+            // these defaults too.
+            v1beta1["schema"]["openAPIV3Schema"]["description"] = "A deprecated name for v1.".into();
         }
         crd
     })

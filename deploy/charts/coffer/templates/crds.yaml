@@ -35,10 +35,9 @@ upgrades, with a policy that makes it keep them.
 {{- range dig "spec" "versions" list $installed }}{{ $isServed = or $isServed (and .served (eq .name "v1beta1")) }}{{ end -}}
 {{- if and (kindIs "bool" $v.unsafeServeV1Beta1 | ternary $v.unsafeServeV1Beta1 $isServed) (eq (last $versions).name "v1beta1") -}}
 {{- $_ := set (last $versions) "schema" (include "coffer.withOldDefaults" (first $versions).schema | fromJson) -}}
-{{- /* The API server rejects versions with equal schemas unless their selectable fields are equal too. */ -}}
-{{- range $field, $value := pick (first $versions) "additionalPrinterColumns" "selectableFields" -}}
-{{- $_ := set (last $versions) $field $value -}}
-{{- end -}}
+{{- /* The API server rejects versions that have equal schemas but other selectable fields. */ -}}
+{{- $_ := set (last $versions).schema.openAPIV3Schema "description" "A deprecated name for v1." -}}
+{{- $_ := set (last $versions) "additionalPrinterColumns" (first $versions).additionalPrinterColumns -}}
 {{- $_ := set (last $versions) "served" true -}}
 {{- end -}}
 {{- /* If this release fails before it reaches the CRD, the next upgrade or rollback deletes it. */ -}}

@@ -207,6 +207,7 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
         .replace("password", "later");
     // As in ESO 0.16, both versions have the old defaults.
     let mut old = of_kind("ExternalSecret").expect("a CRD");
+    succeeds(kubectl.run_with_input(&["create", "--dry-run=server", "-f-"], &old.to_string()));
     old["spec"]["versions"][0]["schema"] = old["spec"]["versions"][1]["schema"].clone();
     for version in old["spec"]["versions"].as_array_mut().expect("versions") {
         version["selectableFields"].take();

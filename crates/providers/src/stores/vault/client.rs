@@ -32,8 +32,11 @@ pub(crate) struct Client {
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         if !remote.metadata {
-            let body = self.read(&self.mount.data(&remote.key)?, &remote.version).await?;
-            return kv::data_document(&body.ok_or(ProviderError::NotFound)?, self.mount.versioned);
+            let path = self.mount.data(&remote.key)?;
+            let Some(body) = self.read(&path, &remote.version).await? else {
+                return Err(self.absence(&path).await);
+            };
+            return kv::data_document(&body, self.mount.versioned);
         }
         if !self.mount.versioned {
             return Err(config("cannot perform metadata fetch operations with kv version v1"));
@@ -122,6 +125,20 @@ impl Client {
         let request = self.api.request(Method::GET, path)?;
         let request = if version.is_empty() { request } else { request.query("version", version) };
         self.api.read("ReadSecretData", request).await.map_err(|error| error.context(READ_FAILED))
+    }
+
+    /// The error for a `path` without a secret. KV v1 has none below `data/`, whatever else it has.
+    async fn absence(&self, path: &str) -> ProviderError {
+        let is_unversioned = async {
+            let request = self.api.request(Method::GET, &format!("sys/internal/ui/mounts/{path}")).ok()?;
+            let body = self.api.read("ReadMount", request).await.ok()??;
+            let mount: serde_json::Value = serde_json::from_slice(body.expose()).ok()?;
+            Some(mount["data"]["type"] == "kv" && mount["data"]["options"]["version"] != "2")
+        };
+        if self.mount.versioned && Box::pin(is_unversioned).await == Some(true) {
+            return config("the mount is KV v1, but the store has version v2");
+        }
+        ProviderError::NotFound
     }
 
     pub(super) async fn metadata(&self, key: &str) -> Result<kv::Metadata> {

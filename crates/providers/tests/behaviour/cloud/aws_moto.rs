@@ -67,6 +67,10 @@ impl Aws {
         assert!(!first.overlaps(&address(role("222222222222"), "team/db").await));
         let arn = "arn:aws:secretsmanager:eu-west-1:111111111111:secret:team/db-AbCdEf";
         assert_eq!(address(json!({}), arn).await, first);
+        let parameters = self.open("ParameterStore", json!({})).await;
+        let [name, arn] = ["/a/b", "arn:aws:ssm:eu-west-1:111111111111:parameter/a/b"]
+            .map(|key| Entry::new(&parameters, key, ""));
+        assert_eq!(name.address().await, arn.address().await);
     }
 
     async fn secrets_are_read_by_version_and_property(&self) {

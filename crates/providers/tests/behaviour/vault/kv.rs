@@ -213,3 +213,13 @@ async fn a_dotted_property_hides_no_nested_value() {
     push(&clients, &push_ref("app", "db.user"), b"app").await.unwrap();
     assert_eq!(read(&clients, "app", "db.password").await.unwrap(), "real");
 }
+
+#[tokio::test]
+async fn a_mount_of_the_other_version_has_no_absent_secrets() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("rebuilt", 1);
+    server.put("rebuilt/db", json!({"k": "v"}));
+    let clients = world.open("vault", &server.spec(&world, "rebuilt", 2)).await.unwrap();
+    let error = read(&clients, "db", "k").await.unwrap_err();
+    assert!(error.to_string().contains("the mount is KV v1"), "{error}");
+}

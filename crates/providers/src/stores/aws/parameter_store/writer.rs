@@ -107,7 +107,11 @@ impl SecretWriter for ParameterStore {
 
     /// A parameter's ARN is the same with and without a leading slash in its name.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
-        Ok(self.names.address(self.names.of(&remote.key).trim_start_matches('/'), String::new()))
+        let id = self.names.of(&remote.key);
+        let of_arn = id.strip_prefix("arn:").and_then(|arn| arn.split_once(":parameter/"));
+        Ok(self
+            .names
+            .address(of_arn.map_or(id.as_str(), |(_, name)| name).trim_start_matches('/'), String::new()))
     }
 
     async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {

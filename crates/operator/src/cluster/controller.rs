@@ -33,8 +33,6 @@ use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
-/// 30 days.
-const LONG_INTERVAL: Duration = Duration::from_secs(720 * 3600);
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
 
 pub(super) struct Parent {
@@ -421,11 +419,10 @@ impl Controller {
         let (object, child) = (self.shared.caches.external_secrets.get(key), self.children.get(key));
         let is_awaited = child.as_deref().and_then(Option::as_ref).is_some_and(|it| !it.waiting.is_empty());
         !is_awaited
-            && object.iter().flat_map(|it| &it.spec).any(|spec| {
-                takeover::may_generate_passwords(spec)
-                    && spec.target.creation == CreationPolicy::Owner
-                    && LONG_INTERVAL <= spec.interval
-            })
+            && object
+                .iter()
+                .flat_map(|it| &it.spec)
+                .any(|spec| takeover::rarely_generates(spec) && spec.target.creation == CreationPolicy::Owner)
     }
 
     /// Gives the parent's policy None to a PushSecret that gets no other edit, because the garbage collector

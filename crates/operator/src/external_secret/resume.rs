@@ -89,10 +89,12 @@ impl Controller {
         {
             return Ok(Evidence::default());
         }
-        if let Some(previous) = object
-            .previous_target()
-            .filter(|_| why == Why::Drifted || spec.target.immutable || takeover::generates_once(spec))
-            && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
+        if let Some(previous) = object.previous_target().filter(|_| {
+            why == Why::Drifted
+                || spec.target.immutable
+                || takeover::generates_once(spec)
+                || takeover::rarely_generates(spec)
+        }) && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
         {
             let record = Provenance::of(&secret, object);
             return Ok(Evidence {

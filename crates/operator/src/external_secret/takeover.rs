@@ -583,9 +583,14 @@ pub(super) fn generates_once(spec: &Spec) -> bool {
 }
 
 /// Whether a generator of `spec` may make values that never expire, and that nothing else has.
-pub(crate) fn may_generate_passwords(spec: &Spec) -> bool {
+pub(super) fn may_generate_passwords(spec: &Spec) -> bool {
     const KINDS: [&str; 7] = ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"];
     spec.generators().any(|(_, it)| KINDS.contains(&it.kind.as_str()))
+}
+
+/// Whether `spec` may generate a password with an interval that stands for "never".
+pub(crate) fn rarely_generates(spec: &Spec) -> bool {
+    may_generate_passwords(spec) && std::time::Duration::from_secs(720 * 3600) <= spec.interval
 }
 
 fn values_last(spec: &Spec) -> bool {

@@ -198,3 +198,17 @@ async fn a_rename_that_also_starts_a_rotation_keeps_a_lasting_password() {
     assert!(message(&world, "es").contains("generated once"), "{}", message(&world, "es"));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_password_with_an_interval_of_a_year_moves_with_its_target() {
+    let world = crate::target_world::setting();
+    world.api.put(ES, "ns", "es", crate::world::generated("Password", "p", "8760h"));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    for name in ["typo", "es"] {
+        world.api.edit(ES, "ns", "es", |it| it["spec"]["target"] = json!({"name": name}));
+        world.settle().await;
+        assert!(before.is_some() && world.secret(name) == before, "{name}");
+    }
+    operator.end().await;
+}

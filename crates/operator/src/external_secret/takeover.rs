@@ -522,7 +522,7 @@ pub(super) fn is_adopted(owner: &ExternalSecret) -> bool {
 
 /// Why the target must not be renamed: `previous` would be deleted with generated values that cannot be moved.
 pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Secret) -> Option<String> {
-    let is_blocked = generates_once(spec)
+    let is_blocked = (generates_once(spec) || rarely_generates(spec))
         && spec.target.creation == CreationPolicy::Owner
         && target::is_controlled_by(previous, owner)
         && !is_adopted(owner)

@@ -136,8 +136,8 @@ impl Remote {
         // Most writers send no request, so success does not show that the store is up.
         Ok(lacks_value.or_else(|error| self.count(Err(error))).map_err(RemoteError::Inspect)?.then(|| {
             format!(
-                "{} exists but has no value, as when its newest version is deleted; restore or fill it, or remove it \
-                 with its metadata so that it can be pushed",
+                "{} exists but has no value for this entry, as when it is deleted but can be restored, is empty or is \
+                 no JSON; correct it, or use another remote key",
                 at.address
             )
         }))

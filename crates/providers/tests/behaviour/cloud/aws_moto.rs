@@ -70,7 +70,7 @@ impl Aws {
         let parameters = self.open("ParameterStore", json!({})).await;
         let [name, arn] = ["/a/b", "arn:aws:ssm:eu-west-1:111111111111:parameter/a/b"]
             .map(|key| Entry::new(&parameters, key, ""));
-        assert_eq!(name.address().await, arn.address().await);
+        assert!(name.address().await.unwrap().overlaps(&arn.address().await.unwrap()));
     }
 
     async fn secrets_are_read_by_version_and_property(&self) {

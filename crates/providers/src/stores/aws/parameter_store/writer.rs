@@ -109,9 +109,12 @@ impl SecretWriter for ParameterStore {
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let id = self.names.of(&remote.key);
         let of_arn = id.strip_prefix("arn:").and_then(|arn| arn.split_once(":parameter/"));
-        Ok(self
-            .names
-            .address(of_arn.map_or(id.as_str(), |(_, name)| name).trim_start_matches('/'), String::new()))
+        let name = of_arn.map_or(id.as_str(), |(_, name)| name);
+        let mut address = self.names.address(name.trim_start_matches('/'), String::new());
+        if let Some(account) = names::account(&id) {
+            account.clone_into(&mut address.account);
+        }
+        Ok(address)
     }
 
     async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {

@@ -137,7 +137,7 @@ impl Remote {
         Ok(lacks_value.or_else(|error| self.count(Err(error))).map_err(RemoteError::Inspect)?.then(|| {
             format!(
                 "{} exists but has no value for this entry, as when it is deleted but can be restored, is empty or is \
-                 no JSON; correct it, or use another remote key",
+                 not JSON; correct it, or use another remote key",
                 at.address
             )
         }))

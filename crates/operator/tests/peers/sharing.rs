@@ -177,9 +177,14 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
         assert!(4 < count("/db"), "{label}: {audited:?}");
         // At 0, 1, 3, 7, 15 s: for all five together.
         assert!(
-            (1.0..=world.backoff_steps(start)).contains(&(count("/missing") as f64)),
+            (1.0..=world.backoff_steps(start))
+                .contains(&(count(&format!("read secret/data/{missing}")) as f64)),
             "{label}: {audited:?}"
         );
-        assert_eq!(calls("error"), count("/missing") as f64, "{label}: {audited:?}");
+        assert_eq!(
+            calls("error"),
+            count(&format!("read secret/data/{missing}")) as f64,
+            "{label}: {audited:?}"
+        );
     }
 }

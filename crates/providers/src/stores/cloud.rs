@@ -184,7 +184,7 @@ pub(super) fn inspect_property(
     })
 }
 
-/// Whether `current` is no JSON document, although `remote` names a property of it.
+/// Whether `current` is not a JSON document, although `remote` names a property of it.
 pub(super) fn lacks_properties(remote: &PushRef, current: Option<&SecretBytes>) -> bool {
     !remote.property.is_empty() && current.is_some_and(|current| !is_json(current))
 }

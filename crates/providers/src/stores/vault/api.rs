@@ -149,6 +149,17 @@ impl Api {
         body(response).map(Some)
     }
 
+    /// Whether the server shows `path` to be in a KV v1 mount. A policy or a proxy may hide that for good.
+    pub(super) async fn is_kv_v1(&self, path: &str) -> Result<bool> {
+        let request = self.request(Method::GET, &format!("sys/internal/ui/mounts/{path}"))?;
+        let response = self.authorized("ReadMount", request, self.leases).await?;
+        if response.status == 429 || 500 <= response.status {
+            return Err(error(&response));
+        }
+        let mount: serde_json::Value = response.json().unwrap_or_default();
+        Ok(mount["data"]["type"] == "kv" && mount["data"]["options"]["version"] != "2")
+    }
+
     /// Returns the response body, which is empty for status 204.
     pub(crate) async fn write(&self, call: &'static str, request: Request) -> Result<SecretBytes> {
         body(self.authorized(call, request, self.leases).await?)

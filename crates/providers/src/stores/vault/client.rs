@@ -129,17 +129,14 @@ impl Client {
 
     /// The error for a `path` without a secret. KV v1 has none below `data/`, whatever else it has.
     async fn absence(&self, path: &str) -> ProviderError {
-        let request = self.api.request(Method::GET, &format!("sys/internal/ui/mounts/{path}"));
-        let (true, Ok(request)) = (self.mount.versioned, request) else { return ProviderError::NotFound };
-        let mount: serde_json::Value = match Box::pin(self.api.read("ReadMount", request)).await {
-            Ok(Some(body)) => serde_json::from_slice(body.expose()).unwrap_or_default(),
-            Err(error @ ProviderError::Retryable(_)) => return error.context(READ_FAILED),
-            _ => return ProviderError::NotFound,
-        };
-        if mount["data"]["type"] == "kv" && mount["data"]["options"]["version"] != "2" {
-            return config("the mount is KV v1, but the store has version v2");
+        if !self.mount.versioned {
+            return ProviderError::NotFound;
         }
-        ProviderError::NotFound
+        match Box::pin(self.api.is_kv_v1(path)).await {
+            Ok(true) => config("the mount is KV v1, but the store has version v2"),
+            Ok(false) => ProviderError::NotFound,
+            Err(error) => error.context(READ_FAILED),
+        }
     }
 
     pub(super) async fn metadata(&self, key: &str) -> Result<kv::Metadata> {

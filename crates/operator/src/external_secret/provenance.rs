@@ -8,6 +8,7 @@ use std::ops::Deref;
 
 use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::annotations::refresh::{Generated, Record};
+use coffer_model::annotations::rotation::REFRESH_AT;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
@@ -18,6 +19,7 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::takeover;
+use crate::object::{ADOPT, is_bookkeeping};
 
 /// A longer record is left out. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 64 * 1024;
@@ -430,10 +432,24 @@ impl Provenance {
         // After an undone edit, the version is that of the record again.
         let is_undone = owner.status.synced != owner.current()
             && self.time().map(Timestamp::as_second) <= owner.status.refresh_time.map(Timestamp::as_second);
+        // The annotation then permits what was refused.
+        let is_override = takeover::is_adopted(owner) && owner.status.ready() == "False";
         self.is_by(owner)
+            && !is_override
             && (self.version != owner.current() || is_undone)
             && self.inputs.is_some()
             && self.inputs == inputs(owner, spec)
+    }
+
+    /// Whether `owner` wrote it and was edited since in a way that would replace its values under an unchanged name.
+    pub(super) fn precedes_request(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
+        let follows_edits = !never_refreshes(spec) && !spec.target.immutable;
+        let has_same_policy = self.once.is_empty() && self.rotates == rotates(spec);
+        self.is_by(owner)
+            && follows_edits
+            && has_same_policy
+            && self.inputs.is_some()
+            && self.inputs != inputs(owner, spec)
     }
 
     /// Whether an edit that caused no refresh may need values of a token that [`super::early::narrow`] left out.
@@ -532,7 +548,7 @@ fn rotates(spec: &Spec) -> bool {
 fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     let digest = spec.values_digest.as_deref()?;
     let mut annotations = owner.annotations.clone();
-    annotations.retain(|name, _| !crate::object::is_bookkeeping(name));
+    annotations.retain(|name, _| !is_bookkeeping(name) && ![ADOPT, REFRESH_AT].contains(&name.as_str()));
     Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
 }
 

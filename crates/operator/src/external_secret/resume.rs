@@ -97,10 +97,12 @@ impl Controller {
         }) && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
         {
             let record = Provenance::of(&secret, object);
+            let is_asked =
+                why == Why::Changed && record.as_ref().is_some_and(|it| it.precedes_request(object, spec));
             return Ok(Evidence {
                 secret: Some(secret),
                 record,
-                keeps_values: true,
+                keeps_values: !is_asked,
                 renamed: true,
                 ..Evidence::default()
             });

@@ -212,3 +212,42 @@ async fn a_password_with_an_interval_of_a_year_moves_with_its_target() {
     }
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_rename_does_not_hide_a_request_for_a_new_password() {
+    let yearly = generated("Password", "p", "8760h");
+    for object in [yearly.clone(), with(yearly, "refreshPolicy", json!("OnChange"))] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", object.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        world.api.edit(ES, "ns", "es", |it| {
+            it["spec"]["target"] = json!({"name": "renamed"});
+            it["metadata"]["annotations"]["force-sync"] = "1".into();
+        });
+        world.settle().await;
+        assert!(world.secret("renamed").is_some() && world.secret("renamed") != before, "{object}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_settings_among_coffers_annotations_replace_no_password() {
+    let yearly = generated("Password", "p", "8760h");
+    for object in [yearly.clone(), with(yearly, "refreshPolicy", json!("OnChange"))] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", object.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        for (name, value) in [("adopt", json!("true")), ("refresh-at", json!("50%")), ("adopt", Json::Null)] {
+            world.api.edit(ES, "ns", "es", |it| {
+                let name = format!("coffer.dev/{name}");
+                it["metadata"]["annotations"][&name] = value;
+                it["metadata"]["annotations"].as_object_mut().unwrap().retain(|_, it| !it.is_null());
+            });
+            world.settle().await;
+            assert!(world.secret("es") == before && state(&world, "es") == SYNCED, "{name} {object}");
+        }
+        operator.end().await;
+    }
+}

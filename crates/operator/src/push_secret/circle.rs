@@ -142,9 +142,8 @@ pub(super) async fn obstacle(
     };
     let is_unchanged = known.input.as_ref() == Some(&survey.input(source))
         || known.entry == write.entry && survey.is_value_of(known, source);
-    let has_same_value = !is_unchanged && has_same_value(survey, known, (source, &write.entry)).await?;
-    let is_unchanged = is_unchanged || has_same_value;
-    let readers = readers(survey, (source, &write.entry), location, is_unchanged).await;
+    let edit = if is_unchanged { Edit::None } else { edit(survey, known, (source, &write.entry)).await? };
+    let readers = readers(survey, (source, &write.entry), location, edit != Edit::Value).await;
     if readers.is_empty() {
         return Ok(None);
     }
@@ -156,7 +155,7 @@ pub(super) async fn obstacle(
     }
     let own = Record::new(&remote.id, &write.entry, Some(location.clone()), known.standing).key();
     let mut record = survey.ledger.get(&own).unwrap_or(known).clone();
-    if has_same_value {
+    if edit == Edit::OtherKeys {
         // The history that has shown this ends long before the wait may.
         record.input = Some(survey.input(source));
     }
@@ -166,7 +165,7 @@ pub(super) async fn obstacle(
     let wait = wait.unwrap_or(Wait { since: now.as_second(), version });
     // One request is enough for a wait, and the next attempt repeats one that has failed.
     let is_outdated = |reader: &&Arc<Writer>| {
-        !is_unchanged
+        matches!(edit, Edit::Unknown | Edit::Value)
             && reader.object.spec.as_ref().is_ok_and(|spec| may_refresh(spec, now))
             && !reader.was_notified(&wait)
     };
@@ -182,30 +181,42 @@ pub(super) async fn obstacle(
     Ok(pending.map(|reader| Obstacle { message: message(location, &reader.object), outdated }))
 }
 
-/// Whether only other keys of `source` were edited since `known`, according to the API server's history.
-async fn has_same_value(
+/// What has changed in the source of an entry since its last push.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Edit {
+    None,
+    OtherKeys,
+    /// The API server's history does not reach back to that push.
+    Unknown,
+    Value,
+}
+
+/// The edit of a `source` that has changed since `known`.
+async fn edit(
     survey: &mut Survey<'_>,
     known: &Record,
     (source, entry): (&SourceSecret, &Entry),
-) -> Result<bool, String> {
+) -> Result<Edit, String> {
     let is_plain =
         known.entry == *entry && survey.object.spec.as_ref().is_ok_and(|spec| spec.template.is_none());
     let input = known.input.as_ref().filter(|it| is_plain && it.secret == source.name);
     let (Some(input), Some(value)) = (input, source.data.get(&entry.route.secret_key)) else {
-        return Ok(false);
+        return Ok(Edit::Value);
     };
     if !survey
         .writers_of(&source.name)
         .iter()
         .any(|writer| writer.refreshes() && !reads(writer, entry, is_latest).is_empty())
     {
-        return Ok(false);
+        return Ok(Edit::Value);
     }
     let _charge = Budget::current().temporary();
     let earlier = super::source::earlier(survey.view, &source.namespace, input).await?;
-    Ok(earlier.is_some_and(|(it, version)| {
-        version == input.version && it.data.get(&entry.route.secret_key) == Some(value)
-    }))
+    Ok(match earlier.filter(|(_, version)| *version == input.version) {
+        Some((it, _)) if it.data.get(&entry.route.secret_key) == Some(value) => Edit::OtherKeys,
+        Some(_) => Edit::Value,
+        None => Edit::Unknown,
+    })
 }
 
 /// The writers of `source` that may read `location`, unless the source has a newer value.

@@ -50,10 +50,11 @@ impl PushSecret {
 
     /// Whether no edit since the last complete push asks for another.
     pub(super) fn has_pushed_request(&self) -> bool {
+        let mut current = self.ledger.records().filter(|it| !it.stale).peekable();
         self.request().is_some()
             && !self.status.synced_resource_version.is_empty()
-            && !self.ledger.is_empty()
-            && self.ledger.records().filter(|it| !it.stale).all(|it| it.request.as_ref() == self.request())
+            && current.peek().is_some()
+            && current.all(|it| it.request.as_ref() == self.request())
     }
 }
 

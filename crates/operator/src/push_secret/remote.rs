@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
@@ -10,6 +11,7 @@ use coffer_providers::contract::{
     RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
 };
 use coffer_resolver::stores::{Store, Writable};
+use coffer_types::time::Clock;
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +22,7 @@ use super::ownership::{Proof, Step, differs};
 use super::seed::Seed;
 use super::sync::Item;
 use crate::object::Meta;
+use crate::shutdown::within;
 use crate::view::View;
 
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
@@ -27,6 +30,8 @@ use crate::view::View;
 const OUTAGE_CALLS: u32 = 5;
 /// A longer version or identity of a remote secret is not recorded.
 const VERSION_BYTES: usize = 128;
+/// The time that the read of an identity gets after SIGTERM.
+const LAST_READ: Duration = Duration::from_secs(2);
 
 /// Why a call to a store has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -65,6 +70,7 @@ pub(super) struct Remote {
     identity: String,
     writer: Arc<dyn SecretWriter>,
     reader: Arc<dyn SecretsClient>,
+    clock: Arc<dyn Clock>,
     stop: CancellationToken,
     failures: AtomicU32,
 }
@@ -99,6 +105,7 @@ impl Remote {
             server,
             writer,
             reader,
+            clock: view.clock.clone(),
             stop: stop.clone(),
             failures: AtomicU32::new(0),
         })
@@ -241,14 +248,18 @@ impl Remote {
         Ok(identity.or_else(|error| self.count(Err(error)))?.filter(|it| it.len() <= VERSION_BYTES))
     }
 
-    /// [`Self::identity`] after a write. It fails only if a retry may help: a login may be allowed to write, but not to read.
+    /// [`Self::identity`] after a write, of which it is a part at shutdown. It fails only if a retry may help: a login
+    /// may be allowed to write, but not to read.
     pub(super) async fn written_identity(&self, entry: &Entry) -> Result<Option<String>, RemoteError> {
-        match self.identity(entry).await {
-            Err(RemoteError::Provider(error @ ProviderError::Retryable(_))) => {
-                Err(RemoteError::Inspect(error))
-            }
-            Err(RemoteError::Provider(_) | RemoteError::Stopping) => Ok(None),
-            identity => identity,
+        let to = destination(entry);
+        let Some(identity) = within(LAST_READ, &*self.clock, &self.stop, self.writer.identity(&to)).await
+        else {
+            return Ok(None);
+        };
+        match identity.or_else(|error| self.count(Err(error))) {
+            Ok(identity) => Ok(identity.filter(|it| it.len() <= VERSION_BYTES)),
+            Err(error @ ProviderError::Retryable(_)) => Err(RemoteError::Inspect(error)),
+            Err(_) => Ok(None),
         }
     }
 

@@ -198,12 +198,10 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) => {
                 let want = &others[index - own];
                 let is_once = survey.object.writes_once() || want.owner.writes_once();
-                return Ok(
-                    match is_once && self.may_be_replaced(survey, record, routes).await.unwrap_or(true) {
-                        true => Verdict::Leave(Reason::MayBeReplaced),
-                        false => Verdict::Shared(Box::new(want.clone())),
-                    },
-                );
+                return Ok(match is_once && self.may_be_replaced(survey, record, routes).await? {
+                    true => Verdict::Leave(Reason::MayBeReplaced),
+                    false => Verdict::Shared(Box::new(want.clone())),
+                });
             }
             Fate::Unwanted(unwanted) => unwanted,
         };
@@ -261,8 +259,10 @@ impl<'a> Review<'a> {
         record: &Record,
         routes: &Routes,
     ) -> Result<bool, String> {
-        let is_copy = record.standing.is_receipt() && record.origin.is_none();
-        let Some(remote) = routes.iter().flatten().next().filter(|_| is_copy) else { return Ok(false) };
+        if !record.standing.is_receipt() || record.origin.is_some() {
+            return Ok(false);
+        }
+        let Some(remote) = routes.as_ref().map_err(String::clone)?.first() else { return Ok(true) };
         match self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))? {
             Seed::Ours => self.has_changed_alone(survey, remote, record).await,
             seed => Ok(seed.check(self.find(record, routes).await?).is_err()),

@@ -500,9 +500,15 @@ impl<'a> Attempt<'a> {
         let is_repeated = |known: &Record| {
             known.store == remote.id && self.survey.would_repeat(known, &write.entry, source)
         };
-        if known.as_ref().is_some_and(is_repeated) {
+        if let Some(known) = known.clone().filter(is_repeated) {
             match remote.inspect(source, write).await {
                 Ok(Found::Absent) => {}
+                // This may be the retry of a push that has failed to read the identity.
+                Ok(Found::Equal | Found::Marked { equal: true }) if known.identity.is_none() => {
+                    let identity = remote.written_identity(&write.entry).await?;
+                    self.survey.ledger.put(Record { identity, ..known });
+                    return Ok(Settled::Skipped);
+                }
                 // A login may be allowed only to write, and nothing shows that the value has gone.
                 Err(RemoteError::Inspect(ProviderError::Auth(_))) => return Ok(Settled::Skipped),
                 found => return Ok(found.map(|_| Settled::Skipped)?),

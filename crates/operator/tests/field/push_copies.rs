@@ -187,6 +187,18 @@ async fn an_edit_of_another_key_of_the_source_undoes_no_rotation() {
 }
 
 #[tokio::test]
+async fn a_source_without_history_undoes_no_rotation() {
+    let test = circle(external_secret("s", "1h", &["a=k#a"]), &["a>k#a"]).await;
+    test.world.api.edit(ES, "ns", "es", |it| it["spec"]["target"] = json!({"creationPolicy": "Merge"}));
+    test.world.pass(seconds(60)).await;
+    test.backends.set("main/k", "a", "2");
+    test.world.api.edit(SECRETS, "ns", "es", |it| it["data"]["b"] = encode("other").into());
+    test.world.api.compact();
+    test.world.pass(seconds(2 * HOUR)).await;
+    assert_eq!([test.backends.shown(), shown(test.world.secret("es"))], ["main/k#a=2", "a=2 b=other"]);
+}
+
+#[tokio::test]
 async fn a_secret_that_was_restored_from_the_store_is_still_backed_up() {
     let reader = with(external_secret("s", "0s", &["a=k#a"]), "target", json!({"creationPolicy": "Orphan"}));
     let test = circle(reader, &["a>k#a"]).await;

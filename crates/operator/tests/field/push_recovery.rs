@@ -159,3 +159,17 @@ async fn an_invalid_spec_counts_as_an_error() {
     let count = text.lines().find_map(|line| Some(line.split_once(series)?.1));
     assert!(count.is_some_and(|count| count != "0"), "{count:?}");
 }
+
+#[tokio::test]
+async fn a_write_that_ends_after_sigterm_records_which_secret_it_wrote() {
+    let test = Pushing::new();
+    test.store("s", json!({"identities": true}));
+    let (stop, operator) = test.start().await;
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Slow(seconds(5)) } else { Fault::None });
+    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    stop.cancel();
+    test.world.pass(seconds(10)).await;
+    assert!(operator.is_finished());
+    let entry = &test.get("p")["status"]["syncedPushSecrets"]["SecretStore/s"]["k"];
+    assert!(entry["metadata"]["coffer.dev/receipts"][0]["identity"].is_string(), "{entry}");
+}

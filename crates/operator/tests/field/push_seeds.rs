@@ -692,3 +692,32 @@ async fn neither_a_retry_nor_another_edit_repeats_a_write_under_an_interval_of_z
     test.adopt("p").await;
     assert_eq!(test.backends.shown(), "main/k=3 main/l=2 main/taken=theirs");
 }
+
+#[tokio::test]
+async fn an_edit_under_an_interval_of_zero_is_pushed_although_all_records_are_stale() {
+    let test = Pushing::new();
+    test.provider("readable", json!({"versions": "all"}));
+    test.start().await;
+    let object = with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"));
+    test.apply("p", with(object, "refreshInterval", json!("0s"))).await;
+    test.source("3");
+    test.edit("p", "data", json!([])).await;
+    test.expect_event("p", "for now");
+    test.edit("p", "data", entries(&["b>l"])).await;
+    assert_eq!(test.backends.shown(), "main/k=1 main/l=2");
+}
+
+#[tokio::test]
+async fn an_outage_during_a_rename_postpones_the_handover() {
+    let once = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
+    let test = Pushing::new();
+    test.provider("readable", json!({"versions": "all"}));
+    test.start().await;
+    test.apply("p", once.clone()).await;
+    test.apply("q", once).await;
+    test.backends.fail(|_| Fault::Unavailable);
+    test.delete("p").await;
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(600)).await;
+    assert_eq!((test.get("p"), test.standings("q").as_str()), (Json::Null, "k:created"));
+}

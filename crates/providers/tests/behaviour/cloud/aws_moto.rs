@@ -2,6 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_providers::contract::{Found, Leftover, SourceSecret};
+use coffer_sim::mocks::Response;
 use coffer_sim::peers::Moto;
 
 use super::*;
@@ -25,6 +26,7 @@ async fn aws_works_against_moto() {
     suite::run(&aws.world, &Parameters(&aws)).await;
     aws.secrets_are_read_by_version_and_property().await;
     aws.pushed_properties_are_merged().await;
+    aws.a_write_undoes_no_other_that_came_after_its_read().await;
     aws.a_forced_deletion_spares_the_versions_of_a_moved_secret().await;
     aws.pushed_secrets_follow_their_metadata().await;
     aws.pushed_parameters_follow_their_metadata().await;
@@ -103,6 +105,32 @@ impl Aws {
             clients.writer.as_ref().unwrap().delete(&password).await.unwrap();
         }
         assert_fails(read(&clients, "merged", "").await, "InvalidRequestException");
+    }
+
+    async fn a_write_undoes_no_other_that_came_after_its_read(&self) {
+        let clients = self.open("SecretsManager", json!({})).await;
+        let [ours, theirs] = ["ours", "theirs"].map(|property| push_ref("raced", property));
+        let current = || self.call("secretsmanager.GetSecretValue", json!({"SecretId": "raced"}));
+        push(&clients, &ours, b"1").await.unwrap();
+        let first = current();
+        push(&clients, &theirs, b"1").await.unwrap();
+        // The second request of a push reads the value.
+        self.world.network.inject(1..2, Ok(Response::new(200, first.to_string())));
+        assert_fails(push(&clients, &ours, b"2").await, "another writer");
+        assert_eq!(read(&clients, "raced", "").await.unwrap(), r#"{"ours":"1","theirs":"1"}"#);
+        let rollback = json!({
+            "SecretId": "raced", "VersionStage": "AWSCURRENT",
+            "MoveToVersionId": first["VersionId"], "RemoveFromVersionId": current()["VersionId"],
+        });
+        self.call("secretsmanager.UpdateSecretVersionStage", rollback);
+        // The next ID is now taken by the same value or by another. moto never takes the stage from `first` again.
+        for value in ["1", "2"] {
+            let before = current();
+            push(&clients, &theirs, value.as_bytes()).await.unwrap();
+            let (after, expected) = (current(), format!(r#"{{"ours":"1","theirs":"{value}"}}"#));
+            assert_ne!(after["VersionId"], before["VersionId"]);
+            assert_eq!(after["SecretBinary"], BASE64_STANDARD.encode(expected));
+        }
     }
 
     async fn a_forced_deletion_spares_the_versions_of_a_moved_secret(&self) {

@@ -1,5 +1,6 @@
 //! Reads from Secrets Manager.
 
+mod versions;
 mod writer;
 
 use async_trait::async_trait;

@@ -4,10 +4,10 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
-use coffer_types::random::uuid;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
+use super::versions::current_version;
 use super::{SecretsManager, payload, secret_name};
 use crate::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
@@ -229,13 +229,16 @@ impl SecretsManager {
         };
         let mut input = value_input(format, &value)?;
         self.update_settings(desired, secret).await?;
-        if kept != Some(&value) || stored.is_some_and(|it| is_string(&it) != is_string(&input)) {
-            let token = self.request_token()?;
-            input["SecretId"] = json!(desired.name);
-            input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
-            self.api.call("PutSecretValue", &input).await?;
+        match &stored {
+            Some(stored) if kept == Some(&value) && is_string(stored) == is_string(&input) => Ok(()),
+            Some(stored) => self.put_after(&desired.name, stored, input).await,
+            None => {
+                input["SecretId"] = json!(desired.name);
+                input["ClientRequestToken"] = json!(FIRST_VERSION);
+                self.api.call("PutSecretValue", &input).await?;
+                Ok(())
+            }
         }
-        Ok(())
     }
 
     /// The input of a `DeleteSecret` that can be undone.
@@ -287,10 +290,6 @@ impl SecretsManager {
         Ok(None)
     }
 
-    fn request_token(&self) -> Result<String> {
-        uuid(&**self.context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))
-    }
-
     /// Stores the secret without `property`. Returns true, and stores nothing, if the secret has nothing else.
     async fn remove_property(&self, name: &str, property: &str) -> Result<bool> {
         let input = json!({"SecretId": name, "VersionStage": "AWSCURRENT"});
@@ -300,13 +299,11 @@ impl SecretsManager {
             Rest::Nothing => return Ok(true),
             Rest::Document(rest) => rest,
         };
-        let mut input = json!({"SecretId": name, "ClientRequestToken": self.request_token()?});
-        if current["SecretBinary"].is_string() {
-            input["SecretBinary"] = STANDARD.encode(rest).into();
-        } else {
-            input["SecretString"] = rest.into();
-        }
-        self.api.call("PutSecretValue", &input).await?;
+        let input = match current["SecretBinary"].is_string() {
+            true => json!({"SecretBinary": STANDARD.encode(rest)}),
+            false => json!({"SecretString": rest}),
+        };
+        self.put_after(name, &current, input).await?;
         Ok(false)
     }
 
@@ -423,13 +420,6 @@ fn changed_details(Desired { name, metadata, .. }: &Desired, secret: &Json) -> O
         input.insert("SecretId".to_owned(), json!(name));
         input.into()
     })
-}
-
-/// The ID of the version with the stage `AWSCURRENT`, or "".
-fn current_version(secret: &Json) -> &str {
-    let mut versions = secret["VersionIdsToStages"].as_object().into_iter().flatten();
-    let is_current = |stages: &Json| stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")));
-    versions.find(|(_, stages)| is_current(stages)).map_or("", |(id, _)| id)
 }
 
 /// Whether a PushSecret has scheduled its deletion.

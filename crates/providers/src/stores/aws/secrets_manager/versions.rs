@@ -1,0 +1,51 @@
+//! Adds a version only if the one that was read is still current.
+//!
+//! Secrets Manager has no conditional write, but it accepts each version ID only once. The new ID is therefore derived
+//! from the one that was read, so that only one of two writers can succeed it.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use coffer_types::random::uuid;
+use data_encoding::HEXLOWER;
+use serde_json::{Value as Json, json};
+
+use super::SecretsManager;
+use crate::contract::{ProviderError, Result};
+
+impl SecretsManager {
+    /// Makes the value in `input` the current one. `read` is the response of `GetSecretValue` that it is based on.
+    pub(super) async fn put_after(&self, name: &str, read: &Json, mut input: Json) -> Result<()> {
+        input["SecretId"] = json!(name);
+        input["ClientRequestToken"] = json!(successor(read));
+        let is_taken = match self.api.call("PutSecretValue", &input).await {
+            Err(failure) if failure.code == "ResourceExistsException" => true,
+            result => result.map(|_| false)?,
+        };
+        // A request that repeats an earlier version succeeds without making that current.
+        if !self.describe(name).await?.is_some_and(|now| read["VersionId"] == current_version(&now)) {
+            let lost = || ProviderError::Retryable("another writer has just changed the secret".to_owned());
+            return if is_taken { Err(lost()) } else { Ok(()) };
+        }
+        // Someone has returned to the version that was read, so the ID of its successor is taken.
+        input["ClientRequestToken"] = json!(self.request_token()?);
+        self.api.call("PutSecretValue", &input).await?;
+        Ok(())
+    }
+
+    pub(super) fn request_token(&self) -> Result<String> {
+        uuid(&**self.context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))
+    }
+}
+
+/// The ID of the version with the stage `AWSCURRENT` in a description, or "".
+pub(super) fn current_version(secret: &Json) -> &str {
+    let mut versions = secret["VersionIdsToStages"].as_object().into_iter().flatten();
+    let is_current = |stages: &Json| stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")));
+    versions.find(|(_, stages)| is_current(stages)).map_or("", |(id, _)| id)
+}
+
+/// Formatted as a UUID. The ARN differs in a secret that is created again.
+fn successor(read: &Json) -> String {
+    let parent = json!([read["ARN"], read["VersionId"]]).to_string();
+    let hex = HEXLOWER.encode(digest(&SHA256, parent.as_bytes()).as_ref());
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32]].join("-")
+}

@@ -177,6 +177,12 @@ async fn a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(
         let left = remote.get(name);
         assert_eq!((left.is_object(), &left["metadata"]["annotations"]), (existed, &Json::Null), "{name}");
     }
+    remote.kubectl("create secret generic emptied --from-literal=theirs=v");
+    push(clients, &push_ref("emptied", "k"), b"v").await.unwrap();
+    remote.kubectl(r#"patch secret emptied --type=merge -p {"data":{"theirs":null}}"#);
+    writer.delete(&push_ref("emptied", "k")).await.unwrap();
+    let left = remote.get("emptied");
+    assert!(left.is_object() && left["data"].is_null(), "{left}");
 }
 
 async fn a_secret_that_something_else_manages_is_left(remote: &Remote, clients: &Clients) {

@@ -195,7 +195,10 @@ impl Client {
             if secret.data.len() == before {
                 return Ok(());
             }
-            if !secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some() {
+            if !secret.data.is_empty()
+                || secret.metadata.annotations.remove(FOUND_EMPTY).is_some()
+                || secret.has_other_creator()
+            {
                 return self.update(namespace, &secret).await;
             }
         }

@@ -15,6 +15,8 @@ pub(super) type Strings = BTreeMap<String, String>;
 
 /// How the field manager of every ExternalSecret starts.
 const EXTERNAL_SECRET_MANAGER: &str = "externalsecrets.external-secrets.io/";
+/// The field managers of a push, which the API server takes from the user agent.
+const PUSH_MANAGERS: [&str; 2] = ["coffer", "external-secrets"];
 
 /// A Secret that keeps its other fields through an update. No `Debug`: it holds values.
 #[derive(Deserialize, Serialize, Default, Clone, PartialEq)]
@@ -71,6 +73,14 @@ impl Secret {
         self.controller().is_some_and(|owner| {
             let api_version = owner["apiVersion"].as_str().unwrap_or_default();
             owner["kind"] == "ExternalSecret" && api_version.starts_with("external-secrets.io/")
+        })
+    }
+
+    /// Whether its field managers show that no push has created it. Its creator owns the type, which is immutable.
+    pub(super) fn has_other_creator(&self) -> bool {
+        self.metadata_list("managedFields").iter().any(|entry| {
+            entry["fieldsV1"].get("f:type").is_some()
+                && PUSH_MANAGERS.iter().all(|it| entry["manager"] != *it)
         })
     }
 

@@ -127,7 +127,7 @@ impl Client {
         self.api.read("ReadSecretData", request).await.map_err(|error| error.context(READ_FAILED))
     }
 
-    /// The error for a `path` without a secret. KV v1 has none below `data/`, whatever else it has.
+    /// The error for a `path` without a secret. KV v1 has none below `data/` or `metadata/`, whatever else it has.
     async fn absence(&self, path: &str) -> ProviderError {
         if !self.mount.versioned {
             return ProviderError::NotFound;
@@ -151,6 +151,9 @@ impl Client {
             let entries = match self.list(&folder).await {
                 // Its last secret was deleted during the search.
                 Err(ProviderError::NotFound) if depth > 0 => continue,
+                Err(ProviderError::NotFound) => {
+                    return Err(self.absence(&self.mount.metadata(&folder)?).await);
+                }
                 entries => entries?,
             };
             listed += entries.len();

@@ -222,6 +222,9 @@ async fn a_mount_of_the_other_version_has_no_absent_secrets() {
     let clients = world.open("vault", &server.spec(&world, "rebuilt", 2)).await.unwrap();
     let error = read(&clients, "db", "k").await.unwrap_err();
     assert!(error.to_string().contains("the mount is KV v1"), "{error}");
+    let find = coffer_providers::contract::Find { name: Some(".*".to_owned()), ..Default::default() };
+    let error = clients.reader.get_all_secrets(&find).await.err().unwrap();
+    assert!(error.to_string().contains("the mount is KV v1"), "{error}");
     for (status, is_absent) in [(404, true), (503, false)] {
         world.network.inject(1..usize::MAX, Ok(Response::new(status, "proxy")));
         assert_eq!(read(&clients, "db", "k").await == Err(ProviderError::NotFound), is_absent, "{status}");

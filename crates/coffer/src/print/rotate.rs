@@ -4,7 +4,7 @@ use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, Rotation, St
 use coffer_trace::text::{count, printable, span};
 use coffer_types::time::Timestamp;
 
-use crate::cmd::rotate::Plan;
+use crate::cmd::rotate::{Plan, Remainder};
 use crate::print::columns;
 
 /// The lines of a dry run.
@@ -29,6 +29,10 @@ pub(crate) fn plan(plan: &Plan) -> String {
     steps.extend(
         (!plan.unrevocable.is_empty())
             .then(|| format!("not revoke the older leases of: {}", plan.unrevocable.join(", "))),
+    );
+    steps.extend(
+        (!plan.revokes.is_empty() && !plan.not_revoked.is_empty())
+            .then(|| format!("not revoke the values from: {}", plan.not_revoked.join(", "))),
     );
     steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
 }
@@ -55,6 +59,9 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
             .then(|| format!("these holders fail until they have the new value: {}", holders(plan))),
         (plan.restores.is_some() && plan.reads_stores)
             .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
+        plan.has_other_spec.then(|| {
+            "the ExternalSecret was edited since that value; if the edit is the cause, undo it before the next refresh".to_owned()
+        }),
     ];
     notices.into_iter().flatten().map(|text| format!("coffer: {}", printable(&text))).collect()
 }
@@ -104,8 +111,8 @@ fn revoked(rotation: &Rotation) -> Option<String> {
     (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
 }
 
-/// One row for each generation, and the result. `is_success` is false if a finished record is not what was asked for.
-pub(crate) fn report(rotation: &Rotation, is_success: bool, now: Timestamp) -> String {
+/// One row for each generation, and the result. `remainder` is `None` if a finished record is not what was asked for.
+pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Timestamp) -> String {
     let row = |generation: &Generation| {
         let note = generation.restores.map(|number| format!(" (restores {number})"));
         let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();
@@ -128,18 +135,33 @@ pub(crate) fn report(rotation: &Rotation, is_success: bool, now: Timestamp) -> S
                 .into(),
         );
     }
-    let result = match (rotation.stage, revoked(rotation)) {
-        (Stage::Finished, _) if !is_success => return columns(&rows, ""),
-        (Stage::Finished, Some(revoked)) => {
-            format!("Nobody holds an earlier value, and the leases and tokens of {revoked} are revoked.")
-        }
-        (Stage::Finished, None) => {
-            "Nobody holds an earlier value. Coffer has revoked nothing; you can revoke what was replaced."
-                .to_owned()
-        }
+    let result = match (rotation.stage, remainder) {
+        (Stage::Finished, None) => return columns(&rows, ""),
+        (Stage::Finished, Some(remainder)) => result(rotation, remainder),
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
     };
     format!("{}\n{result}\n", columns(&rows, ""))
+}
+
+fn result(rotation: &Rotation, Remainder { not_revoked, unchanged_keys }: &Remainder) -> String {
+    let mut text = match revoked(rotation) {
+        Some(revoked) if not_revoked.is_empty() => {
+            format!("Nobody holds an earlier value, and the leases and tokens of {revoked} are revoked.")
+        }
+        Some(revoked) => format!(
+            "Nobody holds an earlier value. Coffer has revoked what it can of {revoked}, but nothing from: {}.",
+            printable(&not_revoked.join(", "))
+        ),
+        None => {
+            "Nobody holds an earlier value. Coffer has revoked nothing; you can revoke what was replaced."
+                .to_owned()
+        }
+    };
+    if !unchanged_keys.is_empty() {
+        text += "\nThese keys were not replaced, and are still in use: ";
+        text += &printable(&unchanged_keys.join(", "));
+    }
+    text
 }
 
 fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {

@@ -106,6 +106,12 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     let value =
         kubectl.ok(&["get", "secret", "plain", "-o", "go-template={{.data.password | base64decode}}"]);
     assert_eq!(value, "newer-password");
+    let mut merging =
+        json!({"secretStoreRef": {"name": "bao"}, "dataFrom": [{"extract": {"key": "plain/db"}}]});
+    merging["target"] = json!({"name": "absent", "creationPolicy": "Merge"});
+    kubectl.apply(&external_secret("merging", merging));
+    let absent = coffer.ask(&["refresh", "es/merging"]);
+    assert!(absent.code == 1 && absent.stderr.contains("has written nothing"), "{}", absent.stderr);
     let never = coffer.ask(&["refresh", "es/certificate"]);
     assert!(never.code == 1 && never.stderr.contains("never refreshes"), "{}", never.stderr);
     assert_eq!(coffer.ask(&["rotate", "secret/plain"]).code, 2);

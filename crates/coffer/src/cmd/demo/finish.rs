@@ -8,6 +8,7 @@ use kube::api::DeleteParams;
 use kube::{Api, Client};
 
 use super::{LOOK, NAMESPACE, STEP_LIMIT, Show, refused, too_slow, trace};
+use crate::cmd::rotate::Remainder;
 use crate::exit::Failure;
 use crate::print;
 
@@ -37,7 +38,9 @@ pub(super) async fn run(
 }
 
 fn report(show: &Show, rotation: &Rotation, clock: &SystemClock) -> Result<(), Failure> {
-    print::rotate::report(rotation, true, clock.now()).lines().try_for_each(|line| show.line(line))
+    print::rotate::report(rotation, Some(&Remainder::default()), clock.now())
+        .lines()
+        .try_for_each(|line| show.line(line))
 }
 
 /// The record of the rotation, once it passes `test`.

@@ -3,13 +3,15 @@
 mod plan;
 mod progress;
 pub(super) mod refresh;
+mod remainder;
 mod subject;
 
-use coffer_trace::text::quote;
+use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 
 pub(crate) use self::plan::Plan;
 use self::progress::{Ending, Progress, Request, Watcher};
+pub(crate) use self::remainder::Remainder;
 use self::subject::{POLL, Subject};
 use crate::cli::rotate::Rotate;
 use crate::cli::{Global, Output};
@@ -41,7 +43,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     put(&match global.output {
         Output::Table => print::report(
             &progress.rotation,
-            ending.as_ref().is_ok_and(|it| *it == Some(Ending::Finished)),
+            ending.as_ref().is_ok_and(|it| *it == Some(Ending::Finished)).then_some(&progress.remainder),
             subject.clock.now(),
         ),
         format => document(&progress, format)?,
@@ -98,6 +100,8 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             revoked,
             unrecorded,
             unrevocable: plan.unrevocable,
+            left_valid: if flags.emergency { plan.not_revoked } else { Vec::new() },
+            before: plan.values,
         }));
     }
 }
@@ -200,6 +204,11 @@ fn conclude(
             holders.join(", ")
         ))
         .next("list the leases of that role at the server, and revoke the old ones there")),
+        Ending::LeftValid(sources) => Err(Failure::problem(printable(&format!(
+            "earlier values are still valid, because Coffer cannot revoke those from: {}",
+            sources.join(", ")
+        )))
+        .next("revoke them at their source; the other credentials are revoked")),
         Ending::Undone => Err(Failure::problem("an earlier value is in the Secret again; do not revoke it")),
         Ending::Refused => {
             Err(Failure::problem("the operator has refused the undo, because that value is no longer valid")

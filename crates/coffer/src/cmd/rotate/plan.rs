@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use coffer_model::Object;
 use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::refresh::Record;
 use coffer_model::annotations::rotation::{self, Fate, Generation, RETIRE, Rotation, WHEN_UNUSED};
+use coffer_model::secret::SecretMap;
+use coffer_model::{Object, annotations};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_trace::{Verdict, gather};
 use coffer_types::time::{Clock as _, Timestamp};
 use serde::Serialize;
 
+use super::remainder;
 use super::subject::Subject;
 use crate::cli::Global;
 use crate::cmd::operator::holders;
@@ -38,6 +40,14 @@ pub(crate) struct Plan {
     pub(crate) unrecorded: Vec<String>,
     /// The holders that may have an older lease from before the annotation, and the restored GeneratorStates.
     pub(crate) unrevocable: Vec<String>,
+    /// The generators and leases whose values are replaced, but not revoked.
+    pub(crate) not_revoked: Vec<String>,
+    /// The data of the target.
+    #[serde(skip)]
+    pub(super) values: SecretMap,
+    /// Whether the generation that an undo restores is from another spec, which the next refresh would not use.
+    #[serde(skip)]
+    pub(crate) has_other_spec: bool,
     pub(crate) emergency: bool,
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
@@ -135,6 +145,8 @@ impl Plan {
             reads_stores: spec.reads_stores(),
             revokes,
             unrevocable,
+            not_revoked: remainder::issuers(spec, &credentials),
+            values: target.data,
             unrecorded: credentials
                 .entries
                 .into_values()
@@ -177,6 +189,7 @@ impl Plan {
             target: record.target.clone(),
             reads_stores: subject.object.spec.as_deref().is_ok_and(|spec| spec.reads_stores()),
             restores: Some(restored.number),
+            has_other_spec: has_other_spec(&subject.object, restored),
             revokes: others
                 .flat_map(|it| &it.states)
                 .filter(|it| !restored.states.contains(it))
@@ -204,6 +217,13 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+fn has_other_spec(object: &ExternalSecret, generation: &Generation) -> bool {
+    let text = generation.annotations.get(&annotations::provenance(&object.key.name));
+    let record = text.and_then(|text| serde_json::from_str::<Record>(text).ok());
+    let digest = object.spec.as_deref().ok().and_then(|spec| spec.digest.as_deref());
+    record.zip(digest).is_some_and(|(record, digest)| record.spec != digest)
 }
 
 fn is_annotated(object: &ExternalSecret) -> bool {

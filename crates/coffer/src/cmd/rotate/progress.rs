@@ -1,9 +1,11 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
 use coffer_model::annotations::rotation::{FORCE_SYNC, ROTATE, Rotation, Stage};
+use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
+use super::remainder::Remainder;
 use super::subject::{self, Companion, Pending};
 
 /// The report of `rotate`.
@@ -14,6 +16,8 @@ pub(super) struct Progress {
     pub(super) external_secret: String,
     #[serde(flatten)]
     pub(super) rotation: Rotation,
+    #[serde(flatten)]
+    pub(super) remainder: Remainder,
     /// Whether its obstacle is one that every request meets.
     #[serde(skip)]
     pub(super) is_routine: bool,
@@ -37,6 +41,10 @@ pub(super) enum Request {
         unrecorded: Vec<String>,
         /// The holders of an emergency that may have a lease which nothing records.
         unrevocable: Vec<String>,
+        /// The sources of an emergency whose values cannot be revoked.
+        left_valid: Vec<String>,
+        /// The data of the target then.
+        before: SecretMap,
     },
     /// The generation of this number.
     Undo(u64),
@@ -60,6 +68,8 @@ pub(super) enum Ending {
     Unrevoked,
     /// An emergency has done what it could, but these holders may have had an older lease.
     Partial(Vec<String>),
+    /// An emergency has done what it could, but the earlier values from these sources are still valid.
+    LeftValid(Vec<String>),
 }
 
 /// What the operator changes when it accepts a request.
@@ -103,6 +113,7 @@ impl Watcher {
         companion: Option<Companion>,
     ) -> (Progress, Option<Ending>) {
         let has_request = companion.as_ref().is_some_and(|it| it.has_request);
+        let remainder = companion.as_ref().and_then(|it| self.remainder(object, it)).unwrap_or_default();
         let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
         let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());
         let ending = match &pending {
@@ -117,6 +128,11 @@ impl Watcher {
                 {
                     Some(Ending::Partial(unrevocable.clone()))
                 }
+                (Some(Ending::Finished | Ending::Delivered), Request::Rotation { left_valid, .. })
+                    if !left_valid.is_empty() =>
+                {
+                    Some(Ending::LeftValid(left_valid.clone()))
+                }
                 (ending, _) => ending,
             },
         };
@@ -125,10 +141,20 @@ impl Watcher {
                 namespace: object.key.namespace.clone(),
                 external_secret: object.key.name.clone(),
                 rotation,
+                remainder,
                 is_routine: pending.is_some_and(|it| it.is_routine()),
             },
             ending,
         )
+    }
+
+    fn remainder(&self, object: &ExternalSecret, companion: &Companion) -> Option<Remainder> {
+        let credentials = companion.record.current()?.credentials().unwrap_or_default();
+        let before = match &self.request {
+            Request::Rotation { before, .. } => before,
+            _ => &SecretMap::new(),
+        };
+        Some(Remainder::new(object.spec.as_deref().ok()?, &credentials, before, &companion.values))
     }
 
     /// Why the record does not reflect the request yet.
@@ -202,6 +228,7 @@ mod tests {
             json!({"synced": object(true, "True").status.synced, "stage": stage, "generations": generations});
         Some(Companion {
             record: serde_json::from_value(record).unwrap(),
+            values: SecretMap::new(),
             version: String::new(),
             has_request: false,
         })
@@ -216,6 +243,8 @@ mod tests {
             unrecorded: revoked.clone(),
             revoked,
             unrevocable: Vec::new(),
+            left_valid: Vec::new(),
+            before: SecretMap::new(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! `coffer refresh`.
 
+use coffer_model::eso::Condition;
+use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
 
 use super::subject::{self, POLL, Pending, Subject};
@@ -21,18 +23,27 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
             // A tool that takes the annotation away again would make the old status look current.
             let is_undone = now.status.synced == subject.object.status.synced;
             let why = subject::unsynced(&now).or(is_undone.then_some(Pending::Sync));
-            let Some(why) = why else { return Ok::<_, Failure>(()) };
+            let Some(why) = why else { return Ok::<_, Failure>(now) };
             if std::mem::replace(&mut obstacle, why) != obstacle && !obstacle.is_routine() {
                 say(&format!("coffer: waiting: {obstacle}"));
             }
         }
     };
-    tokio::select! {
+    let synced = tokio::select! {
         result = wait => result?,
         () = subject.clock.sleep(flags.timeout) => {
             return Err(Failure::timed_out(format!("ExternalSecret {key} has not synced after {:?}", flags.timeout))
                 .next("the request stays, and the operator keeps trying"));
         }
+    };
+    // Upstream is also Ready if it has deleted the target, or has none to merge into.
+    if let Some(ready) =
+        Condition::ready(&synced.status.conditions).filter(|it| !it.reason.ends_with("Synced"))
+    {
+        return Err(Failure::problem(printable(&format!(
+            "ExternalSecret {key} has written nothing: {}",
+            ready.message
+        ))));
     }
     put(&format!("ExternalSecret {key} has synced.\n"))?;
     Ok(Exit::Done)

@@ -8,7 +8,7 @@ use coffer_model::annotations::rotation::{
 };
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::{GROUP, VERSION};
-use coffer_model::secret::Secret;
+use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
@@ -41,9 +41,11 @@ pub(super) struct Subject {
     scope: String,
 }
 
-/// A companion Secret, without its values.
+/// A companion Secret.
 pub(super) struct Companion {
     pub(super) record: Rotation,
+    /// Those of the current generation.
+    pub(super) values: SecretMap,
     pub(super) version: String,
     /// Whether an undo waits for the operator.
     pub(super) has_request: bool,
@@ -115,8 +117,10 @@ impl Subject {
     pub(super) async fn companion(&self) -> Result<Option<Companion>, Failure> {
         let secret = self.secret(&self.companion_key()).await?;
         Ok(secret.filter(|it| it.secret_type.as_deref() == Some(COMPANION_TYPE)).and_then(|secret| {
+            let record = Rotation::of(&secret.metadata)?;
             Some(Companion {
-                record: Rotation::of(&secret.metadata)?,
+                values: record.current().map(|it| it.values(&secret.data)).unwrap_or_default(),
+                record,
                 version: secret.resource_version().to_owned(),
                 has_request: secret.annotation(rotation::UNDO).is_some(),
             })

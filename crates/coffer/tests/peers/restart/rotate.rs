@@ -62,13 +62,15 @@ fn psql(port: &str, user: &str, password: &str, query: &str) -> Output {
     run(command.env_clear().env("PGPASSWORD", password))
 }
 
+fn write(bao: &OpenBao, path: &str, body: &Value) -> Value {
+    let response = bao.call("POST", &format!("/v1/{path}"), body);
+    assert!(response.status < 300, "{path}: {}", response.body);
+    serde_json::from_str(&response.body).unwrap_or_default()
+}
+
 /// Creates the ExternalSecret `db` and what it needs.
 fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres) {
-    let write = |path: &str, body: Value| {
-        let response = bao.call("POST", &format!("/v1/{path}"), &body);
-        assert!(response.status < 300, "{path}: {}", response.body);
-        serde_json::from_str::<Value>(&response.body).unwrap_or_default()
-    };
+    let write = |path, body| write(bao, path, &body);
     let (url, seconds) = (format!("postgresql://postgres:{ADMINISTRATOR}@127.0.0.1"), LIFETIME.as_secs());
     let create = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
     write("sys/mounts/database", json!({"type": "database"}));
@@ -310,4 +312,54 @@ fn neither_a_plain_password_nor_a_running_job_is_taken_for_proof() {
 
     ns.workload("deployments/web", &["secrets/db/password"], json!({}));
     status("finished", "stage");
+}
+
+#[test]
+fn a_rotation_names_what_it_has_not_revoked_or_replaced() {
+    let (cluster, home, bao) =
+        (Cluster::start(), tempfile::tempdir().expect("a directory"), OpenBao::start());
+    let ns = Namespace::create(&cluster, "shop");
+    let _operator = operator_of(&ns, &home);
+    write(&bao, "sys/mounts/pki", &json!({"type": "pki"}));
+    write(
+        &bao,
+        "pki/root/generate/internal",
+        &json!({"common_name": "root", "ttl": "24h", "key_type": "ec"}),
+    );
+    write(&bao, "pki/roles/web", &json!({"allow_any_name": true, "key_type": "ec", "generate_lease": true}));
+    ns.add("secrets/login", json!({"stringData": {"token": OpenBao::TOKEN}}));
+    let provider =
+        json!({"server": bao.url(), "auth": {"tokenSecretRef": {"name": "login", "key": "token"}}});
+    let sources = [
+        ("leased", "pki/issue/web", json!({"common_name": "web", "ttl": "2h"}), "Data"),
+        ("token", "auth/token/create", json!({"ttl": "2h", "policies": ["default"]}), "Auth"),
+    ]
+    .map(|(name, path, parameters, result)| {
+        let group = "generators.external-secrets.io/v1alpha1";
+        let generator = json!({"apiVersion": group, "kind": "VaultDynamicSecret", "metadata": {"name": name},
+            "spec": {"provider": provider, "path": path, "method": "POST", "parameters": parameters, "resultType": result}});
+        cluster.send(Method::POST, &format!("/apis/{group}/namespaces/shop/vaultdynamicsecrets"), &generator);
+        json!({"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": name}}})
+    });
+    let data = json!({"key": "{{ .private_key }}", "token": "{{ .client_token }}", "host": "db"});
+    let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": "db"},
+        "spec": {"dataFrom": sources, "target": {"template": {"data": data}}}});
+    cluster.send(Method::POST, EXTERNAL_SECRET, &object);
+    wait_for_secret(&ns, "db");
+    let rotate = |flag| {
+        run(crate::quiet().args(["rotate", "es/db", "-n", "shop", flag]).env("KUBECONFIG", &ns.kubeconfig))
+    };
+
+    let rotation = rotate("--wait");
+    let result = "of generation 1, but nothing from: VaultDynamicSecret/token.\n\
+        These keys were not replaced, and are still in use: host\n";
+    assert!(
+        rotation.code == 0 && rotation.stdout.ends_with(result),
+        "{}{}",
+        rotation.stdout,
+        rotation.stderr
+    );
+    let emergency = rotate("--emergency");
+    let refusal = "cannot revoke those from: VaultDynamicSecret/token\n";
+    assert!(emergency.code == 1 && emergency.stderr.contains(refusal), "{}", emergency.stderr);
 }

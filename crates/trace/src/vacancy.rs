@@ -61,7 +61,7 @@ pub(crate) fn find<'a>(
             stated.iter().all(|referrer| uses().any(|it| follows(it, referrer.usage)))
         };
         let (arrived, behind): (Vec<_>, Vec<_>) =
-            inventory.members(workload).filter(|pod| !pod.finished).partition(has_arrived);
+            inventory.instances(workload).filter(|pod| !pod.finished).partition(has_arrived);
         let is_empty = 0 < wanted && arrived.iter().all(|pod| pod.terminating);
         (is_empty || !behind.is_empty()).then_some(Vacancy { workload, wanted, behind, kind })
     };

@@ -41,6 +41,8 @@ pub(crate) struct Inventory {
     users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
     /// The same by workload. The pods of a Job are also under its CronJob.
     members: HashMap<ObjectRef, Vec<usize>>,
+    /// The Argo Rollouts that use the template of each workload.
+    borrowers: HashMap<ObjectRef, Vec<ObjectRef>>,
     mentions: HashMap<ObjectKey, Vec<Mention>>,
     /// By target Secret.
     pub(crate) externals: BTreeMap<ObjectKey, Vec<External>>,
@@ -165,7 +167,10 @@ impl Inventory {
         self.insert(Reduced::with_uses(inputs, resource, object, self.now));
     }
 
-    fn insert(&mut self, Reduced { role, mentions }: Reduced) {
+    fn insert(&mut self, Reduced { role, mentions, loan }: Reduced) {
+        if let Some(loan) = loan {
+            self.borrowers.entry(loan.lender).or_default().push(loan.borrower);
+        }
         match role {
             Role::Pod(pod) => self.add_pod(*pod),
             Role::Node { name, silence } => self.nodes.extend([(name, silence)]),
@@ -219,6 +224,12 @@ impl Inventory {
     /// The pods of a workload.
     pub(crate) fn members(&self, workload: &ObjectRef) -> impl Iterator<Item = &Pod> {
         self.members.get(workload).into_iter().flatten().map(|index| &self.pods[*index])
+    }
+
+    /// The pods that are meant to have the template of a workload.
+    pub(crate) fn instances(&self, workload: &ObjectRef) -> impl Iterator<Item = &Pod> {
+        let borrowers = self.borrowers.get(workload).into_iter().flatten();
+        self.members(workload).chain(borrowers.flat_map(|it| self.members(it)))
     }
 
     /// The pods that use a Secret.

@@ -18,6 +18,23 @@ use crate::{Input, InputKind};
 pub(crate) struct Reduced {
     pub(super) role: Role,
     pub(super) mentions: Vec<Mention>,
+    pub(super) loan: Option<Box<Loan>>,
+}
+
+/// An Argo Rollout that takes its template from the workload in its `workloadRef`.
+#[derive(Clone)]
+pub(super) struct Loan {
+    pub(super) lender: ObjectRef,
+    pub(super) borrower: ObjectRef,
+}
+
+impl Loan {
+    fn of(resource: &Resource, object: &Object) -> Option<Self> {
+        let reference = &object.spec["workloadRef"];
+        let name = filled(&reference["name"]).filter(|_| *resource == kinds::ROLLOUTS)?;
+        let lender = ObjectRef::new(string(&reference["kind"]), &object.metadata.namespace, name);
+        Some(Self { lender, borrower: object.reference(kinds::owner_kind(resource)) })
+    }
 }
 
 /// What an object contributes besides its mentions.
@@ -52,6 +69,8 @@ pub(crate) enum Context<'a> {
     Controller(&'a ObjectRef),
     /// The pods of a workload, by its namespace and name.
     Family(Option<&'a str>, &'a str),
+    /// The Rollouts that use the template of a workload.
+    Borrowers(&'a ObjectRef),
 }
 
 impl<'a> Context<'a> {
@@ -95,7 +114,7 @@ impl Reduced {
         };
         let mut mentions = references::of(resource, object, inputs);
         mentions.shrink_to_fit();
-        Self { role, mentions }
+        Self { role, mentions, loan: Loan::of(resource, object).map(Box::new) }
     }
 
     pub(crate) fn pod(&self) -> Option<&Pod> {
@@ -105,7 +124,7 @@ impl Reduced {
     /// A copy without the mentions of other Secrets.
     pub(super) fn about(&self, secret: &ObjectKey) -> Self {
         let mentions = self.mentions.iter().filter(|mention| mention.secret == *secret);
-        Self { role: self.role.clone(), mentions: mentions.cloned().collect() }
+        Self { role: self.role.clone(), mentions: mentions.cloned().collect(), loan: self.loan.clone() }
     }
 
     /// The Secrets that it uses, writes or names, with repetitions. Mentions that match by label or in every
@@ -128,12 +147,19 @@ impl Reduced {
             }
             // It can still be behind its workload's template.
             Role::Pod(pod) => vec![Context::Controller(&pod.workload)],
+            _ if let Some(loan) = &self.loan => vec![Context::family(&loan.borrower)],
             // The template of a Job cannot change.
             _ => {
                 let workload = self.mentions.iter().find_map(Mention::workload);
-                Vec::from_iter(workload.filter(|it| it.kind != kinds::JOBS.kind).map(Context::family))
+                let workload = workload.filter(|it| it.kind != kinds::JOBS.kind);
+                workload.into_iter().flat_map(|it| [Context::family(it), Context::Borrowers(it)]).collect()
             }
         }
+    }
+
+    /// What it describes, if it is a Rollout without a template. Its pods then affect the verdicts on its lender.
+    pub(crate) fn relays(&self) -> Option<Context<'_>> {
+        Some(Context::Borrowers(&self.loan.as_ref()?.lender))
     }
 
     pub(crate) fn describes(&self) -> Option<Context<'_>> {
@@ -142,7 +168,7 @@ impl Reduced {
             Role::FailedMount { pod_uid, .. } => Some(Context::Mounts(pod_uid)),
             Role::ReplicaSet(set) => Some(Context::Controller(&set.0)),
             Role::Pod(pod) if pod.workload.kind != kinds::PODS.kind => Some(Context::family(&pod.workload)),
-            Role::Pod(_) | Role::External(..) | Role::Unverified(_) | Role::None => None,
+            Role::Pod(_) | Role::External(..) | Role::Unverified(_) | Role::None => self.relays(),
         }
     }
 

@@ -35,7 +35,9 @@ impl Index {
             if let Some(context) = object.describes() {
                 self.describing.set(&context, &object, is_present);
                 if affects_pods {
-                    affected.extend(self.depending.get(&context).flat_map(|pod| pod.secrets()));
+                    let relayed = self.depending.get(&context).filter_map(|it| it.relays());
+                    let lenders = relayed.flat_map(|context| Vec::from_iter(self.depending.get(&context)));
+                    affected.extend(self.depending.get(&context).chain(lenders).flat_map(|it| it.secrets()));
                 }
             }
         }

@@ -457,6 +457,26 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
 }
 
 #[test]
+fn the_pods_of_a_rollout_are_compared_with_the_template_that_it_refers_to() {
+    let mut cluster = Cluster::new(Settings::default());
+    ["db", "db2"].iter().for_each(|name| cluster.put_secret("ns", name, two_keys()));
+    let owned_by =
+        |api, kind, name| json!([{"kind": kind, "name": name, "controller": true, "apiVersion": api}]);
+    let metadata = json!({"ownerReferences": owned_by("argoproj.io/v1alpha1", "Rollout", "canary")});
+    cluster.put(&REPLICA_SETS, "canary-h", json!({"metadata": metadata, "spec": {"replicas": 1}}));
+    let mut old = with_variable("db", "a");
+    old["metadata"]["ownerReferences"] = owned_by("apps/v1", "ReplicaSet", "canary-h");
+    cluster.put(&PODS, "old", old);
+    cluster.put(&DEPLOYMENTS, "web", json!({"spec": {"replicas": 0, "template": with_variable("db2", "a")}}));
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"]);
+    let reference = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+    cluster.put(&kinds::ROLLOUTS, "canary", json!({"spec": {"workloadRef": reference}}));
+    assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db2 unknown=1"]);
+    cluster.delete(&PODS, "old");
+    assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"]);
+}
+
+#[test]
 fn a_pod_is_behind_if_its_template_has_swapped_two_keys() {
     let swapped = |keys: [&str; 2]| {
         let variable = |(name, key)| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": "db", "key": key, "optional": true}}});

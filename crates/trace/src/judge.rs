@@ -30,8 +30,7 @@ const ACKNOWLEDGE: &str = "if it does not need the old value, add";
 /// A finished rotation and a wrong file look the same, so this does not affect the verdict.
 const UNFOUND: &str = "the given old value was found nowhere";
 const UNFOUND_IN_HISTORY: &str = "the Secret's history has other earlier values, so the file may be wrong";
-const UNFOUND_LATER: &str =
-    "that is normal once the Secret's history has ended, so confirm the file by logging in with it";
+const UNFOUND_LATER: &str = "a finished rotation and a wrong file look alike once the history has ended, so log in with the file to confirm it";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
 /// No list of forms is complete, so every search for a given value names this as not checked.
 pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";

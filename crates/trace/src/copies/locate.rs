@@ -114,6 +114,9 @@ pub fn locate<'a>(
             0 => (Verdict::Unknown, "Unknown: the value is not in what could be read".to_owned()),
             number => (Verdict::Stale, format!("Found the value in {}", count(number, "object"))),
         };
+        not_checked.extend(
+            values.iter().any(Value::has_unnamed_fields).then(|| "single fields of the file".to_owned()),
+        );
         let always = ["other built-in kinds", "running processes", "external stores", judge::UNRECOGNIZED]
             .map(str::to_owned);
         let not_checked: Vec<String> = unread.into_iter().chain(not_checked).chain(always).collect();

@@ -38,6 +38,8 @@ const ESCAPES: [(u8, &[u8]); 7] = [
     (b'%', b"%%"),
 ];
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
+/// The members in which the commands of AWS and Azure print a secret.
+const WRAPPERS: [&str; 4] = ["SecretString", "SecretBinary", "Value", "value"];
 /// The values that one file can list.
 const MAX_LINES: usize = 256;
 /// The values that are remembered for one Secret.
@@ -94,13 +96,9 @@ impl Value {
         named.map(|it| Needle::new(it.expose())).chain(replaced.map(Needle::new)).filter_map(Result::ok)
     }
 
-    /// Many passwords are base64 by chance, and their decoded bytes are no text.
-    fn has_unnamed_fields(&self) -> bool {
-        let is_text = |form: &&Needle| {
-            str::from_utf8(form.0.expose())
-                .is_ok_and(|it| it.chars().all(|it| it.is_whitespace() || !it.is_control()))
-        };
-        self.0.iter().filter(is_text).any(|it| it.has_unnamed_fields() || it.omits_lines())
+    /// Whether the value may stand anywhere in it.
+    pub(super) fn has_unnamed_fields(&self) -> bool {
+        self.0.iter().filter(|it| it.is_text()).any(|it| it.has_unnamed_fields() || it.omits_lines())
     }
 }
 
@@ -137,13 +135,19 @@ impl Needle {
             forms.extend(in_single_quotes(text.0.expose()).and_then(|it| Self::new(it.expose()).ok()));
         }
         forms.extend(text.pasted());
+        forms.extend(Vec::from_iter(forms.iter().flat_map(Self::unwrapped)));
+        forms.extend(Vec::from_iter(forms.iter().filter_map(Self::without_percents)));
         forms.dedup();
-        forms.extend(Vec::from_iter(forms.iter().filter_map(Self::decoded)));
+        let decoded = Vec::from_iter(forms.iter().filter_map(Self::decoded));
+        let fields = Vec::from_iter(
+            decoded.iter().filter(|it| it.is_text()).chain([&text]).filter_map(Self::last_field),
+        );
+        forms.extend(decoded);
         // Whoever gives a file has no use for a guess that its password is too plain to search for.
         let inner = forms.iter().flat_map(Self::inner).filter_map(|(_, it)| Self::new(it.expose()).ok());
         let inner =
             inner.flat_map(|it| [Self::distinctive(&it.0).and_then(|it| it.decoded()), Some(it)]).flatten();
-        Ok((inner.chain(text.last_field()).chain(forms.iter().cloned()).collect(), lines))
+        Ok((inner.chain(fields).chain(forms.iter().cloned()).collect(), lines))
     }
 
     fn unquoted(&self) -> Option<&[u8]> {
@@ -169,6 +173,29 @@ impl Needle {
         let texts = [unmarked].into_iter().chain(statement.map(|it| it.after));
         let values = texts.filter(|it| *it != self.0.expose()).filter_map(|it| Self::new(it).ok());
         values.filter_map(|it| it.unquoted().map_or(Ok(it.clone()), Self::new).ok()).collect()
+    }
+
+    /// The secret in the JSON that a cloud's command prints.
+    fn unwrapped(&self) -> Vec<Self> {
+        let text = self.0.expose();
+        let members = Assignment::all(text).filter(|it| {
+            text.starts_with(b"{") && it.is_quoted() && it.name().is_some_and(|name| WRAPPERS.contains(&name))
+        });
+        members.take(MAX_LINES).filter_map(|it| Self::new(it.value(|rest| rest).1.expose()).ok()).collect()
+    }
+
+    /// A password that was cut out of a URL.
+    fn without_percents(&self) -> Option<Self> {
+        let text = self.0.expose();
+        let bytes = SecretBytes::new(percent_encoding::percent_decode(text).collect());
+        let is_part = !text.iter().any(|byte| byte.is_ascii_whitespace() || b"/@".contains(byte));
+        Self::new(bytes.expose()).ok().filter(|it| is_part && it != self)
+    }
+
+    /// Many passwords are base64 by chance, and their decoded bytes are no text.
+    fn is_text(&self) -> bool {
+        str::from_utf8(self.0.expose())
+            .is_ok_and(|it| it.chars().all(|it| it.is_whitespace() || !it.is_control()))
     }
 
     fn decoded(&self) -> Option<Self> {

@@ -281,6 +281,21 @@ fn a_file_can_come_from_jq() {
 }
 
 #[test]
+fn a_file_can_come_from_a_clouds_command_a_url_or_a_login_in_base64() {
+    let login = serde_json::json!({"username": "app", "password": "old&value/1"}).to_string();
+    for file in [
+        serde_json::json!({"Name": "db", "SecretString": login}).to_string(),
+        serde_json::json!({"Name": "db", "SecretBinary": STANDARD.encode(&login)}).to_string(),
+        serde_json::json!({"Parameter": {"Value": "old&value/1", "Version": 1}}).to_string(),
+        serde_json::json!(login).to_string(),
+        "old%26value%2F1".to_owned(),
+        STANDARD.encode("app:old&value/1"),
+    ] {
+        assert!(forms(file.as_bytes()).unwrap().contains(&value("old&value/1")), "{file}");
+    }
+}
+
+#[test]
 fn a_file_can_have_quotes_or_several_values() {
     for (file, part) in [("\"ab:cd@efgh1234\"", "ab:cd@efgh1234"), ("s3cret-001\ns3cret-002\n", "s3cret-002")]
     {

@@ -15,17 +15,21 @@ impl SecretsManager {
     /// Makes the value in `input` the current one. `read` is the response of `GetSecretValue` that it is based on.
     pub(super) async fn put_after(&self, name: &str, read: &Json, mut input: Json) -> Result<()> {
         input["SecretId"] = json!(name);
-        input["ClientRequestToken"] = json!(successor(read));
-        let is_taken = match self.api.call("PutSecretValue", &input).await {
-            Err(failure) if failure.code == "ResourceExistsException" => true,
-            result => result.map(|_| false)?,
-        };
-        // A request that repeats an earlier version succeeds without making that current.
-        if !self.describe(name).await?.is_some_and(|now| read["VersionId"] == current_version(&now)) {
-            let lost = || ProviderError::Retryable("another writer has just changed the secret".to_owned());
-            return if is_taken { Err(lost()) } else { Ok(()) };
+        let next = successor(read);
+        input["ClientRequestToken"] = json!(next);
+        match self.api.call("PutSecretValue", &input).await {
+            // A request that repeats an earlier version succeeds without making that current.
+            Ok(version) if is_current(&version["VersionStages"]) => return Ok(()),
+            Err(failure) if failure.code != "ResourceExistsException" => return Err(failure.into()),
+            _ => {}
         }
-        // Someone has returned to the version that was read, so the ID of its successor is taken.
+        // Reads can lag, so only a successor that has lost its stage shows that someone has gone back to `read`.
+        let taken = self.api.look_up("GetSecretValue", &json!({"SecretId": name, "VersionId": next})).await?;
+        if taken.is_none_or(|it| is_current(&it["VersionStages"]))
+            || !self.describe(name).await?.is_some_and(|now| read["VersionId"] == current_version(&now))
+        {
+            return Err(ProviderError::Retryable("another writer has just changed the secret".to_owned()));
+        }
         input["ClientRequestToken"] = json!(self.request_token()?);
         self.api.call("PutSecretValue", &input).await?;
         Ok(())
@@ -39,8 +43,11 @@ impl SecretsManager {
 /// The ID of the version with the stage `AWSCURRENT` in a description, or "".
 pub(super) fn current_version(secret: &Json) -> &str {
     let mut versions = secret["VersionIdsToStages"].as_object().into_iter().flatten();
-    let is_current = |stages: &Json| stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")));
     versions.find(|(_, stages)| is_current(stages)).map_or("", |(id, _)| id)
+}
+
+fn is_current(stages: &Json) -> bool {
+    stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")))
 }
 
 /// Formatted as a UUID. The ARN differs in a secret that is created again.

@@ -9,6 +9,7 @@ use std::ops::Deref;
 use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::annotations::refresh::{Generated, Record};
 use coffer_model::annotations::rotation::REFRESH_AT;
+use coffer_model::eso::Condition;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
@@ -432,8 +433,10 @@ impl Provenance {
         // After an undone edit, the version is that of the record again.
         let is_undone = owner.status.synced != owner.current()
             && self.time().map(Timestamp::as_second) <= owner.status.refresh_time.map(Timestamp::as_second);
-        // The annotation then permits what was refused.
-        let is_override = takeover::is_adopted(owner) && owner.status.ready() == "False";
+        // Each refusal that the annotation lifts names it.
+        let was_refused = Condition::ready(&owner.status.conditions)
+            .is_some_and(|it| !it.holds() && it.message.contains(ADOPT));
+        let is_override = was_refused && takeover::is_adopted(owner);
         self.is_by(owner)
             && !is_override
             && (self.version != owner.current() || is_undone)

@@ -131,7 +131,7 @@ impl<'a> Review<'a> {
         record.location.as_ref().is_some_and(|at| self.with_history.contains(at))
     }
 
-    /// `routes` is the result of [`Survey::routes`]. Its error matters only if the value could be deleted.
+    /// `routes` is the result of [`Survey::routes`]. Its error matters only if the value has to be read or deleted.
     pub(super) async fn verdict(
         &self,
         survey: &Survey<'_>,
@@ -262,7 +262,13 @@ impl<'a> Review<'a> {
         if !record.standing.is_receipt() || record.origin.is_some() {
             return Ok(false);
         }
-        let Some(remote) = routes.as_ref().map_err(String::clone)?.first() else { return Ok(true) };
+        // A store that was renamed too does not return.
+        let is_missing = survey.view.store(&survey.key_of(&record.store)).is_none();
+        let remote = match routes.as_deref() {
+            Ok([remote, ..]) => remote,
+            Err(error) if !is_missing => return Err(error.clone()),
+            _ => return Ok(true),
+        };
         match self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))? {
             Seed::Ours => self.has_changed_alone(survey, remote, record).await,
             seed => Ok(seed.check(self.find(record, routes).await?).is_err()),

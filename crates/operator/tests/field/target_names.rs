@@ -251,3 +251,25 @@ async fn the_settings_among_coffers_annotations_replace_no_password() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_forgotten_annotation_replaces_no_password_after_a_failed_read() {
+    let world = setting();
+    let object = with(
+        generated("Password", "p", "8760h"),
+        "data",
+        external_secret("s", "1h", &["k=k"])["spec"]["data"].take(),
+    );
+    world.api.put(ES, "ns", "es", with(object, "secretStoreRef", json!({"name": "s"})));
+    let operator = world.start("operator", |_| {}).await;
+    adopt(&world).await;
+    let before = world.secret("es");
+    world.api.delete_object(crate::world::STORES, "ns", "s");
+    world.api.edit(ES, "ns", "es", |it| it["metadata"]["labels"]["team"] = "a".into());
+    world.settle().await;
+    assert_eq!(state(&world, "es"), FAILED);
+    world.store("s", json!({}));
+    world.pass(seconds(600)).await;
+    assert!(world.secret("es") == before && state(&world, "es") == SYNCED);
+    operator.end().await;
+}

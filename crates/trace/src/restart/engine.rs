@@ -193,6 +193,7 @@ impl Engine {
                 Lane::Input(input) if halt.provisional => drop(round.doubted.insert(input.clone(), halt)),
                 Lane::Input(input) => drop(round.halted.insert(input.clone(), halt)),
                 Lane::Command => round.stopped = Some(halt).filter(|it| !it.provisional),
+                Lane::Value(_) => {}
             }
         }
         round
@@ -202,10 +203,15 @@ impl Engine {
         let stale =
             |it: &'m Member<'a>| it.stale.iter().map(|input| (&it.controller.object.namespace, input));
         let lacked = BTreeSet::from_iter(members.iter().flat_map(stale));
+        let values = |it: &'m Member<'a>| it.values.iter().filter(|(key, _)| it.stale.contains(&key.0));
+        let lacked_values = BTreeSet::from_iter(members.iter().flat_map(values).map(|it| it.1));
         let assess = |member: &Member<'a>| {
             let controller = member.controller;
-            let matter =
-                |it: &Input| self.rules.awaits_all || lacked.contains(&(&controller.object.namespace, it));
+            let matter = |it: &Input| {
+                self.rules.awaits_all
+                    || lacked.contains(&(&controller.object.namespace, it))
+                    || member.values.iter().any(|(key, hash)| key.0 == *it && lacked_values.contains(hash))
+            };
             let Record { attempt, pending, .. } = self.record(controller);
             let (stage, attempt) = stage::of(
                 member,

@@ -161,6 +161,9 @@ fn in_changes<'s>(
     let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();
     let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));
     seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
+    let received = seat.untried.difference(&seat.implied);
+    let values = received.filter_map(|(input, key)| member.values.get(&((*input).clone(), key.clone())));
+    seat.wants.extend(values.copied().map(Lane::Value));
     seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();
     for input in used.into_iter().chain(member.changes.keys()) {
         let lane = Lane::Input(input);

@@ -29,6 +29,8 @@ pub(super) enum Lane<'a> {
     /// Everything that one command asks for.
     Command,
     Input(&'a Input),
+    /// The keyed hash of an untried value, in whichever Secret. It orders workloads, and `copies` carries the halts.
+    Value(u64),
 }
 
 /// A workload, as the machine sees it.
@@ -112,6 +114,7 @@ impl<'a> Seat<'a> {
     fn tries_for(&self, other: &Self) -> bool {
         let mut shared = self.untried.intersection(&other.untried);
         shared.any(|key| !self.implied.contains(key) || other.implied.contains(key))
+            || self.wants.intersection(&other.wants).any(|it| matches!(it, Lane::Value(_)))
     }
 
     /// Whether it is starting, and one of `seats` that normally precedes it is about to try one of its keys.

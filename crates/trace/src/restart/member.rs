@@ -47,9 +47,11 @@ pub(super) struct Member<'a> {
     pub(super) layers: Arc<OtherKeys>,
     /// The inputs whose halt in its record no longer speaks against their values.
     pub(super) cured: BTreeSet<Input>,
-    /// The halts of copies in other namespaces.
+    /// The keyed hash of each changed key of a Secret. Only automatic restarts have these.
+    pub(super) values: BTreeMap<(Input, String), u64>,
+    /// The halts of copies.
     pub(super) inherited: BTreeMap<Input, Halt>,
-    /// The namespace that is trying a copy of a change that it would get.
+    /// Describes the copy that is being tried of a change that it would get.
     pub(super) awaits_copy: Option<String>,
     /// For a command, the last change of any key of those inputs. A later restart counts as part of the rollout.
     pub(super) last_write: Option<i64>,
@@ -100,6 +102,7 @@ impl<'a> Member<'a> {
             named: BTreeSet::new(),
             layers: Arc::default(),
             cured: BTreeSet::new(),
+            values: BTreeMap::new(),
             inherited: BTreeMap::new(),
             awaits_copy: None,
             last_write: None,

@@ -83,7 +83,7 @@ pub(super) enum Deferral {
     Cooldown(u64),
     /// It would refuse the first eviction.
     Budget,
-    /// Another namespace goes first.
+    /// The workloads of a copy go first.
     Copy,
     /// With the start of the next one.
     Window(i64),
@@ -102,7 +102,7 @@ impl fmt::Display for Deferral {
             Self::Moment => formatter.write_str("it starts in a moment"),
             Self::Cooldown(_) => formatter.write_str("its last restart is too recent"),
             Self::Budget => formatter.write_str("its disruption budget allows no eviction"),
-            Self::Copy => formatter.write_str("another namespace is trying a copy of its change"),
+            Self::Copy => formatter.write_str("another workload is trying a copy of its change"),
             Self::Window(start) => write!(formatter, "its restart window opens at {}", text::time(*start)),
         }
     }

@@ -577,16 +577,16 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     ns.change("configmaps/shared", &[("a", BAD)]);
     ns.rotate(NEW);
     until("the first restart", || Some(ns.restarted()).filter(|it| !it.is_empty()));
-    ns.change("secrets/api", &[("a", NEW)]);
+    ns.change("secrets/api", &[("a", "unrelated")]);
     halt(ns);
     let why = until("the event of the other workload", || ns.event("b", "RestartSkipped"));
     assert!(why.contains("configmap/shared, with which Deployment/a has not worked"), "{why}");
     ns.change("configmaps/shared", &[("b", NEW)]);
     operator.catch_up();
     assert_eq!(ns.fewest_ready("b", start), 1);
-    ns.change("configmaps/shared", &[("a", NEW)]);
+    ns.change("configmaps/shared", &[("a", "unrelated")]);
     ns.rotate("third");
-    ns.wait_for(&["b"], NEW);
+    ns.wait_for(&["b"], "unrelated");
 }
 
 pub(super) fn a_command_that_a_halt_blocks_leaves_that_halt(ns: &Namespace<'_>) {
@@ -625,4 +625,20 @@ pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_
     }
     ns.restart("secret/db --wait --exclude=deployment/a", 0);
     ns.wait_for(&["b"], NEW);
+}
+
+pub(super) fn a_bad_value_reaches_one_workload_of_the_secrets_that_have_it(ns: &Namespace<'_>) {
+    ns.input("secrets/twin");
+    ns.workload("deployments/b", &["secrets/twin/b"], recreated());
+    let (start, operator) = (deploy(ns, &["a"]), ns.operator(""));
+    ns.rotate(BAD);
+    ns.change("secrets/twin", &[("a", NEW), ("b", BAD)]);
+    halt(ns);
+    let message = until("the event of the other workload", || ns.event("b", "RestartHalted"));
+    assert!(message.contains("because twins:Deployment/a failed"), "{message}");
+    operator.catch_up();
+    assert_eq!(ns.fewest_ready("b", start), 1);
+    ns.rotate(NEW);
+    ns.change("secrets/twin", &[("b", NEW)]);
+    ns.wait_for(&["a", "b"], NEW);
 }

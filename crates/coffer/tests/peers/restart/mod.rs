@@ -20,6 +20,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("unwatched", automatic::an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_value),
     ("named", automatic::the_command_delivers_no_halted_value_past_a_workload_that_it_sees_as_current),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
+    ("twins", automatic::a_bad_value_reaches_one_workload_of_the_secrets_that_have_it),
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),

@@ -1,24 +1,28 @@
-//! Lets one namespace try a value before its copies in other namespaces do. Pure. Times are monotonic.
+//! Lets one object's workloads try a value before those of its copies do. Pure. Times are monotonic.
 //!
-//! Objects with the same name and the same data are copies, and share a [`Trial`].
+//! An object takes part in a [`Trial`] for each of its topics, and a restart needs the consent of all. Within a
+//! namespace, the machine chooses who goes first, through a lane for each value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use super::trial::{Activity, Admission, Finding, PATIENCE, Trial};
+use super::content::{Content, Share, Topic};
+use super::trial::{Activity, Admission, Finding, PATIENCE, Place, Trial};
 use crate::Input;
 use crate::restart::engine::{Round, Status};
 use crate::restart::member::Member;
 use crate::restart::progress;
-use crate::restart::record::{KeyChange, Record};
+use crate::restart::record::{Halt, KeyChange, Record};
 use crate::restart::stage::Deferral;
 
 /// How long a finished trial is kept for the copies that are late.
 const MEMORY: Duration = Duration::from_secs(24 * 3600);
 const SWEEP: Duration = Duration::from_secs(3600);
 
-/// The inputs of one round, each with a keyed hash of its data.
-pub(super) type Contents = BTreeMap<Input, u64>;
+/// The inputs of one round.
+pub(super) type Contents = BTreeMap<Input, Content>;
+/// The trials in which the inputs of one namespace take part.
+type Entries = BTreeSet<(Topic, Input)>;
 
 /// One namespace in one round.
 pub(super) struct Visit<'a> {
@@ -29,11 +33,21 @@ pub(super) struct Visit<'a> {
     pub(super) now: Duration,
 }
 
+impl Visit<'_> {
+    fn entries(&self, members: &[Member<'_>]) -> Entries {
+        let all = self.contents.iter().flat_map(|(input, content)| {
+            let changed = members.iter().filter_map(|it| it.change(input)).flat_map(KeyChange::all_keys);
+            content.topics(changed).into_iter().map(|topic| (topic, input.clone()))
+        });
+        all.collect()
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Copies {
-    trials: BTreeMap<(Input, u64), Trial>,
-    /// The trials in which each namespace takes part.
-    joined: HashMap<String, Contents>,
+    trials: BTreeMap<Topic, Trial>,
+    /// By namespace, as of its last round.
+    joined: HashMap<String, Entries>,
     /// The inputs of the restarts that an earlier leader has left, by namespace.
     unexamined: BTreeMap<String, BTreeSet<Input>>,
     /// The changes that wait for their namespace's next round, each with its time.
@@ -56,16 +70,26 @@ impl Copies {
         self.announced.entry(namespace.to_owned()).or_default().entry(input.clone()).or_insert(now);
     }
 
-    /// Holds back the members that another namespace has to precede. [`Self::note`] must follow.
+    /// Holds back the members that those of another object have to precede. [`Self::note`] must follow.
     pub(super) fn admit(&mut self, visit: &Visit<'_>, members: &mut [Member<'_>]) {
         let Visit { namespace, contents, records, now } = *visit;
         self.unexamined.remove(namespace);
         if *self.began.get_or_insert(now) + PATIENCE < now {
             self.unexamined.clear();
         }
-        for (input, hash) in contents {
-            let unexamined = self.unexamined.iter().find(|it| it.1.contains(input)).map(|it| it.0);
-            let trial = self.trials.entry((input.clone(), *hash)).or_default();
+        let (entries, mut claims) = (visit.entries(members), Vec::new());
+        let mut newcomers = BTreeMap::<_, Vec<_>>::new();
+        for (topic, input) in entries.difference(self.joined.get(namespace).unwrap_or(&Entries::new())) {
+            newcomers.entry(*topic).or_default().push(input.clone());
+        }
+        for (topic, input) in &entries {
+            let share = contents[input].share(namespace, input, *topic);
+            let unexamined = self.unexamined.iter().find(|it| it.1.contains(input));
+            let unexamined = unexamined.map(|it| Place::new(it.0, input));
+            // Only its first round shows what an object's workloads have made of a value.
+            let is_open_question = newcomers.get(topic).is_some_and(|all| all.iter().any(|it| it != input))
+                || matches!(topic, Topic::Value(it) if it.is_distinctive && !self.unexamined.is_empty());
+            let trial = self.trials.entry(*topic).or_default();
             // A round during the delay must not shut out the copies that arrive later in it.
             let is_early = members.iter().any(|it| it.is_early && it.change(input).is_some());
             let began = if is_early { trial.began.unwrap_or(now) } else { *trial.began.get_or_insert(now) };
@@ -75,36 +99,68 @@ impl Copies {
                 others.any(|(_, inputs)| inputs.get(input).is_some_and(|time| *time <= began));
             for (member, record) in members.iter_mut().zip(records) {
                 let Some(change) = member.change(input).cloned() else { continue };
+                let keys = change.all_keys();
+                let names = share.names(&keys);
+                if let Topic::Value(value) = topic {
+                    let own = share.keys(&keys, &names).into_iter();
+                    member.values.extend(own.map(|key| ((input.clone(), key), value.hash)));
+                }
                 let attempt = record.attempt.as_ref().filter(|it| it.inputs.contains(input));
                 if attempt.is_some_and(|it| change.changed < it.started) {
-                    trial.claim(namespace, now);
+                    claims.push((*topic, share.place.clone()));
                     continue;
                 }
-                let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-                if halt.is_some_and(|it| it.is_inherited() && trial.refutes(it)) {
-                    member.cured.insert(input.clone());
-                }
-                if member.stale.is_empty() || !member.lacked().any(|it| it == input) {
+                if member.stale.is_empty() || !member.lacked().any(|it| it == input) || names.is_empty() {
                     continue;
                 }
                 let is_risky =
                     member.controller.has_downtime && (attempt.is_none() || progress::is_starting(member));
                 let mut implied = member.implied(input);
                 implied.retain(|_| !member.has_unknown_layer(input));
-                let scout = trial.scout(namespace, &change, &implied, now).filter(|_| is_risky).cloned();
-                match (trial.admit(namespace, &change, &implied, now), unexamined.cloned().or(scout)) {
+                let implied = &names - &share.names(&(&keys - &implied));
+                let scout = trial.scout(&share.place, &names, &implied, now).filter(|_| is_risky).cloned();
+                match (trial.admit(&share.place, &names, &implied, now), unexamined.clone().or(scout)) {
                     (Admission::Proven, _) => {}
                     (Admission::Inherit(halt), _) => {
-                        member.cured.remove(input);
-                        member.inherited.insert(input.clone(), halt);
+                        let (keys, implied) =
+                            (share.keys(&keys, &halt.keys), share.keys(&keys, &halt.implied));
+                        let halt = Halt { started: change.changed + 1, keys: keys.clone(), implied, ..halt };
+                        member.inherited.entry(input.clone()).or_insert(halt).keys.extend(keys);
                     }
-                    (Admission::Wait(other), _) => member.awaits_copy = Some(other),
-                    (Admission::Try, Some(other)) => member.awaits_copy = Some(other),
-                    (Admission::Try, None) if is_risky && may_get_scout => member.is_early = true,
-                    (Admission::Try, None) => trial.claim(namespace, now),
+                    (Admission::Wait(other), _) | (Admission::Try, Some(other)) => {
+                        member.awaits_copy = Some(other.to_string());
+                    }
+                    (Admission::Try, None) if is_open_question || (is_risky && may_get_scout) => {
+                        member.is_early = true;
+                    }
+                    (Admission::Try, None) => claims.push((*topic, share.place.clone())),
                 }
             }
         }
+        // A claim from this loop would let a workload that never starts hold its neighbours in every round.
+        for (topic, place) in claims {
+            self.trials.entry(topic).or_default().claim(&place, now);
+        }
+        for (member, record) in members.iter_mut().zip(records) {
+            let halts = record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)));
+            let refuted = halts.filter(|(input, it)| it.is_inherited() && self.refutes(visit, input, it));
+            member.cured.extend(refuted.map(|it| it.0.clone()));
+            member.cured.retain(|input| !member.inherited.contains_key(input));
+        }
+    }
+
+    /// Whether each key of `halt` has worked in one of the trials of `input`.
+    fn refutes(&self, visit: &Visit<'_>, input: &Input, halt: &Halt) -> bool {
+        let Some(content) = visit.contents.get(input) else { return false };
+        let has_worked = |key: &String| {
+            let keys = BTreeSet::from([key.clone()]);
+            content.topics(keys.clone()).into_iter().any(|topic| {
+                let share = content.share(visit.namespace, input, topic);
+                let (keys, implied) = (share.names(&keys), share.names(&halt.implied));
+                self.trials.get(&topic).is_some_and(|it| it.refutes(&Halt { keys, implied, ..halt.clone() }))
+            })
+        };
+        !halt.keys.is_empty() && halt.keys.iter().all(has_worked)
     }
 
     /// Takes the result of a round, whose unfinished inputs are `open`. Returns the namespaces for which it is news.
@@ -117,28 +173,32 @@ impl Copies {
     ) -> BTreeSet<String> {
         let Visit { namespace, contents, now, .. } = *visit;
         self.announced.remove(namespace);
-        let earlier = self.joined.remove(namespace).unwrap_or_default();
-        let (mut concerned, mut joined) = (BTreeSet::new(), Contents::new());
-        for (input, hash) in BTreeSet::from_iter(earlier.iter().chain(contents)) {
-            let (key, present) = ((input.clone(), *hash), contents.get(input));
-            let trial = self.trials.entry(key.clone()).or_default();
+        let mut entries = self.joined.remove(namespace).unwrap_or_default();
+        entries.extend(visit.entries(members));
+        let (mut concerned, mut joined) = (BTreeSet::new(), Entries::new());
+        for (topic, input) in &entries {
+            let (place, present) = (Place::new(namespace, input), contents.get(input));
+            let trial = self.trials.entry(*topic).or_default();
             let is_news = match present {
-                Some(present) if present != hash => trial.leave(namespace, now),
-                Some(_) => {
-                    let finding = finding(visit, input, members, round);
-                    trial.note(namespace, Finding { is_open: open.contains(input), ..finding }, now)
+                Some(content) if !content.has(*topic) => trial.leave(&place, now),
+                Some(content) => {
+                    let found = finding(visit, input, members, round);
+                    let found = translate(found, &content.share(namespace, input, *topic));
+                    trial.note(&place, Finding { is_open: open.contains(input), ..found }, now)
                 }
-                None => trial.open.contains(namespace) && trial.note(namespace, Finding::default(), now),
+                None => trial.open.contains(&place) && trial.note(&place, Finding::default(), now),
             };
             if is_news {
-                concerned.extend(trial.open.iter().filter(|it| *it != namespace).cloned());
+                concerned.extend(trial.open.iter().filter(|it| **it != place).map(|it| it.namespace.clone()));
             }
-            if trial.is_blank() {
-                self.trials.remove(&key);
-            } else if present.is_none_or(|it| it == hash) {
-                joined.insert(key.0, key.1);
+            joined.extend(present.is_none_or(|it| it.has(*topic)).then(|| (*topic, input.clone())));
+        }
+        for (topic, _) in &entries {
+            if self.trials.get(topic).is_some_and(Trial::is_blank) {
+                self.trials.remove(topic);
             }
         }
+        joined.retain(|(topic, _)| self.trials.contains_key(topic));
         if !joined.is_empty() {
             self.joined.insert(namespace.to_owned(), joined);
         }
@@ -152,11 +212,27 @@ impl Copies {
         }
         self.swept = now;
         self.trials.retain(|_, trial| now < trial.examined + MEMORY);
-        self.joined.retain(|_, contents| {
-            contents.retain(|input, hash| self.trials.contains_key(&(input.clone(), *hash)));
-            !contents.is_empty()
+        self.joined.retain(|_, entries| {
+            entries.retain(|(topic, _)| self.trials.contains_key(topic));
+            !entries.is_empty()
         });
     }
+}
+
+/// What `finding` says about the topic of `share`, with the trial's names for the keys.
+fn translate(finding: Finding, share: &Share<'_>) -> Finding {
+    let Finding { worked, passed, offered, halt, .. } = finding;
+    let halt = halt.and_then(|halt| {
+        let keys = share.names(&halt.keys);
+        let implied = &keys - &share.names(&(&halt.keys - &halt.implied));
+        (halt.keys.is_empty() || !keys.is_empty()).then_some(Halt { keys, implied, ..halt })
+    });
+    let mut offers = BTreeMap::new();
+    for (name, is_received) in offered.into_iter().filter_map(|it| Some((share.name(&it.0)?, it.1))) {
+        *offers.entry(name).or_default() |= is_received;
+    }
+    let passed = passed.into_iter().filter_map(|(by, key)| Some((by, share.name(&key)?))).collect();
+    Finding { worked: share.names(&worked), passed, offered: offers, halt, ..finding }
 }
 
 fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Round) -> Finding {

@@ -5,6 +5,7 @@
 //! stale ones, `copies` holds back those whose values are untried elsewhere, and the engine moves the rest. On the
 //! Standby of a disaster-recovery pair, changes wait for the promotion.
 
+mod content;
 mod copies;
 mod ledger;
 mod notices;
@@ -287,8 +288,7 @@ impl Restarter {
         );
         open.append(&mut unread);
         let ordered = changes.iter().filter(|_| self.controls.max_parallel != 0);
-        let contents: Contents =
-            ordered.filter_map(|it| Some((it.input.clone(), it.hash(&self.hasher)?))).collect();
+        let contents: Contents = ordered.filter_map(|it| it.content(namespace, &self.hasher)).collect();
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
         layers::fill(self.api.client(), namespace, &mut members).await?;
         shared::hold(self.api.client(), namespace, &mut members, &records).await?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::time::Duration;
 
+use super::content::Content;
 use super::ledger::Seen;
 use crate::cluster::Inventory;
 use crate::consumers::Evaluator;
@@ -89,9 +90,8 @@ impl Proven {
     }
 
     /// `None` if it has no data.
-    pub(super) fn hash(&self, hasher: &impl BuildHasher) -> Option<u64> {
-        let data = Vec::from_iter(self.object()?.data.iter().map(|(key, value)| (key, value.expose())));
-        (!data.is_empty()).then(|| hasher.hash_one(data))
+    pub(super) fn content(&self, namespace: &str, hasher: &impl BuildHasher) -> Option<(Input, Content)> {
+        Some((self.input.clone(), Content::new(namespace, &self.input, self.object()?, hasher)?))
     }
 
     pub(super) fn object(&self) -> Option<&Secret> {

@@ -1,42 +1,63 @@
-//! What the namespaces that have one content have learned about it. Pure. Times are monotonic.
+//! What the objects that have one content have learned about it. Pure. Times are monotonic.
 //!
 //! For a stale workload that has not begun, the first row that applies decides.
 //!
 //! | Its changed keys | The workload |
 //! |---|---|
 //! | have all worked | goes on |
-//! | include an unproven one with which another namespace has failed | inherits that halt, which its record then keeps |
+//! | include an unproven one with which another object has failed | inherits that halt, which its record then keeps |
 //! | have all worked, or are implied for it and for a workload that has passed | goes on |
-//! | are unproven while another namespace is trying | waits |
-//! | include an unproven one for which another namespace has a scout | waits, if it would stop all its pods |
+//! | are unproven while another object is trying | waits |
+//! | include an unproven one for which another object has a scout | waits, if it would stop all its pods |
 //! | otherwise | tries them |
 //!
 //! Once a workload has passed with an implied key, a failure with that implied key halts only those that receive it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
-use crate::restart::record::{self, Halt, KeyChange};
+use crate::Input;
+use crate::restart::record::{self, Halt};
 
 /// How long a namespace holds the others while its requests fail.
 pub(super) const PATIENCE: Duration = Duration::from_secs(600);
 
+/// One of the objects in a trial.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    pub(super) namespace: String,
+    input: Input,
+}
+
+impl Place {
+    pub(super) fn new(namespace: &str, input: &Input) -> Self {
+        Self { namespace: namespace.to_owned(), input: input.clone() }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} in namespace {}", self.input, self.namespace)
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Trial {
     /// Those that have not finished.
-    pub(super) open: BTreeSet<String>,
+    pub(super) open: BTreeSet<Place>,
     /// Those that roll it or are about to, each with the last sign of that.
-    trying: BTreeMap<String, Duration>,
+    trying: BTreeMap<Place, Duration>,
     /// The keys that each can soon try without downtime, with the last sign of that.
-    offers: BTreeMap<String, (BTreeMap<String, bool>, Duration)>,
+    offers: BTreeMap<Place, (BTreeMap<String, bool>, Duration)>,
     /// Its first round after the delay.
     pub(super) began: Option<Duration>,
-    /// The keys with which a workload has worked, each with the first such namespace.
-    worked: BTreeMap<String, String>,
-    /// The workloads that have worked with an implied key, each with that key and the first such namespace.
-    passed: BTreeMap<(String, String), String>,
-    /// With its namespace. A provisional one becomes final if that stops trying.
-    failure: Option<(String, Halt)>,
+    /// The keys with which a workload has worked, each with the first such place.
+    worked: BTreeMap<String, Place>,
+    /// The workloads that have worked with an implied key, each with that key and the first such place.
+    passed: BTreeMap<(String, String), Place>,
+    /// With its place. A provisional one becomes final if that stops trying.
+    failure: Option<(Place, Halt)>,
     pub(super) examined: Duration,
 }
 
@@ -44,12 +65,12 @@ pub(super) struct Trial {
 pub(super) enum Admission {
     Proven,
     Inherit(Halt),
-    /// With the namespace that goes first.
-    Wait(String),
+    /// With the place that goes first.
+    Wait(Place),
     Try,
 }
 
-/// What a round has found in one namespace.
+/// What a round has found in one place.
 #[derive(Default)]
 pub(super) struct Finding {
     pub(super) is_open: bool,
@@ -88,60 +109,59 @@ impl Trial {
 
     pub(super) fn admit(
         &self,
-        namespace: &str,
-        change: &KeyChange,
+        place: &Place,
+        changed: &BTreeSet<String>,
         implied: &BTreeSet<String>,
         now: Duration,
     ) -> Admission {
-        let mut keys = change.all_keys();
+        let mut keys = changed.clone();
         keys.retain(|key| !self.worked.contains_key(key));
         if keys.is_empty() {
             return Admission::Proven;
         }
         let has_passed = |key: &String| implied.contains(key) && self.passed.keys().any(|it| it.1 == *key);
         let have_all_passed = keys.iter().all(has_passed);
-        if let Some((other, halt)) = self.failure.as_ref().filter(|it| it.0 != namespace && !it.1.provisional)
-        {
+        if let Some((other, halt)) = self.failure.as_ref().filter(|it| it.0 != *place && !it.1.provisional) {
             keys.retain(|key| halt.keys.is_empty() || halt.keys.contains(key));
             keys.retain(|key| !(halt.implied.contains(key) && has_passed(key)));
             if !keys.is_empty() {
-                let (by, started) = (format!("{other}:{}", halt.by), change.changed + 1);
-                return Admission::Inherit(Halt { by, started, keys, ..halt.clone() });
+                let by = format!("{}:{}", other.namespace, halt.by);
+                return Admission::Inherit(Halt { by, keys, ..halt.clone() });
             }
         }
         if have_all_passed {
             return Admission::Proven;
         }
-        let first = self.trying.iter().find(|(other, seen)| *other != namespace && now < **seen + PATIENCE);
+        let first = self.trying.iter().find(|(other, seen)| *other != place && now < **seen + PATIENCE);
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
-    /// Another namespace that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.
+    /// Another place that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.
     pub(super) fn scout(
         &self,
-        namespace: &str,
-        change: &KeyChange,
+        place: &Place,
+        changed: &BTreeSet<String>,
         implied: &BTreeSet<String>,
         now: Duration,
-    ) -> Option<&String> {
-        let mut keys = change.all_keys();
+    ) -> Option<&Place> {
+        let mut keys = changed.clone();
         keys.retain(|key| !self.worked.contains_key(key));
         let mut others =
-            self.offers.iter().filter(|(other, (_, seen))| *other != namespace && now < *seen + PATIENCE);
+            self.offers.iter().filter(|(other, (_, seen))| *other != place && now < *seen + PATIENCE);
         let helps = |(key, is_received): (&String, &bool)| {
             keys.contains(key) && (*is_received || implied.contains(key))
         };
         others.find(|(_, (offered, _))| offered.iter().any(helps)).map(|(other, _)| other)
     }
 
-    /// Keeps other namespaces waiting until the round of this one has ended.
-    pub(super) fn claim(&mut self, namespace: &str, now: Duration) {
-        self.trying.entry(namespace.to_owned()).or_insert(now);
-        self.open.insert(namespace.to_owned());
+    /// Keeps other places waiting until the round of this one has ended.
+    pub(super) fn claim(&mut self, place: &Place, now: Duration) {
+        self.trying.entry(place.clone()).or_insert(now);
+        self.open.insert(place.clone());
     }
 
     /// Returns whether that is news for the others.
-    pub(super) fn note(&mut self, namespace: &str, finding: Finding, now: Duration) -> bool {
+    pub(super) fn note(&mut self, place: &Place, finding: Finding, now: Duration) -> bool {
         let Finding { is_open, activity, worked, passed, offered, halt } = finding;
         let summary = |it: &Self| {
             (it.worked.len(), it.passed.len(), it.failure.as_ref().is_some_and(|it| !it.1.provisional))
@@ -149,31 +169,31 @@ impl Trial {
         let before = summary(self);
         self.examined = now;
         match is_open {
-            true => self.open.insert(namespace.to_owned()),
-            false => self.open.remove(namespace),
+            true => self.open.insert(place.clone()),
+            false => self.open.remove(place),
         };
         match offered.is_empty() {
-            true => self.offers.remove(namespace),
-            false => self.offers.insert(namespace.to_owned(), (offered, now)),
+            true => self.offers.remove(place),
+            false => self.offers.insert(place.clone(), (offered, now)),
         };
         match activity {
-            Activity::None => drop(self.trying.remove(namespace)),
-            Activity::Stalled => self.claim(namespace, now),
-            Activity::Rolling => drop(self.trying.insert(namespace.to_owned(), now)),
+            Activity::None => drop(self.trying.remove(place)),
+            Activity::Stalled => self.claim(place, now),
+            Activity::Rolling => drop(self.trying.insert(place.clone(), now)),
         }
         // A halt outlasts the recovery of its workload, here as in its own namespace.
         let halted = halt.as_ref().filter(|it| !it.provisional);
         for key in worked.into_iter().filter(|key| halted.is_none_or(|it| !it.keys.contains(key))) {
-            self.worked.entry(key).or_insert_with(|| namespace.to_owned());
+            self.worked.entry(key).or_insert_with(|| place.clone());
         }
         for pair in passed.into_iter().filter(|(_, key)| halted.is_none_or(|it| !it.keys.contains(key))) {
-            self.passed.entry(pair).or_insert_with(|| namespace.to_owned());
+            self.passed.entry(pair).or_insert_with(|| place.clone());
         }
         if let Some(halt) = halt.filter(|it| self.failure.as_ref().is_none_or(|known| outranks(it, &known.1)))
         {
-            self.failure = Some((namespace.to_owned(), halt));
+            self.failure = Some((place.clone(), halt));
         }
-        if let Some((_, halt)) = self.failure.as_mut().filter(|it| it.0 == namespace) {
+        if let Some((_, halt)) = self.failure.as_mut().filter(|it| it.0 == *place) {
             halt.provisional &= activity != Activity::None;
         }
         if self.failure.as_ref().is_some_and(|it| self.refutes(&it.1)) {
@@ -182,11 +202,11 @@ impl Trial {
         before != summary(self)
     }
 
-    /// The namespace has another content now. What has worked there may have been revoked since.
-    pub(super) fn leave(&mut self, namespace: &str, now: Duration) -> bool {
-        let is_news = self.note(namespace, Finding::default(), now);
-        self.worked.retain(|_, by| by != namespace);
-        self.passed.retain(|_, by| by != namespace);
+    /// The place has another content now. What has worked there may have been revoked since.
+    pub(super) fn leave(&mut self, place: &Place, now: Duration) -> bool {
+        let is_news = self.note(place, Finding::default(), now);
+        self.worked.retain(|_, by| by != place);
+        self.passed.retain(|_, by| by != place);
         is_news
     }
 }
@@ -200,6 +220,10 @@ mod tests {
     use super::*;
 
     const NOW: Duration = Duration::from_secs(1000);
+
+    fn at(namespace: &str) -> Place {
+        Place::new(namespace, &Input::new(crate::InputKind::Secret, "db"))
+    }
 
     fn keys(text: &str) -> BTreeSet<String> {
         text.split_whitespace().map(str::to_owned).collect()
@@ -218,18 +242,13 @@ mod tests {
     }
 
     fn admit(trial: &Trial, changed: &str, now: Duration) -> Admission {
-        trial.admit(
-            "b",
-            &KeyChange { changed: 10, keys: keys(changed), earlier: BTreeSet::new() },
-            &keys(""),
-            now,
-        )
+        trial.admit(&at("b"), &keys(changed), &keys(""), now)
     }
 
     fn after(findings: impl IntoIterator<Item = Finding>) -> Trial {
         let mut trial = Trial::default();
         for finding in findings {
-            trial.note("a", finding, NOW);
+            trial.note(&at("a"), finding, NOW);
         }
         trial
     }
@@ -253,10 +272,10 @@ mod tests {
     #[test]
     fn trouble_is_a_failure_unless_it_ends_with_a_working_pod() {
         let trouble = || rolling(Some(halt("Deployment/x", "password", true)));
-        assert_eq!(admit(&after([trouble()]), "password", NOW), Admission::Wait("a".to_owned()));
+        assert_eq!(admit(&after([trouble()]), "password", NOW), Admission::Wait(at("a")));
         assert_eq!(admit(&after([trouble(), worked("password")]), "password", NOW), Admission::Proven);
         let (rolled_back, mut corrected) = (after([trouble(), Finding::default()]), after([trouble()]));
-        corrected.leave("a", NOW);
+        corrected.leave(&at("a"), NOW);
         for trial in [rolled_back, corrected] {
             assert!(!trial.is_blank());
             assert_eq!(admit(&trial, "password", NOW), inherited("password"));
@@ -275,7 +294,7 @@ mod tests {
         let recovered = Finding { worked: keys("password"), ..failed("password") };
         let mut trial = after([failed("password"), recovered]);
         assert_eq!(admit(&trial, "password", NOW), inherited("password"));
-        assert!(trial.note("a", worked("password"), NOW));
+        assert!(trial.note(&at("a"), worked("password"), NOW));
         assert_eq!(admit(&trial, "password", NOW), Admission::Proven);
         assert_eq!(admit(&trial, "password token", NOW), Admission::Try);
     }
@@ -301,7 +320,7 @@ mod tests {
         let local = Halt { implied: keys("password"), ..halt("Deployment/x", "password", false) };
         let failed_locally = || rolling(Some(local.clone()));
         let halted = || Admission::Inherit(Halt { by: "a:Deployment/x".to_owned(), ..local.clone() });
-        let wait = || Admission::Wait("a".to_owned());
+        let wait = || Admission::Wait(at("a"));
         for (findings, changed, implied, expected) in [
             (vec![rolling(None)], "password", "password", wait()),
             (vec![passed()], "password", "password", Admission::Proven),
@@ -313,9 +332,8 @@ mod tests {
             (vec![passed(), failed_locally()], "password", "", halted()),
             (vec![passed(), failed("password")], "password", "password", inherited("password")),
         ] {
-            let change = KeyChange { changed: 10, keys: keys(changed), earlier: BTreeSet::new() };
             assert_eq!(
-                after(findings).admit("b", &change, &keys(implied), NOW),
+                after(findings).admit(&at("b"), &keys(changed), &keys(implied), NOW),
                 expected,
                 "{changed}, {implied}"
             );
@@ -326,7 +344,7 @@ mod tests {
     fn a_value_that_returns_is_tried_again() {
         let mut trial = after([rolling(Some(halt("Deployment/x", "password", true))), worked("password")]);
         assert!(!trial.is_blank());
-        trial.leave("a", NOW);
+        trial.leave(&at("a"), NOW);
         assert!(trial.is_blank());
         assert_eq!(admit(&trial, "password", NOW), Admission::Try);
     }
@@ -334,9 +352,9 @@ mod tests {
     #[test]
     fn a_namespace_whose_requests_fail_holds_the_others_for_a_limited_time() {
         let (mut trial, later) = (after([rolling(None)]), NOW + PATIENCE);
-        trial.note("a", Finding { activity: Activity::Stalled, ..rolling(None) }, later);
+        trial.note(&at("a"), Finding { activity: Activity::Stalled, ..rolling(None) }, later);
         assert_eq!(admit(&trial, "password", later), Admission::Try);
-        trial.note("a", rolling(None), later);
-        assert_eq!(admit(&trial, "password", later), Admission::Wait("a".to_owned()));
+        trial.note(&at("a"), rolling(None), later);
+        assert_eq!(admit(&trial, "password", later), Admission::Wait(at("a")));
     }
 }

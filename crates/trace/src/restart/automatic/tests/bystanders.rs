@@ -149,7 +149,7 @@ async fn a_copy_that_arrives_during_the_delay_is_tried_without_downtime() {
     recreated.write("db", true);
     recreated.is_early = true;
     recreated.round_after(1).await;
-    let (namespace, copies) = rolling.copies.clone().unwrap();
+    let (namespace, copies) = rolling.copies.clone();
     let now = std::time::Duration::from_secs(recreated.cluster.lock().now.unsigned_abs() + 1);
     rolling.write("db", true);
     copies.lock().announce(namespace, &Input::new(InputKind::Secret, "db"), now);

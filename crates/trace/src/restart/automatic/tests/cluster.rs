@@ -115,6 +115,8 @@ pub(super) struct Cluster {
     pub(super) refusing: Vec<&'static str>,
     /// The next read of this Secret fails, with this reason.
     pub(super) unread: Option<(&'static str, &'static str)>,
+    /// Those that have the same value if they were written in the same second.
+    pub(super) twins: Vec<&'static str>,
     serial: u64,
 }
 
@@ -182,7 +184,12 @@ impl Cluster {
     pub(super) fn secret(&self, name: &str) -> Value {
         let entry = json!({"time": time(self.touched[name]), "fieldsV1": {"f:data": {"f:password": {}}}});
         json!({"metadata": {"name": name, "namespace": "n", "creationTimestamp": time(0), "managedFields": [entry]},
-            "data": {"password": format!("{:08}", self.secrets[name].written)}})
+            "data": {"password": format!("{:0<4}{:012}", self.source(name), self.secrets[name].written)}})
+    }
+
+    /// Where its values come from.
+    pub(super) fn source<'n>(&self, name: &'n str) -> &'n str {
+        if self.twins.contains(&name) { "twin" } else { name }
     }
 
     /// One step of each controller and of the kubelet.

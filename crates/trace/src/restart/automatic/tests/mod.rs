@@ -10,9 +10,11 @@ mod layered;
 mod recovery;
 mod shared;
 mod starting;
+mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ use serde_json::Value;
 use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Symptom, Version, Workload, Write};
 use super::copies::{Copies, Visit};
 use super::ledger::Seen;
-use super::survey::{self, Proven};
+use super::survey::{self, Proven, Survey};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::restart::engine::Engine;
@@ -58,10 +60,10 @@ struct Run {
     exposed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
     /// The workloads in which a container has restarted in place with each bad version, and crashes.
     crashed: BTreeMap<(&'static str, i64), BTreeSet<String>>,
-    /// Its name among the namespaces that have a copy of `db`, and what they share.
     /// Whether the delay of the changes has yet to end.
     is_early: bool,
-    copies: Option<(&'static str, Arc<Mutex<Copies>>)>,
+    /// Its name among the namespaces, and what they share.
+    copies: (&'static str, Arc<Mutex<Copies>>),
     log: Vec<String>,
 }
 
@@ -134,7 +136,7 @@ impl Run {
             seen: BTreeMap::new(),
             exposed: BTreeMap::new(),
             is_early: false,
-            copies: None,
+            copies: ("n", Arc::default()),
             log: Vec::new(),
         }
     }
@@ -147,15 +149,19 @@ impl Run {
     fn write(&mut self, name: &'static str, is_bad: bool) {
         let mut cluster = self.cluster.lock();
         let written = cluster.now + 1;
-        cluster.secrets.insert(name, Version { written, is_bad });
-        cluster.touched.insert(name, written);
-        self.seen.insert(name, written);
+        let twins = if cluster.twins.contains(&name) { cluster.twins.clone() } else { vec![name] };
+        for name in twins {
+            cluster.secrets.insert(name, Version { written, is_bad });
+            cluster.touched.insert(name, written);
+            self.seen.insert(name, written);
+        }
         self.log.push(format!("{written}: {name} is {}", if is_bad { "bad" } else { "good" }));
     }
 
     /// Its history has the last 30 s.
     fn elect(&mut self) {
         self.engine = engine(&self.cluster, &self.options, Duration::ZERO, self.evicts);
+        *self.copies.1.lock() = Copies::default();
         let cluster = self.cluster.lock();
         self.seen.retain(|_, changed| cluster.now < *changed + 30);
         self.listed = cluster.touched.clone();
@@ -181,7 +187,7 @@ impl Run {
         };
         for secret in uses.iter().filter(|it| cluster.secrets[*it].is_bad && !has_begun(it)) {
             self.crashed
-                .entry((secret, cluster.secrets[secret].written))
+                .entry((cluster.source(secret), cluster.secrets[secret].written))
                 .or_default()
                 .insert(name.to_owned());
         }
@@ -282,15 +288,14 @@ impl Run {
         for controller in inventory.controllers.values() {
             changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));
         }
-        let mut members = survey::of(
+        let Survey { mut members, open } = survey::of(
             &inventory,
             &changes,
             &self.options,
             false,
             crate::restart::progress::PROBATION,
             |it| self.engine.record(it),
-        )
-        .members;
+        );
         let records = Vec::from_iter(members.iter().map(|it| self.engine.record(it.controller)));
         if let Err(error) = layers::fill(&client(&self.cluster), "n", &mut members).await {
             return self.log.push(format!("{}: {error}", inventory.now.as_second()));
@@ -299,17 +304,14 @@ impl Run {
             return self.log.push(format!("{}: {error}", inventory.now.as_second()));
         }
         let needs = self.needs();
-        let db = Input::new(InputKind::Secret, "db");
-        let contents = [(db.clone(), self.cluster.lock().secrets["db"].written.unsigned_abs())].into();
+        let ((namespace, copies), hasher) =
+            (self.copies.clone(), BuildHasherDefault::<DefaultHasher>::default());
+        let contents = changes.iter().filter_map(|it| it.content(namespace, &hasher)).collect();
         let now = Duration::from_secs(inventory.now.as_second().unsigned_abs());
-        let visit = |namespace| Visit { namespace, contents: &contents, records: &records, now };
-        if let Some((namespace, copies)) = &self.copies {
-            copies.lock().admit(&visit(namespace), &mut members);
-        }
+        let visit = Visit { namespace, contents: &contents, records: &records, now };
+        copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;
-        if let Some((namespace, copies)) = &self.copies {
-            copies.lock().note(&visit(namespace), &[db].into(), &members, &round);
-        }
+        copies.lock().note(&visit, &open, &members, &round);
         let line = format!(
             "{:?}",
             Vec::from_iter(members.iter().map(|it| &it.controller.object.name).zip(round.statuses))
@@ -382,7 +384,7 @@ impl Run {
             Write::Eviction { was_ready, .. } => *was_ready,
         };
         for secret in workload.uses.iter().filter(|it| is_healthy && cluster.secrets[*it].is_bad) {
-            let version = (*secret, cluster.secrets[secret].written);
+            let version = (cluster.source(secret), cluster.secrets[secret].written);
             let (exposed, crashed) = (self.exposed.entry(version).or_default(), self.crashed.get(&version));
             let is_late = exposed.insert(name.clone()) && crashed.is_some_and(|it| !it.contains(name));
             let rule =
@@ -413,6 +415,7 @@ async fn a_bad_value_reaches_one_workload_and_a_good_one_reaches_all() {
     let (first, mut exposures) = (number("COFFER_SEED", 0), 0);
     for seed in first..first + number("COFFER_SEEDS", 12) {
         let mut run = Run::new(seed);
+        run.cluster.lock().twins.extend(["api", "db"].into_iter().filter(|_| seed % 4 == 3));
         for _ in 0..200 {
             run.disturb();
             run.round().await;
@@ -455,7 +458,7 @@ fn copied() -> [Run; 2] {
     let copies = Arc::<Mutex<Copies>>::default();
     [("one", Strategy::Rolling), ("two", Strategy::Recreate)].map(|(namespace, strategy)| {
         let mut run = sharing(&[], &[]);
-        (run.evicts, run.copies) = (false, Some((namespace, copies.clone())));
+        (run.evicts, run.copies) = (false, (namespace, copies.clone()));
         run.elect();
         run.cluster.lock().workloads.get_mut("a").unwrap().strategy = strategy;
         run

@@ -1,0 +1,129 @@
+//! What makes two objects copies of each other. Pure.
+//!
+//! The hashes have a key that exists only in this process, and none leaves its memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
+
+use super::trial::Place;
+use crate::secret::Secret;
+use crate::{Input, InputKind};
+
+/// A shorter value recurs by accident and can be guessed, so it links only the Secrets of one namespace.
+const DISTINCTIVE_BYTES: usize = 12;
+/// The only key in the trial of a value, which each Secret may have under another name.
+const VALUE: &str = "value";
+
+/// One version of an object.
+pub(super) struct Content {
+    whole: u64,
+    /// By key. Settings coincide all the time, so only a Secret has these.
+    pub(super) values: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Value {
+    pub(super) hash: u64,
+    /// Whether it is compared with those of other namespaces.
+    pub(super) is_distinctive: bool,
+}
+
+/// What a trial is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    /// The name and all data of an object.
+    Object(u64),
+    Value(Value),
+}
+
+/// The part of one object in one trial. It translates between the key names of the two.
+pub(super) struct Share<'a> {
+    pub(super) topic: Topic,
+    pub(super) place: Place,
+    content: &'a Content,
+}
+
+impl Content {
+    /// `None` if the object has no data.
+    pub(super) fn new(
+        namespace: &str,
+        input: &Input,
+        object: &Secret,
+        hasher: &impl BuildHasher,
+    ) -> Option<Self> {
+        let data = Vec::from_iter(object.data.iter().map(|(key, value)| (key, value.expose())));
+        let values = data.iter().filter(|_| input.kind == InputKind::Secret).map(|(key, value)| {
+            let is_distinctive = DISTINCTIVE_BYTES <= value.len();
+            let hash = hasher.hash_one((value, (!is_distinctive).then_some(namespace)));
+            ((*key).clone(), Value { hash, is_distinctive })
+        });
+        (!data.is_empty()).then(|| Self { whole: hasher.hash_one((input, &data)), values: values.collect() })
+    }
+
+    pub(super) fn has(&self, topic: Topic) -> bool {
+        match topic {
+            Topic::Object(hash) => hash == self.whole,
+            Topic::Value(value) => self.values.values().any(|it| *it == value),
+        }
+    }
+
+    /// Those of the whole object and of the `changed` keys.
+    pub(super) fn topics(&self, changed: impl IntoIterator<Item = String>) -> BTreeSet<Topic> {
+        let values = changed.into_iter().filter_map(|key| self.values.get(&key).copied());
+        values.map(Topic::Value).chain([Topic::Object(self.whole)]).collect()
+    }
+
+    pub(super) fn share(&self, namespace: &str, input: &Input, topic: Topic) -> Share<'_> {
+        Share { topic, place: Place::new(namespace, input), content: self }
+    }
+}
+
+impl Share<'_> {
+    /// The trial's name for a key of the object, unless it is about another value.
+    pub(super) fn name(&self, key: &str) -> Option<String> {
+        match self.topic {
+            Topic::Object(_) => Some(key.to_owned()),
+            Topic::Value(value) => (self.content.values.get(key) == Some(&value)).then(|| VALUE.to_owned()),
+        }
+    }
+
+    pub(super) fn names(&self, keys: &BTreeSet<String>) -> BTreeSet<String> {
+        keys.iter().filter_map(|key| self.name(key)).collect()
+    }
+
+    /// Those of the object's `keys` that have one of these names in the trial.
+    pub(super) fn keys(&self, keys: &BTreeSet<String>, names: &BTreeSet<String>) -> BTreeSet<String> {
+        keys.iter().filter(|key| self.name(key).is_some_and(|it| names.contains(&it))).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::RandomState;
+
+    use super::*;
+
+    #[test]
+    fn a_value_links_secrets_under_any_name_but_a_short_one_only_within_its_namespace() {
+        let (hasher, long) = (RandomState::new(), "twelve bytes");
+        let topics = |namespace, kind, name, key: &str, value: &str| {
+            let mut object = Secret::default();
+            object.data.insert(key.to_owned(), value.as_bytes().to_vec().into());
+            Content::new(namespace, &Input::new(kind, name), &object, &hasher)
+                .unwrap()
+                .topics([key.to_owned()])
+        };
+        for (kind, namespace, name, key, value, expected) in [
+            (InputKind::Secret, "n", "other", "token", "true", true),
+            (InputKind::Secret, "far", "other", "token", long, true),
+            (InputKind::Secret, "far", "other", "pw", &long[1..], false),
+            (InputKind::Secret, "far", "db", "pw", "true", true),
+            (InputKind::ConfigMap, "n", "other", "pw", long, false),
+            (InputKind::ConfigMap, "far", "db", "pw", "true", true),
+        ] {
+            let (one, other) =
+                (topics("n", kind, "db", "pw", value), topics(namespace, kind, name, key, value));
+            assert_eq!(!one.is_disjoint(&other), expected, "{kind} {namespace} {name} {key}");
+        }
+    }
+}

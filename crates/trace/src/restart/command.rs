@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::engine::{Engine, Status};
 use super::holds::{self, Standing};
-use super::layers::Layers;
+use super::layers::{Keys, Layers};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
 use super::record::{Attempt, KeyChange};
@@ -27,7 +27,7 @@ use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Pod;
-use crate::consumers::uses::{OtherKeys, Use};
+use crate::consumers::uses::Use;
 use crate::gather::Subject;
 use crate::target::{self, Target};
 use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
@@ -156,7 +156,7 @@ struct Evidence {
     unsynced: Vec<String>,
     inventory: Inventory,
     /// For [`Member::layers`].
-    layers: Arc<OtherKeys>,
+    layers: Arc<Keys>,
 }
 
 impl Evidence {
@@ -833,11 +833,11 @@ fn describe(status: &Status) -> String {
 }
 
 /// Those over the `named` inputs, and over the ones with a recorded failure.
-fn layers(inventory: &Inventory, named: &BTreeSet<Input>) -> Layers {
+fn layers<'a>(inventory: &'a Inventory, named: &BTreeSet<Input>) -> Layers<'a> {
     let failed = inventory.controllers.values().flat_map(holds::recorded).map(|it| it.0);
     let inputs = BTreeSet::from_iter(failed.chain(named));
     let members = Member::all(inventory, Duration::ZERO);
-    Layers::over(members.values().flat_map(Member::uses).filter(|it| inputs.contains(&it.input())))
+    Layers::over(members.values(), |it| inputs.contains(it))
 }
 
 /// A workload whose kind may not be listed is reported as such. Any other gap could hide a restart under way.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coffer_model::ObjectRef;
 
 use super::Controller;
+use super::layers::Keys;
 use super::record::{Attempt, Halt, Hold, KeyChange};
 use crate::cluster::Inventory;
 use crate::consumers::Holder;
@@ -44,7 +45,7 @@ pub(super) struct Member<'a> {
     /// The inputs that its annotations name, and that it may use without saying so.
     pub(super) named: BTreeSet<Input>,
     /// The key names of the objects that can override its inputs, as far as they are known.
-    pub(super) layers: Arc<OtherKeys>,
+    pub(super) layers: Arc<Keys>,
     /// The inputs whose halt in its record no longer speaks against their values.
     pub(super) cured: BTreeSet<Input>,
     /// The keyed hash of each changed key of a Secret. Only automatic restarts have these.
@@ -167,7 +168,7 @@ impl<'a> Member<'a> {
     pub(super) fn works_with(&self, input: &Input, key: &str) -> bool {
         self.change(input).is_some_and(|change| {
             self.working(input).any(|pod| {
-                self.receives(&pod.uses, input, key)
+                self.has_received(pod, input, key)
                     && !self.stale_pods.contains_key(pod.name.as_str())
                     && change.changed < self.last_read(pod, input)
             })
@@ -215,32 +216,26 @@ impl<'a> Member<'a> {
         pod.health.trouble(self.now, wait::PROBATION).or_else(|| is_young.then(young))
     }
 
-    /// Whether `uses` deliver this key. A volume that is mounted only in parts, or not at all, does not. Neither does
-    /// a source that a later one overrides, or may override.
-    pub(super) fn receives(&self, uses: &[Use], input: &Input, key: &str) -> bool {
-        let delivers = |it: &&Use| it.is_of(input.kind, &input.name) && it.delivers(key, &self.layers);
-        uses.iter().filter(delivers).any(|it| match it.kind {
-            UseKind::File => !it.container.is_empty(),
-            UseKind::PullCredential => matches!(key, ".dockerconfigjson" | ".dockercfg"),
-            UseKind::Environment | UseKind::SubPath | UseKind::VolumeCredential => true,
-        })
+    /// Whether the pod got this key through its spec, by the keys that later sources had when it read them.
+    pub(super) fn has_received(&self, pod: &Pod, input: &Input, key: &str) -> bool {
+        receives(&pod.uses, input, key, &self.layers.at(pod, self.last_read(pod, input)))
     }
 
     /// Whether an object with unknown keys can override `input`, so that it may receive its implied keys after all.
     pub(super) fn has_unknown_layer(&self, input: &Input) -> bool {
         let mut layers = self.uses().filter(|it| it.is_of(input.kind, &input.name)).flat_map(Use::layers);
-        layers.any(|(it, _)| !self.layers.contains_key(&(it.kind.resource().plural, it.name)))
+        layers.any(|(it, _)| !self.layers.present.contains_key(&(it.kind.resource().plural, it.name)))
     }
 
     /// Whether its next pod would receive this key through its spec, so that it can try the key for others.
     pub(super) fn will_receive(&self, input: &Input, key: &str) -> bool {
         match &self.controller.uses {
             Some(uses) if uses.iter().any(|it| it.is_of(input.kind, &input.name)) => {
-                self.receives(uses, input, key)
+                receives(uses, input, key, &self.layers.present)
             }
             // An injected container is only in the pods.
             _ => {
-                self.pods.iter().any(|pod| self.receives(&pod.uses, input, key))
+                self.pods.iter().any(|pod| receives(&pod.uses, input, key, &self.layers.present))
                     || !(self.named.contains(input) || self.uses().any(|it| binds(it, input, key)))
             }
         }
@@ -256,7 +251,16 @@ impl<'a> Member<'a> {
 
     /// Whether it still takes a key as it did when it failed with the `implied` ones.
     pub(super) fn can_retry(&self, input: &Input, key: &str, implied: &BTreeSet<String>) -> bool {
-        self.asks_for(input, key) && (implied.contains(key) || self.will_receive(input, key))
+        self.asks_for(input, key)
+            && (implied.contains(key) || (self.will_receive(input, key) && !self.works_without(input, key)))
+    }
+
+    /// Whether the pods that work since the change have all been spared this key, as by a hot fix that is gone by now.
+    fn works_without(&self, input: &Input, key: &str) -> bool {
+        let changed = self.change(input).map(|it| it.changed);
+        let pods =
+            Vec::from_iter(self.working(input).filter(|pod| changed < Some(self.last_read(pod, input))));
+        !(pods.is_empty() || pods.iter().any(|pod| self.has_received(pod, input, key)))
     }
 
     /// Whether its next pod may take this key.
@@ -328,6 +332,17 @@ impl<'a> Member<'a> {
         self.stale_pods.insert(&pod.name, pod);
         self.outdated.extend(consumer.certain.then(|| (pod.name.as_str(), input.clone())));
     }
+}
+
+/// Whether `uses` deliver this key. A volume that is mounted only in parts, or not at all, does not. Neither does a
+/// source that a later one overrides, or may override.
+fn receives(uses: &[Use], input: &Input, key: &str, layers: &OtherKeys) -> bool {
+    let delivers = |it: &&Use| it.is_of(input.kind, &input.name) && it.delivers(key, layers);
+    uses.iter().filter(delivers).any(|it| match it.kind {
+        UseKind::File => !it.container.is_empty(),
+        UseKind::PullCredential => matches!(key, ".dockerconfigjson" | ".dockercfg"),
+        UseKind::Environment | UseKind::SubPath | UseKind::VolumeCredential => true,
+    })
 }
 
 fn binds(usage: &Use, input: &Input, key: &str) -> bool {

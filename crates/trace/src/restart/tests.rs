@@ -359,7 +359,7 @@ fn a_pod_does_not_prove_a_key_that_a_later_definition_may_override() {
         let own = &mut pod["spec"]["containers"][0];
         (own["envFrom"], own["env"]) = (json!(sources), env.clone());
         let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
-        let layers = std::sync::Arc::new(known.clone().into());
+        let layers = std::sync::Arc::new(crate::consumers::uses::OtherKeys::from(known.clone()).into());
         let mut member = Member { pods: vec![&pod], layers, ..Member::new(&controller, NOW) };
         let change = KeyChange { changed: 0, keys: ["pw".to_owned()].into(), earlier: [].into() };
         member.changes.insert(input.clone(), change);

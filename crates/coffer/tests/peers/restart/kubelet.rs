@@ -1,6 +1,6 @@
 //! A stand-in for the scheduler and the kubelet. It starts each container once, and never tries again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,12 +138,15 @@ impl Kubelet {
                 _ => value.to_owned(),
             });
         }
+        let mut imported = BTreeMap::new();
         for source in items(&pod["spec"]["containers"][0]["envFrom"]) {
             let path =
                 format!("/api/v1/namespaces/{namespace}/secrets/{}", text(&source["secretRef"]["name"]));
             let secret = request(&self.client, Method::GET, &path, &Value::Null).await?;
-            values.extend(secret["data"].as_object().into_iter().flatten().map(|(_, it)| decode(text(it))));
+            let data = secret["data"].as_object().into_iter().flatten();
+            imported.extend(data.map(|(key, it)| (key.clone(), decode(text(it)))));
         }
+        values.extend(imported.into_values());
         Ok(Some(values))
     }
 }

@@ -5,6 +5,7 @@ mod automatic;
 mod cluster;
 mod command;
 mod kubelet;
+mod layers;
 mod namespace;
 mod programs;
 mod rotate;
@@ -25,6 +26,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
     ("deleted", command::a_failure_outlasts_its_workload),
+    ("override", layers::an_override_ends_no_failure_even_after_it_is_removed),
     ("far", command::a_failure_outlasts_its_workload_in_another_namespace),
     ("again", command::a_secret_that_is_created_again_ends_a_failure_only_with_another_value),
     ("kept", automatic::a_command_that_a_halt_blocks_leaves_that_halt),

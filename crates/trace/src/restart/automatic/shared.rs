@@ -96,7 +96,7 @@ fn unproven(
         let tried = if is_followed { *last } else { recorded.min(*last) };
         !members.iter().any(|it| {
             let is_trier = it.controller.object == trier.controller.object && it.asks_for(input, key);
-            let mut takers = it.live().filter(|pod| is_trier || it.receives(&pod.uses, input, key));
+            let mut takers = it.live().filter(|pod| is_trier || it.has_received(pod, input, key));
             takers.any(|pod| {
                 let is_between = !is_trier && attempt.started < pod.created && pod.created <= *last;
                 tried < pod.created && !is_between && it.reservation(pod).is_none()

@@ -117,6 +117,8 @@ pub(super) struct Cluster {
     pub(super) unread: Option<(&'static str, &'static str)>,
     /// Those that have the same value if they were written in the same second.
     pub(super) twins: Vec<&'static str>,
+    /// The Secrets that have lost their key, each with the time of that write, which only its revision shows.
+    pub(super) emptied: BTreeMap<&'static str, i64>,
     serial: u64,
 }
 
@@ -173,6 +175,7 @@ impl Workload {
         let ready = json!({"type": "Ready", "status": if pod.is_ready() { "True" } else { "False" },
             "lastTransitionTime": time(pod.readiness_changed)});
         json!({"metadata": {"name": pod.name, "namespace": "n", "uid": pod.name, "creationTimestamp": time(pod.created),
+                "resourceVersion": pod.started.as_ref().map_or(pod.created, |it| it.0).to_string(),
                 "annotations": {RESTARTED_AT: pod.restarted_at},
                 "ownerReferences": [{"kind": self.kind(), "name": name, "controller": true}]},
             "spec": self.spec(), "status": {"conditions": [ready], "containerStatuses": [container]}})
@@ -183,8 +186,11 @@ impl Cluster {
     /// After a compaction, with no record of key changes.
     pub(super) fn secret(&self, name: &str) -> Value {
         let entry = json!({"time": time(self.touched[name]), "fieldsV1": {"f:data": {"f:password": {}}}});
-        json!({"metadata": {"name": name, "namespace": "n", "creationTimestamp": time(0), "managedFields": [entry]},
-            "data": {"password": format!("{:0<4}{:012}", self.source(name), self.secrets[name].written)}})
+        let (value, emptied) =
+            (format!("{:0<4}{:012}", self.source(name), self.secrets[name].written), self.emptied.get(name));
+        json!({"metadata": {"name": name, "namespace": "n", "creationTimestamp": time(0), "managedFields": [entry],
+                "resourceVersion": emptied.unwrap_or(&self.touched[name]).to_string()},
+            "data": emptied.is_none().then(|| json!({"password": value}))})
     }
 
     /// Where its values come from.
@@ -249,6 +255,9 @@ impl Cluster {
                 Some((_, reason)) => (500, status(500, reason)),
                 None => (200, self.secret(name)),
             };
+        }
+        if segments == ["secrets"] {
+            return (410, status(410, "Expired"));
         }
         // Without a template, there is no pod to try for admission. No pod has a claim.
         if let ["deployments" | "statefulsets" | "pods"] = segments[..] {

@@ -72,3 +72,20 @@ async fn a_rollout_of_only_such_workloads_finishes_also_with_unknown_layers() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_pod_that_started_under_an_override_proves_nothing_once_that_is_gone() {
+    let mut run = sharing(&["e"], &[]);
+    run.unwatched = Some("tls");
+    let mut run = failing(run).await;
+    run.rounds(10).await;
+    layer(&run, "a");
+    run.cluster.lock().workloads.get_mut("a").unwrap().pods.clear();
+    run.rounds(20).await;
+    let now = run.cluster.lock().now;
+    run.cluster.lock().emptied.insert("tls", now);
+    run.rounds(20).await;
+    run.check(!run.has_restarted("e"), "the halt has ended");
+    run.write("db", false);
+    run.settle(|run| run.has_restarted("e"), "the correction did not reach e").await;
+}

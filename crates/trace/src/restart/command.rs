@@ -578,7 +578,7 @@ impl Command<'_> {
             }
             for (input, holds) in recorded {
                 for ((cause, hold), holders) in holds {
-                    let tried = Some(Tried { started: hold.started, version: None });
+                    let tried = Some(Tried { started: hold.started, version: hold.version.clone() });
                     let times = compared.times(self.client, evidence.named(), input, tried).await;
                     // A deletion is no newer value, because the object can come back as it was.
                     let times = times.filter(|it| !it.last.is_empty());

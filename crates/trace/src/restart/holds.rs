@@ -31,6 +31,7 @@ pub(super) enum Standing {
 
 /// The holds for `member` after the failure of `by`.
 pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<Input, Hold> {
+    let attempt = by.controller.record.attempt.as_ref().filter(|it| it.started == halt.started);
     let (own, object) = (&member.controller.object, &by.controller.object);
     let hold = |input: &Input| {
         let mut keys = member.changes.get(input)?.all_keys();
@@ -39,6 +40,10 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
             by: object.to_string(),
             namespace: object.namespace.clone().filter(|_| object.namespace != own.namespace),
             started: halt.started.max(by.changes.get(input)?.changed + 1),
+            version: attempt
+                .and_then(|it| it.versions.get(input))
+                .filter(|_| object.namespace == own.namespace)
+                .cloned(),
             implied: &by.implied(input) & &keys,
             keys,
         };

@@ -161,6 +161,9 @@ pub(super) struct Hold {
     /// A time after the values that it has tried were written.
     #[serde(with = "time")]
     pub(super) started: i64,
+    /// The resource version that it has tried. Nothing else shows which keys were absent then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) version: Option<String>,
     pub(super) keys: BTreeSet<String>,
     /// Those of them that its pods did not receive through their spec.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -185,6 +188,7 @@ impl From<&Halt> for Hold {
             by: by.clone(),
             namespace: None,
             started: *started,
+            version: None,
             keys: keys.clone(),
             implied: implied.clone(),
         }

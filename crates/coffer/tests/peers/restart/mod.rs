@@ -27,6 +27,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
     ("deleted", command::a_failure_outlasts_its_workload),
     ("override", layers::an_override_ends_no_failure_even_after_it_is_removed),
+    ("restored", layers::restoring_a_key_ends_the_failure_that_its_removal_has_caused),
     ("far", command::a_failure_outlasts_its_workload_in_another_namespace),
     ("again", command::a_secret_that_is_created_again_ends_a_failure_only_with_another_value),
     ("kept", automatic::a_command_that_a_halt_blocks_leaves_that_halt),

@@ -61,9 +61,10 @@ pub(super) fn seats<'s>(
                 name: controller.name(rules.spans_namespaces),
                 stage: stage.clone(),
                 wave: controller.schedule.wave.unwrap_or_default(),
-                has_downtime: controller.has_downtime,
+                has_downtime: progress::risks_downtime(member),
+                is_out: controller.has_downtime && progress::is_out(member),
                 is_troubled: matches!(stage, Stage::Due { is_repair: false, .. })
-                    && plan::crash(member.live(), member.now).is_some(),
+                    && (plan::crash(member.live(), member.now).is_some() || progress::is_out(member)),
                 is_reverted: matches!(progress, Some(Progress::Reverted)),
                 is_starting: matches!((stage, &progress), (Stage::Due { .. }, Some(Progress::Rolling(..))))
                     && progress::is_starting(member),

@@ -39,8 +39,10 @@ pub(super) struct Seat<'a> {
     pub(super) name: String,
     pub(super) stage: Stage<'a>,
     pub(super) wave: i32,
-    /// Whether a restart stops all its pods. If it can, another workload tries a change first.
+    /// Whether a restart stops all its pods, and it is not down already. If it can, another workload tries a change first.
     pub(super) has_downtime: bool,
+    /// Whether a restart stops all its pods, but they are down. They may yet recover, so its like go first.
+    pub(super) is_out: bool,
     /// Whether a pod crashes or cannot start, so that a failure of its restart would say little about a value.
     pub(super) is_troubled: bool,
     /// Whether its last restart was undone before it had replaced the pods.
@@ -160,7 +162,15 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
     let mut queue = Vec::from_iter(seats.iter().enumerate());
     let is_risky = |seat: &Seat<'_>| seat.has_downtime && !seat.untried.is_empty();
     queue.sort_by_key(|(_, seat)| {
-        (!is_repair(seat), seat.wave, is_risky(seat), seat.is_troubled, !seat.is_releasing, seat.restarted)
+        (
+            !is_repair(seat),
+            seat.wave,
+            is_risky(seat),
+            seat.is_troubled,
+            seat.is_out,
+            !seat.is_releasing,
+            seat.restarted,
+        )
     });
     let mut orders = vec![Order::None; seats.len()];
     let rolling = || seats.iter().enumerate().filter(|(_, it)| matches!(it.stage, Stage::Rolling(..)));

@@ -28,6 +28,8 @@ pub(super) const GRACE: i64 = 30;
 pub(super) const PROBATION: Duration = Duration::from_secs(30);
 /// Seconds after which a new pod that is not ready is in doubt.
 const SLOW: i64 = 10;
+/// Seconds after which a pod that is not ready no longer passes for one that is starting.
+const START_UP: i64 = 120;
 
 pub(super) enum Progress<'a> {
     Complete,
@@ -121,12 +123,25 @@ pub(super) fn is_untried(member: &Member<'_>, attempt: &Attempt) -> bool {
         && !member.live().any(|pod| attempt.started <= pod.created && member.reservation(pod).is_none())
 }
 
+/// Whether a restart stops all its pods, and one of them serves or may be about to.
+pub(super) fn risks_downtime(member: &Member<'_>) -> bool {
+    member.controller.has_downtime && !is_out(member)
+}
+
+/// Whether it has pods, and all have been down for longer than a start takes.
+pub(super) fn is_out(member: &Member<'_>) -> bool {
+    let is_out = |pod: &Pod| {
+        pod.health.is_down() && pod.readiness_changed.unwrap_or(pod.created) + START_UP <= member.now
+    };
+    member.live().next().is_some() && member.live().all(is_out)
+}
+
 /// Whether a workload with downtime has all its new pods, and none of them crashes. No pod is about to get a newer value.
 pub(super) fn is_starting(member: &Member<'_>) -> bool {
     let controller = member.controller;
     let is_new =
         |pod: &Pod| controller.method != Method::Template || pod.restarted_at == controller.restarted_at;
-    controller.has_downtime
+    risks_downtime(member)
         && controller.wanted <= member.live().count()
         && member.live().all(is_new)
         && plan::crash(member.live(), member.now).is_none()

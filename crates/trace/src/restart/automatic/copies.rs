@@ -114,7 +114,7 @@ impl Copies {
                     continue;
                 }
                 let is_risky =
-                    member.controller.has_downtime && (attempt.is_none() || progress::is_starting(member));
+                    progress::risks_downtime(member) && (attempt.is_none() || progress::is_starting(member));
                 let mut implied = member.implied(input);
                 implied.retain(|_| !member.has_unknown_layer(input));
                 let implied = &names - &share.names(&(&keys - &implied));

@@ -116,3 +116,50 @@ async fn a_workload_that_rolls_its_own_release_tries_the_value() {
     run.rounds(20).await;
     run.check(!run.has_restarted("a"), "both have the value");
 }
+
+#[tokio::test]
+async fn a_workload_with_downtime_that_has_long_been_down_is_repaired_first() {
+    let mut runs = neighbours(&[]);
+    runs[0].write("db", false);
+    let started = until_starting(&mut runs, "b").await;
+    let [mut run] = runs;
+    run.rounds(20).await;
+    run.write("db", false);
+    run.round().await;
+    run.check(restart(&run, "b") != started, "b waits");
+}
+
+#[tokio::test]
+async fn a_workload_that_was_never_ready_is_not_spared_after_a_reverted_restart() {
+    let [mut run] = neighbours(&[]);
+    run.evicts = false;
+    run.elect();
+    run.cluster.lock().workloads.get_mut("b").unwrap().pods.clear();
+    for _ in 0..20 {
+        run.cluster.lock().tick(TICK);
+        slow_down(&run, "b", true);
+    }
+    run.write("db", false);
+    run.round().await;
+    run.check(
+        run.has_restarted("a") && !run.has_restarted("b"),
+        "its failure would say little, so a goes first",
+    );
+    run.cluster.lock().workloads.get_mut("a").unwrap().restarted_at = Value::Null;
+    run.rounds(5).await;
+    run.check(run.has_restarted("b"), "b is spared");
+}
+
+#[tokio::test]
+async fn a_rolling_workload_goes_first_if_all_are_down() {
+    let mut run = sharing(&["e"], &[]);
+    for (name, strategy) in [("a", Strategy::Recreate), ("e", Strategy::Rolling)] {
+        let mut cluster = run.cluster.lock();
+        let it = cluster.workloads.get_mut(name).unwrap();
+        (it.strategy, it.symptom) = (strategy, Symptom::Hangs);
+        it.pods.iter_mut().for_each(|pod| pod.is_broken = true);
+    }
+    run.write("db", true);
+    run.rounds(5).await;
+    run.check(!run.has_restarted("a") && run.has_restarted("e"), "a has lost pods that may recover");
+}

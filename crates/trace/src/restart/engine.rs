@@ -27,6 +27,8 @@ use crate::{Input, text};
 const FIELD_MANAGER: &str = "coffer-restart";
 /// How often a removed record is written again. `kubectl replace` removes it once, but an owner would never stop.
 const RESTORES: usize = 3;
+/// Seconds for which a workload is still examined after its automatic restart has succeeded.
+const AFTERMATH: i64 = 300;
 
 /// A workload after a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +77,8 @@ pub(super) struct Engine {
     unwritten: Mutex<HashMap<String, BTreeMap<Input, Pending>>>,
     /// By the workload's UID.
     onsets: Mutex<HashMap<String, Onsets>>,
+    /// The changes that its restarts have delivered, each with the end of the [`AFTERMATH`], by the workload's UID.
+    delivered: Mutex<HashMap<String, BTreeMap<Input, i64>>>,
     /// By the monotonic clock.
     last_start: Mutex<Option<Duration>>,
     /// Of a command.
@@ -90,6 +94,7 @@ impl Engine {
             written: Mutex::default(),
             unwritten: Mutex::default(),
             onsets: Mutex::default(),
+            delivered: Mutex::default(),
             last_start: Mutex::default(),
             last_halt: Mutex::default(),
         }
@@ -100,6 +105,17 @@ impl Engine {
         self.written.lock().remove(uid);
         self.unwritten.lock().remove(uid);
         self.onsets.lock().remove(uid);
+        self.delivered.lock().remove(uid);
+    }
+
+    /// The changes on which the workload can still fail although its restart has succeeded.
+    pub(super) fn aftermath(&self, member: &Member<'_>) -> BTreeSet<Input> {
+        let (mut all, uid) = (self.delivered.lock(), &member.controller.uid);
+        let mut own = all.remove(uid).unwrap_or_default();
+        own.retain(|_, end| member.now < *end);
+        let inputs = own.keys().cloned().collect();
+        all.extend((!own.is_empty()).then(|| (uid.clone(), own)));
+        inputs
     }
 
     /// All that is known of the workload's part in a rollout.
@@ -212,12 +228,19 @@ impl Engine {
                     || lacked.contains(&(&controller.object.namespace, it))
                     || member.values.iter().any(|(key, hash)| key.0 == *it && lacked_values.contains(hash))
             };
-            let Record { attempt, pending, .. } = self.record(controller);
-            let (stage, attempt) = stage::of(
-                member,
-                attempt.iter().chain(&member.undone).max_by_key(|it| it.started),
-                &self.rules,
-            );
+            let Record { attempt: last, pending, .. } = self.record(controller);
+            let (stage, attempt) =
+                stage::of(member, last.iter().chain(&member.undone).max_by_key(|it| it.started), &self.rules);
+            // Nobody may be left to wait for it, but a late failure is still news, and lasts as long as its record.
+            let mut watched = BTreeSet::new();
+            if self.rules.asked_at.is_none() && matches!(stage, Stage::Idle) {
+                for input in last.into_iter().flat_map(|it| it.inputs) {
+                    let mut all = self.delivered.lock();
+                    all.entry(controller.uid.clone()).or_default().insert(input, member.now + AFTERMATH);
+                }
+                watched = self.aftermath(member);
+                watched.extend(pending.iter().filter(|it| it.1.delivered).map(|it| it.0.clone()));
+            }
             let recorded = pending.into_iter().filter_map(|(input, it)| Some((input, it.halt?)));
             let halts = recorded.chain(member.inherited.clone()).collect();
             let mut onsets = self.onsets.lock().remove(&controller.uid).unwrap_or_default();
@@ -228,7 +251,8 @@ impl Engine {
                     .is_none_or(|it| matches!(stage, Stage::Stuck(..)) && it.inputs.contains(input))
             };
             let (exposed, exposure) =
-                exposure::of(member, |it| is_open(it) && matter(it), &mut onsets).unzip();
+                exposure::of(member, |it| is_open(it) && (matter(it) || watched.contains(it)), &mut onsets)
+                    .unzip();
             self.onsets.lock().extend(onsets.into_next().map(|it| (controller.uid.clone(), it)));
             let is_mixed = exposure.iter().flat_map(|it| &it.attempt.inputs).any(|it| member.is_mixed(it));
             let stage = match (stage, exposed.filter(|_| attempt.is_none())) {

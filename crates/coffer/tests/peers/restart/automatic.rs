@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::cluster::{CSI, items};
-use super::command::PERMISSIONS;
+use super::command::{PERMISSIONS, crash};
 use super::kubelet::{BAD, UNREADY};
 use super::namespace::{Moment, NEW, Namespace, OLD, SENTINEL, content, mount, next_second};
 use super::programs::{Operator, auto};
@@ -641,4 +641,19 @@ pub(super) fn a_bad_value_reaches_one_workload_of_the_secrets_that_have_it(ns: &
     ns.rotate(NEW);
     ns.change("secrets/twin", &[("b", NEW)]);
     ns.wait_for(&["a", "b"], NEW);
+}
+
+pub(super) fn a_crash_soon_after_the_last_restart_is_announced(ns: &Namespace<'_>) {
+    deploy(ns, &["a"]);
+    let operator = ns.operator("");
+    ns.rotate(NEW);
+    ns.wait_for(&["a"], NEW);
+    until("the end of the rollout", || {
+        operator.metric("coffer_restart_pending_workloads").is_empty().then_some(())
+    });
+    operator.catch_up();
+    crash(ns, "a", 2);
+    let message = halt(ns);
+    assert!(message.contains("which has the change"), "{message}");
+    wait_for_halts(&operator, 1);
 }

@@ -321,7 +321,7 @@ pub(super) fn a_failure_that_is_rolled_back_still_holds_its_value(ns: &Namespace
 }
 
 /// Reports that the containers of a workload have just been restarted, and have crashed.
-fn crash(ns: &Namespace<'_>, workload: &str, restarts: u32) {
+pub(super) fn crash(ns: &Namespace<'_>, workload: &str, restarts: u32) {
     let now = format!("{:.0}", jiff::Timestamp::now());
     let container = json!({"name": "c", "ready": false, "restartCount": restarts,
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},

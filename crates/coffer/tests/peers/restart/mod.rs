@@ -18,6 +18,7 @@ type Scenario = fn(&Namespace<'_>);
 /// The longest come first.
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
+    ("late", automatic::a_crash_soon_after_the_last_restart_is_announced),
     ("unwatched", automatic::an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_value),
     ("named", automatic::the_command_delivers_no_halted_value_past_a_workload_that_it_sees_as_current),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),

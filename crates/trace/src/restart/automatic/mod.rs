@@ -298,6 +298,7 @@ impl Restarter {
         let concerned = self.copies.lock().note(&visit, &open, &members, &round);
         concerned.into_iter().for_each(|other| self.queue.add_after(other, (), Duration::ZERO));
         self.notices.tell(namespace, &members, &round);
+        open.extend(members.iter().flat_map(|it| self.engine.aftermath(it)));
         let moves = |status: &Status| {
             matches!(
                 status,

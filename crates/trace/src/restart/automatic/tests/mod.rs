@@ -218,6 +218,11 @@ impl Run {
         self.check(false, rule);
     }
 
+    /// Has the status of each workload.
+    fn last_round(&self) -> &str {
+        self.log.iter().rfind(|it| it.contains(": [(")).unwrap()
+    }
+
     fn has_halt(&self) -> bool {
         self.cluster.lock().workloads.values().any(|it| it.record.to_string().contains("halt"))
     }

@@ -164,3 +164,24 @@ async fn containers_that_restart_in_place_do_not_revive_a_finished_restart() {
     let has_attempt = run.cluster.lock().workloads["e"].has_attempt();
     run.check(!has_attempt, "its restart is under way again");
 }
+
+#[tokio::test]
+async fn the_last_workload_fails_if_it_crashes_soon_after_its_restart() {
+    for (pause, expected) in [(3, true), (50, false)] {
+        let mut run = sharing(&[], &[]);
+        run.write("db", false);
+        run.settle(Run::is_finished, "the change did not finish").await;
+        run.rounds(pause).await;
+        for pod in &mut run.cluster.lock().workloads.get_mut("a").unwrap().pods {
+            (pod.is_broken, pod.is_killed) = (true, true);
+        }
+        // The failure outlasts that time and the leader.
+        run.rounds(60).await;
+        run.elect();
+        run.round().await;
+        run.check(run.last_round().contains(r#"("a", Failed"#) == expected, "only an early crash counts");
+        run.write("db", false);
+        run.cluster.lock().workloads.get_mut("a").unwrap().pods.clear();
+        run.settle(Run::is_finished, "the failure has outlasted its correction").await;
+    }
+}

@@ -65,6 +65,7 @@ pub(super) fn seats<'s>(
                 is_out: controller.has_downtime && progress::is_out(member),
                 is_troubled: matches!(stage, Stage::Due { is_repair: false, .. })
                     && (plan::crash(member.live(), member.now).is_some() || progress::is_out(member)),
+                is_held: false,
                 is_reverted: matches!(progress, Some(Progress::Reverted)),
                 is_starting: matches!((stage, &progress), (Stage::Due { .. }, Some(Progress::Rolling(..))))
                     && progress::is_starting(member),
@@ -122,7 +123,7 @@ fn in_command(
         .find(|(input, _)| !member.changes.contains_key(input))
         .map(|(input, it)| (input, &it.by));
     match (halted, &member.suspect) {
-        (Some((input, by)), _) => block(seat, member, input, by, ""),
+        (Some((input, by)), _) => _ = block(seat, member, input, by, ""),
         (None, Some((input, by))) => {
             let way = format!(
                 "; it waits for a value that is known to differ, or for --exclude {}",
@@ -138,13 +139,15 @@ fn in_command(
     }
 }
 
-/// Blocks a restart that would deliver `input`, on which `by` has failed.
-fn block(seat: &mut Seat<'_>, member: &Member<'_>, input: &Input, by: &str, advice: &str) {
-    if matches!(seat.stage, Stage::Due { is_repair: false, .. }) {
+/// Blocks a restart that would deliver `input`, on which `by` has failed. Returns whether one was due.
+fn block(seat: &mut Seat<'_>, member: &Member<'_>, input: &Input, by: &str, advice: &str) -> bool {
+    let is_due = matches!(seat.stage, Stage::Due { is_repair: false, .. });
+    if is_due {
         let also = if member.changes.contains_key(input) { "" } else { " also" };
         let why = format!("a restart would{also} deliver {input}, with which {by} has not worked{advice}");
         seat.stage = Stage::Stuck(Hindrance::Blocked, why);
     }
+    is_due
 }
 
 /// `open` are the changes that are under way.
@@ -156,7 +159,7 @@ fn in_changes<'s>(
     open: &BTreeSet<&'s Input>,
 ) {
     if let Some((input, by)) = &member.suspect {
-        block(seat, member, input, by, "");
+        seat.is_held = block(seat, member, input, by, "");
     }
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
     let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();

@@ -45,6 +45,8 @@ pub(super) struct Seat<'a> {
     pub(super) is_out: bool,
     /// Whether a pod crashes or cannot start, so that a failure of its restart would say little about a value.
     pub(super) is_troubled: bool,
+    /// Whether it is stuck only because of what another restart has delivered besides its changes.
+    pub(super) is_held: bool,
     /// Whether its last restart was undone before it had replaced the pods.
     pub(super) is_reverted: bool,
     /// Whether it is due while the pods of a restart with downtime all exist, and may yet become ready.
@@ -187,6 +189,8 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
         let is_repair = is_repair(seat);
         orders[index] = match (&seat.stage, halt) {
             (Stage::Due { .. } | Stage::Rolling(_, Some(_)), Some(halt)) => Order::Halt(halt.clone()),
+            // The halted change is the more likely cause.
+            (Stage::Stuck(..), Some(halt)) if seat.is_held => Order::Halt(halt.clone()),
             (Stage::Rolling(_, Some(_)), None) => Order::Evict,
             (Stage::Due { deferral, .. }, None) => {
                 let earlier =

@@ -99,7 +99,9 @@ fn unproven(
             let mut takers = it.live().filter(|pod| is_trier || it.has_received(pod, input, key));
             takers.any(|pod| {
                 let is_between = !is_trier && attempt.started < pod.created && pod.created <= *last;
-                tried < pod.created && !is_between && it.reservation(pod).is_none()
+                // A pod can be older than an object that it has waited for, such as a new namespace's `kube-root-ca.crt`.
+                let has_waited = *last <= object.created() && Some(*last) <= pod.first_started;
+                (has_waited || (tried < pod.created && !is_between)) && it.reservation(pod).is_none()
             })
         })
     });

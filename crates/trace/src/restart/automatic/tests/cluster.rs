@@ -119,6 +119,8 @@ pub(super) struct Cluster {
     pub(super) twins: Vec<&'static str>,
     /// The Secrets that have lost their key, each with the time of that write, which only its revision shows.
     pub(super) emptied: BTreeMap<&'static str, i64>,
+    /// The Secrets that are younger than the cluster.
+    pub(super) created: BTreeMap<&'static str, i64>,
     serial: u64,
 }
 
@@ -186,9 +188,10 @@ impl Cluster {
     /// After a compaction, with no record of key changes.
     pub(super) fn secret(&self, name: &str) -> Value {
         let entry = json!({"time": time(self.touched[name]), "fieldsV1": {"f:data": {"f:password": {}}}});
+        let created = self.created.get(name).copied().unwrap_or_default();
         let (value, emptied) =
             (format!("{:0<4}{:012}", self.source(name), self.secrets[name].written), self.emptied.get(name));
-        json!({"metadata": {"name": name, "namespace": "n", "creationTimestamp": time(0), "managedFields": [entry],
+        json!({"metadata": {"name": name, "namespace": "n", "creationTimestamp": time(created), "managedFields": [entry],
                 "resourceVersion": emptied.unwrap_or(&self.touched[name]).to_string()},
             "data": emptied.is_none().then(|| json!({"password": value}))})
     }

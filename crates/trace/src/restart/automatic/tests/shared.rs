@@ -108,3 +108,30 @@ async fn a_shared_value_that_all_pods_have_delays_no_restart() {
     run.round().await;
     run.check(run.has_restarted("a") && run.has_restarted("b"), "one waits");
 }
+
+#[tokio::test]
+async fn a_halted_workload_is_told_of_its_halt_and_not_of_a_shared_object() {
+    let mut run = neighbours();
+    run.cluster.lock().workloads.get_mut("b").unwrap().uses[0] = "db";
+    run.write("tls", false);
+    run.write("db", true);
+    run.rounds(15).await;
+    run.check(run.last_round().contains(r#"("b", Halted"#), "tls is blamed");
+}
+
+#[tokio::test]
+async fn an_object_that_the_pods_have_waited_for_holds_no_workload() {
+    let mut run = neighbours();
+    {
+        let cluster = &mut *run.cluster.lock();
+        let pods = cluster.workloads.values_mut().flat_map(|it| &mut it.pods);
+        pods.for_each(|pod| pod.created = 1);
+        cluster.created.insert("tls", 2);
+        cluster.touched.insert("tls", 2);
+    }
+    run.write("db", true);
+    run.rounds(10).await;
+    run.write("api", false);
+    run.round().await;
+    run.check(run.has_restarted("b"), "b waits");
+}

@@ -263,12 +263,13 @@ impl Controller {
                 self.write_child(meta, &ObjectKey::new(namespace, name), &desired, &mut report).await;
             written.extend(readiness.map(|readiness| (namespace.clone(), readiness)));
         }
-        let mut children = self.children_of(parent);
+        let (mut children, target) = (self.children_of(parent), child::target(self.kind, &spec.child, name));
         for child in &mut children {
             let is_wanted = child.key.name == name && targets.contains(&child.key.namespace);
+            let has_heir = child.target == target && targets.contains(&child.key.namespace);
             if self.kind.is_external_secret() && !is_wanted {
                 child.has_only_copy = self.has_only_copy(child, &mut report).await?
-                    || !targets.contains(&child.key.namespace) && self.rarely_generates(&child.key);
+                    || !has_heir && self.rarely_generates(&child.key);
             }
         }
 
@@ -279,7 +280,6 @@ impl Controller {
         self.stop_waiting(meta, name, &targets, &mut report).await;
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
         let recorded = meta.annotations.get(SELECTORS).map(String::as_str);
-        let target = child::target(self.kind, &spec.child, name);
         let goal = Goal::Children {
             spec,
             name,

@@ -530,3 +530,16 @@ async fn a_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
     world.pass_collecting(seconds(60)).await;
     assert!(before.is_some() && world.secret("app") == before);
 }
+
+#[tokio::test]
+async fn a_password_with_an_interval_of_a_year_outlasts_a_mistyped_name() {
+    let mut family = Family::new(PULL, &generated("Password", "t", "8760h")["spec"]);
+    family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+    family.restart().await;
+    let before = family.test.world.secret("app");
+    for name in ["typo", "app"] {
+        family.edit(PULL.name_field, json!(name)).await;
+        family.test.world.pass_collecting(seconds(60)).await;
+        assert!(before.is_some() && family.test.world.secret("app") == before, "{name}");
+    }
+}

@@ -13,6 +13,9 @@ use crate::spec::{ExternalSecret, Spec};
 
 /// The manifest from which `kubectl apply` learns which keys of an object to remove.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// The label of the members of an ApplySet. `kubectl apply --prune` deletes an object that has it or [`LAST_APPLIED`]
+/// and is not among the manifests, so a target inherits neither.
+pub const APPLY_SET: &str = "applyset.kubernetes.io/part-of";
 
 /// What an ExternalSecret wrote into a Secret, and nobody has changed since.
 #[derive(Default)]

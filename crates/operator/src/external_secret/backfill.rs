@@ -53,6 +53,7 @@ impl Controller {
             if (spec.renders_random || revocable.len() < spec.generators().count())
                 && Provenance::backfill(object, spec, (&keys, &revocable), &mut secret)
             {
+                target::drop_inherited_claims(object, spec, &mut secret);
                 // Under the manager of the values, the time of this write would look like that of a rotation.
                 secret = api.update(&SECRETS, &key, &secret, FIELD_MANAGER).await?;
             }

@@ -5,7 +5,7 @@ use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::managed::{self, LAST_APPLIED, Owned, own_keys};
+use coffer_resolver::managed::{self, APPLY_SET, LAST_APPLIED, Owned, own_keys};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -193,11 +193,6 @@ pub(crate) fn build(
     if spec.target.immutable {
         secret.immutable = Some(true);
     }
-    if creation.keeps_foreign_keys() && content.annotations.remove(LAST_APPLIED).is_some() {
-        content
-            .annotations
-            .extend(secret.annotation(LAST_APPLIED).map(|it| (LAST_APPLIED.into(), it.into())));
-    }
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {
         secret.data.retain(|key, _| !owned.data.contains(key));
@@ -209,12 +204,20 @@ pub(crate) fn build(
         } else if spec.target.template.is_none() {
             // The ExternalSecret's own metadata is no request to replace that of others.
             let copied = Owned::of_any(&secret);
-            content.labels.retain(|name, _| secret.label(name).is_none() || copied.labels.contains(name));
+            // With one of our labels, `kubectl apply --prune` would take a Secret that others have applied for ours.
+            let is_applied = secret.annotation(LAST_APPLIED).is_some();
+            content.labels.retain(|name, _| {
+                secret.label(name).is_none() && !is_applied || copied.labels.contains(name)
+            });
             content
                 .annotations
                 .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
         }
         content.apply(spec, &mut secret);
+        if let Some(existing) = existing.filter(|it| it.data == secret.data && spec.target.template.is_none())
+        {
+            keep_inherited_claims(existing, &mut secret.metadata);
+        }
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));
     }
     mark(&mut secret.metadata, owner, creation, hash::data_hash(&secret.data))?;
@@ -229,6 +232,26 @@ pub(crate) fn build(
     }
     let own = Own::of(&secret, own_keys);
     Ok(Wanted { secret, own, dropped })
+}
+
+/// Upstream lets a target inherit what makes kubectl prune it. Removing that is no reason for a write, or a switch of
+/// the operator would write to every Secret.
+fn keep_inherited_claims(existing: &Secret, wanted: &mut ObjectMeta) {
+    let entry = |name: &str, value: Option<&str>| value.map(|value| (name.to_owned(), value.to_owned()));
+    wanted.labels.get_or_insert_default().extend(entry(APPLY_SET, existing.label(APPLY_SET)));
+    wanted.annotations.get_or_insert_default().extend(entry(LAST_APPLIED, existing.annotation(LAST_APPLIED)));
+}
+
+/// Removes those claims from a Secret whose values a prune would destroy.
+pub(super) fn drop_inherited_claims(owner: &ExternalSecret, spec: &Spec, secret: &mut Secret) {
+    if spec.target.template.is_none() {
+        let (owned, metadata) = (Owned::exclusively(owner, secret), &mut secret.metadata);
+        metadata.labels.get_or_insert_default().retain(|it, _| it != APPLY_SET || !owned.labels.contains(it));
+        metadata
+            .annotations
+            .get_or_insert_default()
+            .retain(|it, _| it != LAST_APPLIED || !owned.annotations.contains(it));
+    }
 }
 
 /// Sets the owner reference and the operator's labels and hash annotation on a target of any kind.

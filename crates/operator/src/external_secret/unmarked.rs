@@ -47,7 +47,7 @@ impl Controller {
             // A repair keeps what it can recover.
             _ if generates => return Ok(false),
             _ => match spec.target.template.as_deref() {
-                None => wanted.metadata.labels.get_or_insert_default().extend(object.labels.clone()),
+                None => wanted.metadata.labels.get_or_insert_default().extend(object.inherited_labels()),
                 Some(it) if it.metadata == TemplateMetadata::default() && it.template_from.is_empty() => {}
                 // Only a refresh can render its labels and annotations.
                 Some(_) => return Ok(false),

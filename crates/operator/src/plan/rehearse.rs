@@ -413,10 +413,6 @@ impl Case<'_> {
             return Ok(Finding { keys, ..finding(Verdict::WouldChange, "it would be created") });
         };
         let mut keys = difference::between(existing, &wanted);
-        if self.spec.target.creation.keeps_foreign_keys() {
-            // Each ExternalSecret that merges into a generic target copies its own manifest there.
-            keys.remove("annotations/kubectl.kubernetes.io/last-applied-configuration");
-        }
         keys.extend(
             difference::has_other_controller(existing, &wanted).then(|| "/ownerReferences".to_owned()),
         );

@@ -304,17 +304,43 @@ async fn a_replaced_generic_target_is_repaired_but_a_retained_one_is_not_taken_o
     operator.end().await;
 }
 
+const APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+const APPLY_SET: &str = "applyset.kubernetes.io/part-of";
+
+#[tokio::test]
+async fn a_target_inherits_nothing_that_makes_kubectl_prune_it() {
+    for policy in ["Owner", "Orphan", "Merge"] {
+        let world = setting();
+        if policy == "Merge" {
+            world.api.put(SECRETS, "ns", "es", json!({}));
+        }
+        let mut object = reading(json!({"creationPolicy": policy}));
+        object["metadata"] =
+            json!({"annotations": {APPLIED: "{}"}, "labels": {APPLY_SET: "set", "app": "shop"}});
+        world.api.put(ES, "ns", "es", object);
+        world.start("operator", |_| {}).await.end().await;
+        let metadata = &world.api.get(SECRETS, "ns", "es").unwrap()["metadata"];
+        assert_eq!(metadata["labels"]["app"], "shop", "{policy}");
+        assert!(
+            metadata["labels"][APPLY_SET].is_null() && metadata["annotations"][APPLIED].is_null(),
+            "{policy}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn a_merge_leaves_the_last_applied_configuration_of_the_secret() {
-    const APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
     for policy in ["Merge", "CreateOrMerge"] {
         let world = setting();
         world.api.put(SECRETS, "ns", "es", json!({"metadata": {"annotations": {APPLIED: "of the Secret"}}}));
         let mut object = reading(json!({"creationPolicy": policy}));
         object["metadata"]["annotations"] = json!({APPLIED: "of the ExternalSecret", "note": "copied"});
+        object["metadata"]["labels"] = json!({"app": "shop"});
         world.api.put(ES, "ns", "es", object);
         world.start("operator", |_| {}).await.end().await;
-        let annotations = &world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["annotations"];
+        let metadata = &world.api.get(SECRETS, "ns", "es").unwrap()["metadata"];
+        assert!(metadata["labels"]["app"].is_null(), "a prune by that label would delete the Secret");
+        let annotations = &metadata["annotations"];
         assert_eq!([&annotations[APPLIED], &annotations["note"]], ["of the Secret", "copied"]);
     }
 }

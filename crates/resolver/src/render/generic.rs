@@ -50,10 +50,10 @@ impl Inputs<'_> {
         let mut object = base.cloned().unwrap_or_else(empty);
         let template = self.spec.target.template.as_deref();
         let (labels, annotations) = match template {
-            Some(template) => (&template.metadata.labels, template.metadata.annotations.clone()),
-            None => (&self.owner.labels, self.owner.inherited_annotations()),
+            Some(template) => (template.metadata.labels.clone(), template.metadata.annotations.clone()),
+            None => (self.owner.inherited_labels(), self.owner.inherited_annotations()),
         };
-        insert(&mut object, LABELS, labels.clone())?;
+        insert(&mut object, LABELS, labels)?;
         insert(&mut object, ANNOTATIONS, annotations)?;
         if let Some(template) = template {
             self.apply_template(&mut object, template)?;

@@ -63,7 +63,7 @@ pub fn content(
     let Some(template) = &spec.target.template else {
         return Ok(Rendered {
             data: fetched,
-            labels: owner.labels.clone(),
+            labels: owner.inherited_labels(),
             annotations: owner.inherited_annotations(),
         });
     };

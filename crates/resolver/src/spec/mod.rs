@@ -340,7 +340,15 @@ impl ExternalSecret {
     pub(crate) fn inherited_annotations(&self) -> BTreeMap<String, String> {
         let mut annotations = self.annotations.clone();
         annotations.remove(coffer_model::annotations::NOTIFIED);
+        annotations.remove(crate::managed::LAST_APPLIED);
         annotations
+    }
+
+    /// The labels that it receives.
+    pub fn inherited_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.labels.clone();
+        labels.remove(crate::managed::APPLY_SET);
+        labels
     }
 
     /// Name of the Secret.

@@ -151,7 +151,11 @@ impl Cluster {
                     .map(|(name, body)| manifest(heading, team, name, body)),
             );
         }
-        self.kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string());
+        // A client-side apply leaves an annotation that only ESO copies to a Secret.
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string();
+        let output =
+            self.kubectl.run_with_input(&["apply", "--server-side", "--force-conflicts", "-f", "-"], &list);
+        assert_eq!(output.code, 0, "{}", output.stderr);
     }
 
     fn command(&self, program: impl Into<PathBuf>) -> Command {

@@ -103,11 +103,6 @@ impl Snapshot {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/merged-"));
             annotations.remove("coffer.dev/taken-over");
         }
-        // Only ESO copies the manifest of a source or of a merging ExternalSecret, and it does so at its next write.
-        if id.ends_with("/pushed") || id.ends_with("/merge") {
-            secret["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"].take();
-            secret["metadata"]["resourceVersion"].take();
-        }
         // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
         // Coffer adds the second owner to one that ESO generated once.
         // ESO 2.9 edits the stores, and Coffer then records them in a target that may be deleted.

@@ -128,7 +128,17 @@ impl Follower<'_> {
         let mut found = BTreeMap::new();
         let mut links = self.links(root, &mut found);
         for (target, remote) in remote::siblings(self.inventory, &root.key) {
-            links.push(Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}")));
+            // Without its store, only a later refresh shows that it has a value which its template hides.
+            let timeline = root
+                .timeline
+                .as_ref()
+                .filter(|_| self.options.follow_copies && self.options.source.is_none());
+            let keys = timeline
+                .map(|it| remote::newer_keys(self.inventory, (&root.key, it), &target))
+                .unwrap_or_default();
+            let lag = if keys.is_empty() { "" } else { ", and was last refreshed before the change" };
+            let link = Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}{lag}"));
+            links.push(Link { keys, otherwise: Verdict::Unknown, ..link });
         }
         let contained = || self.scan.contained.get(index).into_iter().flatten();
         let earlier = self.options.copies.recall(&root.key);

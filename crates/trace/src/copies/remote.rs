@@ -10,6 +10,7 @@ use coffer_runtime::api::ObjectKey;
 use crate::Entry;
 use crate::cluster::Inventory;
 use crate::cluster::references::Destination;
+use crate::secret::Timeline;
 use crate::source::External;
 
 /// An ExternalSecret that reads a value of the traced Secret.
@@ -102,22 +103,48 @@ fn is_same_backend(inventory: &Inventory, one: &ObjectRef, other: &ObjectRef) ->
     one == other || backend(one).is_some_and(|it| Some(it) == backend(other))
 }
 
+fn entries<'a>(inventory: &'a Inventory, key: &ObjectKey) -> impl Iterator<Item = &'a Entry> + use<'a> {
+    inventory.writers(key).iter().flat_map(|it| &it.source.entries)
+}
+
+/// The name of a remote value that an entry of the Secret `key` and one of `other` both read.
+fn shared_with<'a>(
+    inventory: &'a Inventory,
+    (key, ours): (&ObjectKey, &'a Entry),
+    other: &ObjectKey,
+) -> Option<&'a str> {
+    entries(inventory, other).find_map(|theirs| match (&ours.origin, &theirs.origin) {
+        (None, None) => common_value(ours, theirs).filter(|_| key.namespace == other.namespace),
+        _ => shared_value(inventory, ours, theirs),
+    })
+}
+
 /// The other Secrets that receive one of this Secret's remote values, each with that value's name.
 pub(super) fn siblings(inventory: &Inventory, key: &ObjectKey) -> Vec<(ObjectKey, String)> {
-    let entries = |key: &ObjectKey| -> Vec<&Entry> {
-        inventory.writers(key).iter().flat_map(|it| &it.source.entries).collect()
-    };
-    let own = entries(key);
     let shared = |other: &ObjectKey| {
-        let mut pairs =
-            entries(other).into_iter().flat_map(|theirs| own.iter().map(move |ours| (*ours, theirs)));
-        let name = pairs.find_map(|(ours, theirs)| match (&ours.origin, &theirs.origin) {
-            (None, None) => common_value(ours, theirs).filter(|_| key.namespace == other.namespace),
-            _ => shared_value(inventory, ours, theirs),
-        })?;
+        let name = entries(inventory, key).find_map(|ours| shared_with(inventory, (key, ours), other))?;
         Some((other.clone(), name.to_owned()))
     };
     inventory.externals.keys().filter(|other| *other != key).filter_map(shared).collect()
+}
+
+/// The keys of the Secret `key` that have changed since `sibling` was last refreshed, and may come from a remote value
+/// that it reads too. A generator may explain any key that no entry names.
+pub(super) fn newer_keys(
+    inventory: &Inventory,
+    (key, timeline): (&ObjectKey, &Timeline),
+    sibling: &ObjectKey,
+) -> Vec<String> {
+    let writers = inventory.writers(sibling).iter();
+    let synced =
+        writers.map(|it| it.source.last_sync.parse().ok().map(jiff::Timestamp::as_second)).min().flatten();
+    let may_be_shared = |name: &String| match entries(inventory, key).find(|it| it.key == *name) {
+        Some(entry) => shared_with(inventory, (key, entry), sibling).is_some(),
+        None => !entries(inventory, key).any(|it| it.generated),
+    };
+    let newer =
+        timeline.changes().filter(|(name, time)| synced.is_some_and(|it| it < *time) && may_be_shared(name));
+    newer.map(|(name, _)| name.clone()).collect()
 }
 
 /// The name of a remote value that two entries of one store both read.

@@ -62,7 +62,7 @@ use coffer_types::time::Clock;
 pub use consumers::starts::PodStart;
 pub use consumers::uses::UseKind;
 pub use copies::locate::{Location, Locations, locate};
-pub use copies::values::{InvalidValue, Value, ValueSearch};
+pub use copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials};
 pub use course::Course;
 pub use facts::{Trace, Traces};
 pub use holders::Confidence;

@@ -135,16 +135,20 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
                 .into(),
         );
     }
-    let result = match (rotation.stage, remainder) {
+    let mut text = match (rotation.stage, remainder) {
         (Stage::Finished, None) => return columns(&rows, ""),
-        (Stage::Finished, Some(remainder)) => result(rotation, remainder),
+        (Stage::Finished, Some(remainder)) => result(rotation, &remainder.not_revoked),
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
     };
-    format!("{}\n{result}\n", columns(&rows, ""))
+    if let Some(keys) = remainder.map(|it| &it.unchanged_keys).filter(|it| !it.is_empty()) {
+        text += "\nThe values or credentials of these keys were not replaced, and are still in use: ";
+        text += &printable(&keys.join(", "));
+    }
+    format!("{}\n{text}\n", columns(&rows, ""))
 }
 
-fn result(rotation: &Rotation, Remainder { not_revoked, unchanged_keys }: &Remainder) -> String {
-    let mut text = match revoked(rotation) {
+fn result(rotation: &Rotation, not_revoked: &[String]) -> String {
+    match revoked(rotation) {
         Some(revoked) if not_revoked.is_empty() => {
             format!("Nobody holds an earlier value, and the leases and tokens of {revoked} are revoked.")
         }
@@ -156,12 +160,7 @@ fn result(rotation: &Rotation, Remainder { not_revoked, unchanged_keys }: &Remai
             "Nobody holds an earlier value. Coffer has revoked nothing; you can revoke what was replaced."
                 .to_owned()
         }
-    };
-    if !unchanged_keys.is_empty() {
-        text += "\nThese keys were not replaced, and are still in use: ";
-        text += &printable(&unchanged_keys.join(", "));
     }
-    text
 }
 
 fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {

@@ -11,6 +11,7 @@ use coffer_types::time::Clock as _;
 
 pub(crate) use self::plan::Plan;
 use self::progress::{Ending, Progress, Request, Watcher};
+use self::remainder::Before;
 pub(crate) use self::remainder::Remainder;
 use self::subject::{POLL, Subject};
 use crate::cli::rotate::Rotate;
@@ -43,7 +44,10 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     put(&match global.output {
         Output::Table => print::report(
             &progress.rotation,
-            ending.as_ref().is_ok_and(|it| *it == Some(Ending::Finished)).then_some(&progress.remainder),
+            ending
+                .as_ref()
+                .is_ok_and(|it| matches!(it, Some(Ending::Finished | Ending::Delivered)))
+                .then_some(&progress.remainder),
             subject.clock.now(),
         ),
         format => document(&progress, format)?,
@@ -101,7 +105,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             unrecorded,
             unrevocable: plan.unrevocable,
             left_valid: if flags.emergency { plan.not_revoked } else { Vec::new() },
-            before: plan.values,
+            before: Before { data: plan.values, versions: subject.object.source_versions.clone() },
         }));
     }
 }
@@ -191,6 +195,10 @@ fn conclude(
                 )),
             ))
         }
+        Ending::Doubtful => Err(undetermined(
+            Failure::problem("the Secret has changed, but it may have the same credentials as before")
+                .next(format!("check that the store has a new one, and before you revoke the old one, run: {trace}")),
+        )),
         Ending::Unknown => Err(undetermined(
             Failure::problem("the operator has seen no earlier value, so it has searched for none")
                 .next(format!("before you revoke one, run: {trace}")),

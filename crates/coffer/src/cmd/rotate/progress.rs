@@ -1,11 +1,10 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
 use coffer_model::annotations::rotation::{FORCE_SYNC, ROTATE, Rotation, Stage};
-use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
-use super::remainder::Remainder;
+use super::remainder::{Before, Remainder};
 use super::subject::{self, Companion, Pending};
 
 /// The report of `rotate`.
@@ -43,8 +42,7 @@ pub(super) enum Request {
         unrevocable: Vec<String>,
         /// The sources of an emergency whose values cannot be revoked.
         left_valid: Vec<String>,
-        /// The data of the target then.
-        before: SecretMap,
+        before: Before,
     },
     /// The generation of this number.
     Undo(u64),
@@ -59,6 +57,8 @@ pub(super) enum Ending {
     Stuck,
     /// The refresh has found the values that the target had.
     Unchanged,
+    /// The target has changed, but none of its credentials is known to have.
+    Doubtful,
     /// An earlier value has returned since the request was carried out.
     Undone,
     Refused,
@@ -133,6 +133,9 @@ impl Watcher {
                 {
                     Some(Ending::LeftValid(left_valid.clone()))
                 }
+                (Some(Ending::Finished | Ending::Delivered), _) if remainder.is_doubtful => {
+                    Some(Ending::Doubtful)
+                }
                 (ending, _) => ending,
             },
         };
@@ -152,9 +155,9 @@ impl Watcher {
         let credentials = companion.record.current()?.credentials().unwrap_or_default();
         let before = match &self.request {
             Request::Rotation { before, .. } => before,
-            _ => &SecretMap::new(),
+            _ => &Before::default(),
         };
-        Some(Remainder::new(object.spec.as_deref().ok()?, &credentials, before, &companion.values))
+        Remainder::new(object, &credentials, before, &companion.values)
     }
 
     /// Why the record does not reflect the request yet.
@@ -228,7 +231,7 @@ mod tests {
             json!({"synced": object(true, "True").status.synced, "stage": stage, "generations": generations});
         Some(Companion {
             record: serde_json::from_value(record).unwrap(),
-            values: SecretMap::new(),
+            values: coffer_model::secret::SecretMap::new(),
             version: String::new(),
             has_request: false,
         })
@@ -244,7 +247,7 @@ mod tests {
             revoked,
             unrevocable: Vec::new(),
             left_valid: Vec::new(),
-            before: SecretMap::new(),
+            before: Before::default(),
         }
     }
 

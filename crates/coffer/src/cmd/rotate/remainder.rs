@@ -1,8 +1,10 @@
-//! What a rotation leaves valid, although it revokes other credentials of the same Secret. Pure.
+//! What a rotation has not replaced or revoked, although the Secret has changed. Pure.
 
 use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::secret::SecretMap;
-use coffer_resolver::spec::Spec;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_trace::has_same_credentials;
+use coffer_types::SecretBytes;
 use serde::Serialize;
 
 #[derive(Clone, Default, Serialize)]
@@ -10,20 +12,58 @@ use serde::Serialize;
 pub(crate) struct Remainder {
     /// The sources whose earlier values Coffer cannot revoke.
     pub(crate) not_revoked: Vec<String>,
-    /// The keys that have the same value as before the request.
+    /// The keys that have the same value as before the request, or the same credentials inside their value.
     pub(crate) unchanged_keys: Vec<String>,
+    /// Whether the Secret may have changed without a new credential.
+    #[serde(skip)]
+    pub(super) is_doubtful: bool,
+}
+
+/// The state before a request.
+#[derive(Default)]
+pub(super) struct Before {
+    pub(super) data: SecretMap,
+    /// The versions of the remote secrets, if their stores have any.
+    pub(super) versions: Option<String>,
 }
 
 impl Remainder {
     /// `credentials` and `after` are those of the new generation.
-    pub(super) fn new(spec: &Spec, credentials: &Credentials, before: &SecretMap, after: &SecretMap) -> Self {
+    pub(super) fn new(
+        object: &ExternalSecret,
+        credentials: &Credentials,
+        before: &Before,
+        after: &SecretMap,
+    ) -> Option<Self> {
+        let spec = object.spec.as_deref().ok()?;
         let mut not_revoked = issuers(spec, credentials);
+        let only_reads = !spec.has_generators() && not_revoked.is_empty();
         if spec.reads_stores() && !credentials.entries.contains_key(STORES) {
             not_revoked.push("the stores".to_owned());
         }
-        let unchanged = after.iter().filter(|(key, value)| before.get(*key) == Some(value));
-        Self { not_revoked, unchanged_keys: unchanged.map(|(key, _)| key.clone()).collect() }
+        let has_new_version = object.source_versions.is_some() && object.source_versions != before.versions;
+        let is_unchanged = |(key, new): &(&String, &SecretBytes)| {
+            before.data.get(*key).is_some_and(|old| {
+                old == *new
+                    || has_same_credentials(old, new)
+                    || only_reads && !has_new_version && is_salted(spec, key)
+            })
+        };
+        let unchanged_keys = Vec::from_iter(after.iter().filter(is_unchanged).map(|(key, _)| key.clone()));
+        Some(Self {
+            is_doubtful: only_reads && !after.is_empty() && unchanged_keys.len() == after.len(),
+            not_revoked,
+            unchanged_keys,
+        })
     }
+}
+
+/// Whether the template of `key` gives another hash of the same password at each refresh.
+fn is_salted(spec: &Spec, key: &str) -> bool {
+    let text = spec.target.template.as_ref().and_then(|it| it.data.get(key));
+    text.is_some_and(|text| {
+        ["bcrypt", "htpasswd"].iter().any(|name| text.contains(name)) && !text.contains("\"sha\"")
+    })
 }
 
 /// The sources that issue a value at each refresh, and whose values Coffer cannot revoke.
@@ -33,4 +73,33 @@ pub(super) fn issuers(spec: &Spec, credentials: &Credentials) -> Vec<String> {
     let generators = spec.generators().filter(|(index, _)| !has_state(*index));
     let leases = credentials.entries.contains_key(STORES).then(|| "the leases of the stores".to_owned());
     generators.map(|(_, it)| format!("{}/{}", it.kind, it.name)).chain(leases).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_host_or_salt_is_no_new_credential() {
+        let (url, hash) = ("pg://app:{{ .password }}@{{ .host }}", "{{ bcrypt .password }}");
+        for (template, old, new, version, is_doubtful) in [
+            (url, "pg://app:one@a", "pg://app:one@b", "2", true),
+            (url, "pg://app:one@a", "pg://app:two@a", "2", false),
+            (hash, "$2a$one", "$2a$two", "1", true),
+            (hash, "$2a$one", "$2a$two", "2", false),
+            ("{{ .password }}", "one", "two", "1", false),
+        ] {
+            let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}],
+                "target": {"template": {"data": {"k": template}}}});
+            let mut object =
+                ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+            object.source_versions = Some(version.to_owned());
+            let data = |value: &str| SecretMap::from([("k".to_owned(), value.as_bytes().to_vec().into())]);
+            let before = Before { data: data(old), versions: Some("1".to_owned()) };
+            let remainder = Remainder::new(&object, &Credentials::default(), &before, &data(new)).unwrap();
+            assert_eq!(remainder.is_doubtful, is_doubtful, "{new} {version}");
+        }
+    }
 }

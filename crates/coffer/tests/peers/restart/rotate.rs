@@ -352,7 +352,7 @@ fn a_rotation_names_what_it_has_not_revoked_or_replaced() {
 
     let rotation = rotate("--wait");
     let result = "of generation 1, but nothing from: VaultDynamicSecret/token.\n\
-        These keys were not replaced, and are still in use: host\n";
+        The values or credentials of these keys were not replaced, and are still in use: host\n";
     assert!(
         rotation.code == 0 && rotation.stdout.ends_with(result),
         "{}{}",
@@ -362,4 +362,39 @@ fn a_rotation_names_what_it_has_not_revoked_or_replaced() {
     let emergency = rotate("--emergency");
     let refusal = "cannot revoke those from: VaultDynamicSecret/token\n";
     assert!(emergency.code == 1 && emergency.stderr.contains(refusal), "{}", emergency.stderr);
+}
+
+#[test]
+fn a_rotation_waits_for_a_secret_with_a_hash_of_the_same_remote_value() {
+    let (cluster, home, bao) =
+        (Cluster::start(), tempfile::tempdir().expect("a directory"), OpenBao::start());
+    let ns = Namespace::create(&cluster, "shop");
+    let _operator = operator_of(&ns, &home);
+    write(&bao, "sys/mounts/plain", &json!({"type": "kv"}));
+    write(&bao, "plain/db", &json!({"password": "First-password-1"}));
+    ns.add("secrets/login", json!({"stringData": {"token": OpenBao::TOKEN}}));
+    let login = json!({"tokenSecretRef": {"name": "login", "key": "token"}});
+    let store = json!({"apiVersion": "external-secrets.io/v1", "kind": "SecretStore", "metadata": {"name": "bao"},
+        "spec": {"provider": {"vault": {"server": bao.url(), "version": "v1", "auth": login}}}});
+    cluster.send(Method::POST, "/apis/external-secrets.io/v1/namespaces/shop/secretstores", &store);
+    for (name, text) in [("db", "{{ .password }}"), ("hashed", "{{ sha256sum .password }}")] {
+        let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name},
+            "spec": {"secretStoreRef": {"name": "bao"}, "dataFrom": [{"extract": {"key": "plain/db"}}],
+                "target": {"template": {"data": {"password": text}}}}});
+        cluster.send(Method::POST, EXTERNAL_SECRET, &object);
+        wait_for_secret(&ns, name);
+    }
+    let coffer = |line: &str| {
+        run(crate::quiet().args(line.split(' ')).args(["-n", "shop"]).env("KUBECONFIG", &ns.kubeconfig))
+    };
+    next_second();
+    write(&bao, "plain/db", &json!({"password": "Second-password-2"}));
+    assert_eq!(coffer("rotate es/db").code, 0);
+    until("the obstacle", || {
+        let status = coffer("rotate es/db --status");
+        assert_eq!(status.code, 1, "{}", status.stdout);
+        status.stdout.contains("was last refreshed before the change").then_some(())
+    });
+    assert_eq!(coffer("refresh es/hashed").code, 0);
+    assert_eq!(coffer("rotate es/db --status --wait").code, 0);
 }

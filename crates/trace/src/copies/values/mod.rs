@@ -363,6 +363,12 @@ pub(crate) fn replaces_weak(key: &str, old: &SecretBytes, new: Option<&SecretByt
     all(old).iter().any(|it| !it.is_empty() && !kept.contains(it) && Needle::distinctive(it).is_none())
 }
 
+/// Whether two versions of a value, such as a URL or a file, have credentials inside them, and the same ones.
+pub fn has_same_credentials(old: &SecretBytes, new: &SecretBytes) -> bool {
+    let [old, new] = [old, new].map(|it| credentials::within(it.expose()));
+    !old.is_empty() && old == new
+}
+
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
 pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     match Needle::new(value.expose()) {

@@ -49,7 +49,7 @@ pub(super) struct Origin {
 /// A rotation would replace the value at this address.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0} was generated once, and every push would now replace it; undo the edit, or start the rotation with a new \
+    "{0} was generated once, and a push would now replace it; undo the edit, or ask for that with a new \
      force-sync annotation"
 )]
 pub(super) struct GeneratedOnce(String);
@@ -77,6 +77,18 @@ impl Origin {
     /// The origin of the next values of a PushSecret whose pushes may each bring new ones.
     pub(super) fn if_rotating(object: &Json) -> Option<Self> {
         (may_generate(&object["spec"]) && !generates_once(&object["spec"])).then(|| Self::new(object))
+    }
+
+    /// The origin to check against the `records` of a PushSecret without one, if its template has stopped being random.
+    pub(super) fn if_constant<'a>(
+        object: &Json,
+        mut records: impl Iterator<Item = &'a Record>,
+    ) -> Option<Self> {
+        let (spec, source) = (&object["spec"], &object["spec"]["selector"]["secret"]["name"]);
+        let is_rendered =
+            |it: &Record| it.origin.is_some() && it.input.as_ref().is_some_and(|it| *source == it.secret);
+        (!may_generate(spec) && spec["updatePolicy"] != "IfNotExists" && records.any(is_rendered))
+            .then(|| Self::new(object))
     }
 
     /// Fails if a rotation with this origin would replace a value that was generated once, and nobody asked for

@@ -460,6 +460,12 @@ impl Ledger {
         self.records.values_mut().filter(|it| !it.stale).for_each(|it| it.request = request.cloned());
     }
 
+    /// Notes that the current values also stand for this `version` of their source.
+    pub(super) fn advance(&mut self, version: &str) {
+        let inputs = self.records.values_mut().filter(|it| !it.stale).filter_map(|it| it.input.as_mut());
+        inputs.for_each(|input| version.clone_into(&mut input.version));
+    }
+
     /// The written value that expires first, and when.
     pub(super) fn expiry(&self) -> Option<(&Record, Timestamp)> {
         let written = self.records().filter(|record| !record.stale && Standing::Intended <= record.standing);

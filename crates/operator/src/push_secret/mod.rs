@@ -100,7 +100,7 @@ impl PushSecret {
         let origin_if_random = Origin::if_random(object).filter(|_| certain.is_none());
         let was_random = |origin: &Origin| ledger.records().any(|record| origin.has_recipe_of(record));
         let origin = certain.or_else(|| origin_if_random.clone().filter(was_random));
-        let rotation = Origin::if_rotating(object);
+        let rotation = Origin::if_rotating(object).or_else(|| Origin::if_constant(object, ledger.records()));
         let once = spec.as_ref().ok().and_then(|spec| Once::of(&meta, spec, &object["spec"]));
         let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
         let parent =

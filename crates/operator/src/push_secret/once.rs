@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use coffer_model::eso::push_secret::{Entry, Spec};
 use coffer_model::hash::json_hash;
-use coffer_providers::contract::SourceSecret;
+use coffer_providers::contract::{Found, SourceSecret};
 use serde_json::{Value as Json, json};
 
 use super::ledger::Record;
+use super::ownership::differs;
+use super::remote::Remote;
 use super::survey::Survey;
-use super::{PushSecret, interval};
+use super::{PushSecret, interval, seed};
 use crate::object::{Meta, is_bookkeeping};
 
 /// Digests that leave out labels, the annotations of deployment tools and the deletion policy.
@@ -59,13 +61,27 @@ impl PushSecret {
 }
 
 impl Survey<'_> {
-    /// Whether `record` is the receipt of a write that `entry` and `source` would only repeat.
+    /// Whether a repeated write would change nothing, or could revert a rotation of the value that was `found`. An edit
+    /// of the source is no proof against that, because it may be of a label or another key.
+    pub(super) async fn would_revert(
+        &self,
+        remote: &Remote,
+        record: &Record,
+        (source, found): (&SourceSecret, Found),
+    ) -> Result<bool, String> {
+        Ok(found != Found::Absent
+            && (self.has_read(record, source)
+                || !differs(found)
+                || !seed::is_unchanged(self, remote, record).await?))
+    }
+
+    /// Whether `record` is the receipt of a write of `entry` from this source, with the present settings.
     pub(super) fn would_repeat(&self, record: &Record, entry: &Entry, source: &SourceSecret) -> bool {
         record.recipe.is_some()
             && record.recipe.as_ref() == self.object.recipe()
             && record.standing.is_receipt()
             && record.entry == *entry
             && record.restated.is_none()
-            && self.has_read(record, source)
+            && record.input.as_ref().is_some_and(|it| it.secret == source.name)
     }
 }

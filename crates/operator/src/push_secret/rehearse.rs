@@ -244,13 +244,18 @@ impl Rehearsal<'_> {
             Ok(known) => known,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
-        if found != Found::Absent
-            && let Some(known) = known
-                .as_ref()
-                .filter(|it| it.store == remote.id && self.survey.would_repeat(it, &write.entry, source))
+        if let Some(known) = known
+            .as_ref()
+            .filter(|it| it.store == remote.id && self.survey.would_repeat(it, &write.entry, source))
         {
-            self.wanted.insert(known.key());
-            return self.add(Action::Skip, &record, &"it was written once");
+            match Box::pin(self.survey.would_revert(remote, known, (source, found))).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.wanted.insert(known.key());
+                    return self.add(Action::Skip, &record, &"it was written once");
+                }
+                Err(error) => return self.add(Action::Unknown, &record, &error),
+            }
         }
         let claim = (&location, known.as_ref(), rules);
         match Box::pin(circle::obstacle(&mut self.survey, remote, (source, write), claim, &mut Some(found)))

@@ -71,15 +71,23 @@ pub(super) async fn standing(
     if standing != Standing::Equal || !differs(found) {
         return Ok(standing);
     }
+    Ok(if is_unchanged(survey, remote, record).await? { standing } else { Standing::Skipped })
+}
+
+/// Whether the store's versions or the source's history show that the store still has the value of `record`.
+pub(super) async fn is_unchanged(
+    survey: &Survey<'_>,
+    remote: &Remote,
+    record: &Record,
+) -> Result<bool, String> {
     let seed = match &record.version {
         Some(version) => remote.compare(&record.entry, version).await?,
         None => Seed::Unknown,
     };
-    let is_unchanged = match seed {
-        Seed::Unknown => Box::pin(has_earlier_value(survey, remote, record)).await?,
-        known => known == Seed::Ours,
-    };
-    Ok(if is_unchanged { standing } else { Standing::Skipped })
+    match seed {
+        Seed::Unknown => Box::pin(has_earlier_value(survey, remote, record)).await,
+        known => Ok(known == Seed::Ours),
+    }
 }
 
 /// Whether the store has the value that the source gave for `record`, according to the API server's history.

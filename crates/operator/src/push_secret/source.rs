@@ -127,6 +127,22 @@ pub(super) async fn earlier(
     Ok(Some((hold(state, &mut Versions::new()).await?, version)))
 }
 
+/// The version of the named source of `owner`, if the history shows that it has the data of every current record.
+pub(super) async fn version_with_same_data(view: &View, owner: &PushSecret) -> Option<String> {
+    let (name, namespace) = (owner.source_name()?, &owner.meta.namespace);
+    let mut inputs = owner.ledger.records().filter(|it| !it.stale).map(|it| it.input.as_ref());
+    let input = inputs.next()?.filter(|it| it.secret == name)?;
+    if inputs.any(|it| it != Some(input)) {
+        return None;
+    }
+    let present = view.api.get::<Secret>(&SECRETS, &ObjectKey::new(namespace, name)).await.ok()??;
+    let _charge = Budget::current().temporary();
+    let (then, version) = earlier(view, namespace, input).await.ok()??;
+    let is_later = present.resource_version() != version;
+    (is_later && version == input.version && then.data == present.data)
+        .then(|| present.resource_version().to_owned())
+}
+
 async fn list(
     view: &View,
     owner: &PushSecret,

@@ -501,17 +501,30 @@ impl<'a> Attempt<'a> {
             known.store == remote.id && self.survey.would_repeat(known, &write.entry, source)
         };
         if let Some(known) = known.clone().filter(is_repeated) {
-            match remote.inspect(source, write).await {
-                Ok(Found::Absent) => {}
-                // This may be the retry of a push that has failed to read the identity.
-                Ok(Found::Equal | Found::Marked { equal: true }) if known.identity.is_none() => {
-                    let identity = remote.written_identity(&write.entry).await?;
-                    self.survey.ledger.put(Record { identity, ..known });
-                    return Ok(Settled::Skipped);
-                }
+            let found = match remote.inspect(source, write).await {
                 // A login may be allowed only to write, and nothing shows that the value has gone.
-                Err(RemoteError::Inspect(ProviderError::Auth(_))) => return Ok(Settled::Skipped),
-                found => return Ok(found.map(|_| Settled::Skipped)?),
+                Err(RemoteError::Inspect(ProviderError::Auth(_))) => None,
+                found => Some(found?),
+            };
+            let is_kept = match found {
+                Some(found) => Box::pin(self.survey.would_revert(remote, &known, (source, found))).await?,
+                None => true,
+            };
+            let is_equal = found.is_some_and(|it| !differs(it));
+            if is_kept && !is_equal && !self.survey.has_read(&known, source) {
+                let message = format!(
+                    "did not write {}, which may have been rotated in the store; to overwrite it, change the annotation force-sync",
+                    location.address
+                );
+                self.controller.event(&self.survey.object.meta, Severity::Warning, "ValueKept", &message);
+            }
+            // This may be the retry of a push that has failed to read the identity.
+            if is_kept && is_equal && known.identity.is_none() {
+                let identity = remote.written_identity(&write.entry).await?;
+                self.survey.ledger.put(Record { identity, ..known });
+            }
+            if is_kept {
+                return Ok(Settled::Skipped);
             }
         }
         let (claim, mut inspected) = ((location, known.as_ref(), rules), None);

@@ -721,3 +721,52 @@ async fn an_outage_during_a_rename_postpones_the_handover() {
     test.world.pass(seconds(600)).await;
     assert_eq!((test.get("p"), test.standings("q").as_str()), (Json::Null, "k:created"));
 }
+
+#[tokio::test]
+async fn an_edited_source_reverts_no_rotation_under_an_interval_of_zero() {
+    for versions in [json!(null), json!("all")] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"versions": versions}));
+        test.start().await;
+        test.apply("p", with(push_secret(&["a>k", "a>l"]), "refreshInterval", json!("0s"))).await;
+        test.backends.set("main/k", "", "rotated");
+        test.source("3");
+        test.edit("p", "data", entries(&["a>k", "a>l", "b>m"])).await;
+        assert_eq!(test.backends.shown(), "main/k=rotated main/l=3 main/m=2", "{versions}");
+        test.expect_event("p", "may have been rotated");
+    }
+}
+
+#[tokio::test]
+async fn a_label_on_the_source_replaces_no_random_value_after_a_restart() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "template", json!({"data": {"a": "{{ randAlphaNum 16 }}"}})))
+        .await;
+    let before = test.backends.shown();
+    operator.abort();
+    test.start().await;
+    test.world.api.edit(SECRETS, "ns", "source", |it| it["metadata"]["labels"] = json!({"team": "a"}));
+    test.world.pass(seconds(60)).await;
+    assert!(test.backends.shown() == before);
+    test.source("3");
+    test.world.pass(seconds(60)).await;
+    assert!(test.backends.shown() != before);
+}
+
+#[tokio::test]
+async fn a_template_that_stops_being_random_replaces_its_value_only_on_request() {
+    let test = Pushing::new();
+    test.start().await;
+    let object = with(push_secret(&["a>k"]), "template", json!({"data": {"a": "{{ randAlphaNum 16 }}"}}));
+    test.apply("p", with(object, "refreshInterval", json!("0s"))).await;
+    let before = test.backends.shown();
+    test.edit("p", "template", json!({"data": {"a": "{{ .b }}"}})).await;
+    test.expect_message("p", "was generated once");
+    assert!(test.backends.shown() == before);
+    test.world
+        .api
+        .edit("pushsecrets", "ns", "p", |p| p["metadata"]["annotations"] = json!({"force-sync": "1"}));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=2");
+}

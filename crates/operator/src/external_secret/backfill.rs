@@ -49,11 +49,12 @@ impl Controller {
                     revocable.insert(key);
                 }
             }
+            let has_dropped = target::drop_inherited_claims(object, spec, &mut secret);
             // Tokens that get revoked are replaced by any edit.
             if (spec.renders_random || revocable.len() < spec.generators().count())
                 && Provenance::backfill(object, spec, (&keys, &revocable), &mut secret)
+                || has_dropped
             {
-                target::drop_inherited_claims(object, spec, &mut secret);
                 // Under the manager of the values, the time of this write would look like that of a rotation.
                 secret = api.update(&SECRETS, &key, &secret, FIELD_MANAGER).await?;
             }

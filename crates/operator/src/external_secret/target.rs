@@ -1,5 +1,7 @@
 //! What the Secret becomes: pure, from what is there and what was fetched.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
 use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
@@ -242,16 +244,16 @@ fn keep_inherited_claims(existing: &Secret, wanted: &mut ObjectMeta) {
     wanted.annotations.get_or_insert_default().extend(entry(LAST_APPLIED, existing.annotation(LAST_APPLIED)));
 }
 
-/// Removes those claims from a Secret whose values a prune would destroy.
-pub(super) fn drop_inherited_claims(owner: &ExternalSecret, spec: &Spec, secret: &mut Secret) {
-    if spec.target.template.is_none() {
-        let (owned, metadata) = (Owned::exclusively(owner, secret), &mut secret.metadata);
-        metadata.labels.get_or_insert_default().retain(|it, _| it != APPLY_SET || !owned.labels.contains(it));
-        metadata
-            .annotations
-            .get_or_insert_default()
-            .retain(|it, _| it != LAST_APPLIED || !owned.annotations.contains(it));
-    }
+/// Removes those claims from a Secret whose values a prune would destroy. Returns whether it had one.
+pub(super) fn drop_inherited_claims(owner: &ExternalSecret, spec: &Spec, secret: &mut Secret) -> bool {
+    let (owned, metadata) = (Owned::exclusively(owner, secret), &mut secret.metadata);
+    let remove = |all: &mut Option<BTreeMap<String, String>>, own: &BTreeSet<String>, name| {
+        spec.target.template.is_none()
+            && own.contains(name)
+            && all.as_mut().and_then(|it| it.remove(name)).is_some()
+    };
+    remove(&mut metadata.labels, &owned.labels, APPLY_SET)
+        | remove(&mut metadata.annotations, &owned.annotations, LAST_APPLIED)
 }
 
 /// Sets the owner reference and the operator's labels and hash annotation on a target of any kind.

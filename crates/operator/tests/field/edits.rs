@@ -382,3 +382,20 @@ async fn a_mistyped_find_shortens_no_value_of_a_generic_target() {
     assert_eq!(world.api.get("configmaps", "ns", "es").unwrap()["data"]["all"], "xv");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_password_that_upstream_wrote_loses_what_makes_kubectl_prune_it() {
+    let (annotation, label) =
+        ("kubectl.kubernetes.io/last-applied-configuration", "applyset.kubernetes.io/part-of");
+    let template = json!({"mergePolicy": "Merge", "metadata": {"annotations": {annotation: "{}"}, "labels": {label: "set"}}});
+    let world = synced_by_upstream(&crate::target_world::password(json!({"template": template}))).await;
+    world.api.edit(ES, "ns", "es", |it| it["spec"]["target"] = json!({}));
+    let claims = || {
+        let metadata = &world.api.get(SECRETS, "ns", "es").unwrap()["metadata"];
+        [metadata["annotations"][annotation].is_string(), metadata["labels"][label].is_string()]
+    };
+    let before = (world.secret("es"), claims());
+    world.start("operator", |_| {}).await.end().await;
+    assert!(world.secret("es") == before.0);
+    assert_eq!([before.1, claims()], [[true; 2], [false; 2]]);
+}

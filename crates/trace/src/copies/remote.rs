@@ -107,16 +107,25 @@ fn entries<'a>(inventory: &'a Inventory, key: &ObjectKey) -> impl Iterator<Item 
     inventory.writers(key).iter().flat_map(|it| &it.source.entries)
 }
 
-/// The name of a remote value that an entry of the Secret `key` and one of `other` both read.
-fn shared_with<'a>(
-    inventory: &'a Inventory,
+/// The name of a remote value that the entries of two Secrets both read.
+fn shared<'a>(
+    inventory: &Inventory,
     (key, ours): (&ObjectKey, &'a Entry),
-    other: &ObjectKey,
+    (other, theirs): (&ObjectKey, &'a Entry),
 ) -> Option<&'a str> {
-    entries(inventory, other).find_map(|theirs| match (&ours.origin, &theirs.origin) {
+    match (&ours.origin, &theirs.origin) {
         (None, None) => common_value(ours, theirs).filter(|_| key.namespace == other.namespace),
         _ => shared_value(inventory, ours, theirs),
-    })
+    }
+}
+
+/// The same for any entry of `other`.
+fn shared_with<'a>(
+    inventory: &'a Inventory,
+    ours: (&ObjectKey, &'a Entry),
+    other: &ObjectKey,
+) -> Option<&'a str> {
+    entries(inventory, other).find_map(|theirs| shared(inventory, ours, (other, theirs)))
 }
 
 /// The other Secrets that receive one of this Secret's remote values, each with that value's name.
@@ -135,15 +144,17 @@ pub(super) fn newer_keys(
     (key, timeline): (&ObjectKey, &Timeline),
     sibling: &ObjectKey,
 ) -> Vec<String> {
-    let writers = inventory.writers(sibling).iter();
+    let is_shared = |theirs: &Entry| {
+        entries(inventory, key).any(|ours| shared(inventory, (key, ours), (sibling, theirs)).is_some())
+    };
+    let readers = inventory.writers(sibling).iter().filter(|it| it.source.entries.iter().any(is_shared));
     let synced =
-        writers.map(|it| it.source.last_sync.parse().ok().map(jiff::Timestamp::as_second)).min().flatten();
+        readers.map(|it| it.source.last_sync.parse().ok().map(jiff::Timestamp::as_second)).min().flatten();
     let may_be_shared = |name: &String| match entries(inventory, key).find(|it| it.key == *name) {
         Some(entry) => shared_with(inventory, (key, entry), sibling).is_some(),
         None => !entries(inventory, key).any(|it| it.generated),
     };
-    let newer =
-        timeline.changes().filter(|(name, time)| synced.is_some_and(|it| it < *time) && may_be_shared(name));
+    let newer = timeline.changes().filter(|(name, time)| synced < Some(*time) && may_be_shared(name));
     newer.map(|(name, _)| name.clone()).collect()
 }
 

@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::controller::SKIP_POD_CHECKS;
 use super::member::Member;
+use super::pod_security::{self, Finding};
 use super::refusal::without_values;
 use super::stage::Hindrance;
 use super::{Controller, claims, quota};
@@ -95,6 +96,11 @@ async fn refusal(
                 403 => "the admission of a new pod (Coffer may not create pods)",
                 _ => "the admission of a new pod (a webhook takes no dry runs)",
             });
+            match pod_security::check(api, controller).await? {
+                Finding::Clear => {}
+                Finding::Refused(why) => return Ok(Some(why)),
+                Finding::Skipped(check) => skipped.push(check),
+            }
             // The default one is created again by itself.
             let account = filled(&pod["spec"]["serviceAccountName"]).filter(|it| *it != "default");
             let Some(account) = account else { return Ok(None) };

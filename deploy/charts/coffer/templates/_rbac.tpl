@@ -85,15 +85,13 @@ subjects:
 - {apiGroups: [""], resources: [pods], verbs: [list{{ if .checkAdmission }}, create{{ end }}]}
 - {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
+- {apiGroups: [""], resources: [namespaces], verbs: [get]}
 - {apiGroups: [apps], resources: [replicasets], verbs: [list]}
 - {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, watch, patch]}
 - {apiGroups: [argoproj.io], resources: [rollouts], verbs: [list, watch, patch]}
 {{- if .csi }}
 - {apiGroups: [secrets-store.csi.x-k8s.io], resources: [secretproviderclasses], verbs: [get]}
 - {apiGroups: [secrets-store.csi.x-k8s.io], resources: [secretproviderclasspodstatuses], verbs: [list, watch]}
-{{- end }}
-{{- if .namespaceSelector }}
-- {apiGroups: [""], resources: [namespaces], verbs: [get]}
 {{- end }}
 {{- if .evict }}
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}

@@ -37,7 +37,7 @@ fn the_restarter_is_off_by_default_and_has_only_the_permissions_of_its_values() 
         ("configMaps=true", &["list configmaps", "watch configmaps"][..]),
         ("evict=true", &["create pods/eviction"]),
         ("checkAdmission=true", &["create pods"]),
-        ("namespaceSelector=team", &["get namespaces"]),
+        ("namespaceSelector=team", &[]),
     ] {
         let mut added = permissions(&format!("--set=restarts.{value}"));
         added.retain(|it| !least.contains(it));
@@ -223,6 +223,97 @@ fn the_restarter_restarts_and_alerts_under_its_role() {
         cluster.kubectl("get pod db -o json").contains("deletionTimestamp").then_some(())
     });
     until("the event", || cluster.kubectl("get events").contains("Restarted").then_some(()));
+    restarter.end();
+}
+
+#[test]
+fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
+    let etcd = Etcd::start();
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let cluster = Cluster(&server);
+    cluster.kubectl("create namespace coffer");
+    // The pods meet `baseline`, but not `restricted`. Blocked workloads come last, because new labels can free them.
+    let cases = [
+        ("Deployment", "enforce=baseline", "Restarted", None),
+        ("Deployment", "warn=restricted", "Restarted", None),
+        (
+            "Deployment",
+            "enforce=baseline warn=restricted",
+            "Restarted",
+            Some("(its warning is for a stricter"),
+        ),
+        ("Deployment", "enforce=restricted warn=baseline", "Restarted", Some("(the namespace warns of less")),
+        (
+            "Deployment",
+            "enforce=restricted enforce-version=v1.25 warn=restricted",
+            "Restarted",
+            Some("a stricter"),
+        ),
+        (
+            "Deployment",
+            "enforce=restricted",
+            "RestartSkipped",
+            Some(r#"PodSecurity "restricted:latest": allow"#),
+        ),
+        (
+            "StatefulSet",
+            "enforce=restricted enforce-version=v1.25",
+            "RestartSkipped",
+            Some("restricted:v1.25"),
+        ),
+    ];
+    for (index, (kind, ..)) in cases.iter().enumerate() {
+        let name = format!("w{index}");
+        cluster.kubectl(&format!("create secret generic {name} --from-literal=a=old"));
+        cluster.workload(kind, &name, &json!({"secretRef": {"name": name}}));
+        let spec = match *kind {
+            "Deployment" => json!({"strategy": {"type": "Recreate", "rollingUpdate": null}}),
+            _ => json!({"updateStrategy": {"type": "RollingUpdate"}}),
+        };
+        cluster.kubectl(&format!("patch {kind} {name} --type=merge -p {}", json!({"spec": spec})));
+    }
+    let manifests = succeeds(template(&format!("{ALONE} {QUICK}")));
+    server.kubectl().apply(&manifests);
+    let silent = listen();
+    let mut restarter = Installed::start(&server, &manifests, &silent);
+    restarter.has_metric(r#"coffer_restart_watch_current{resource="secrets"} 1"#);
+    for (index, (kind, labels, reason, remark)) in cases.into_iter().enumerate() {
+        let mut all = json!({"enforce": null, "enforce-version": null, "warn": null});
+        for (name, value) in labels.split(' ').filter_map(|it| it.split_once('=')) {
+            all[name] = value.into();
+        }
+        let all = all.as_object().expect("labels").iter();
+        let all = Value::from_iter(
+            all.map(|(name, it)| (format!("pod-security.kubernetes.io/{name}"), it.clone())),
+        );
+        cluster.kubectl(&format!(
+            "patch namespace default --type=merge -p {}",
+            json!({"metadata": {"labels": all}})
+        ));
+        // Pod Security reads the labels from a cache.
+        until("the labels", || {
+            let probe = server.kubectl().run(&["run", "probe", "--image=app", "--dry-run=server"]).stderr;
+            let version = if labels.contains("v1.25") { "restricted:v1.25" } else { "restricted:latest" };
+            let is_enforced = labels.contains("enforce=restricted");
+            (probe.contains("violates") == is_enforced
+                && probe.contains(version) == labels.contains("restricted"))
+            .then_some(())
+        });
+        cluster.kubectl(&format!(r#"patch secret w{index} -p {{"stringData":{{"a":"new{index}"}}}}"#));
+        let event = until("the event", || {
+            let events =
+                cluster.kubectl(&format!("get events --field-selector=involvedObject.name=w{index} -o json"));
+            serde_json::from_str::<Value>(&events).expect("JSON")["items"].get(0).cloned()
+        });
+        let message = event["message"].as_str().expect("a message");
+        assert_eq!(event["reason"], reason, "{labels}: {message}");
+        assert!(
+            remark.map_or(!message.contains("Security"), |it| message.contains(it)),
+            "{labels}: {message}"
+        );
+        let template = cluster.kubectl(&format!("get {kind} w{index} -o jsonpath={{.spec.template}}"));
+        assert_eq!(template.contains("restartedAt"), reason == "Restarted", "{labels}");
+    }
     restarter.end();
 }
 

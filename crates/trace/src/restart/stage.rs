@@ -15,6 +15,7 @@ use super::controller::{ONLY_POD, Obstacle};
 use super::member::Member;
 use super::progress::{self, Progress};
 use super::record::{Attempt, Method};
+use crate::cluster::kinds::STATEFUL_SETS;
 use crate::consumers::pod::Pod;
 use crate::{Verdict, text};
 
@@ -215,6 +216,16 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
     Some(Attempt::new(started, controller.method, inputs)).filter(|it| !it.inputs.is_empty())
 }
 
+/// Describes a StatefulSet whose controller waits for a pod that no value can repair. Its restart would try nothing.
+fn stuck_release(member: &Member<'_>) -> Option<String> {
+    let is_releasing = member.controller.resource == STATEFUL_SETS && !member.controller.is_updated;
+    member.live().filter(|pod| is_releasing && !pod.health.has_images()).find_map(|pod| {
+        let (_, symptom) =
+            pod.health.trouble(member.now, Duration::ZERO).filter(|it| it.0 == Verdict::Stale)?;
+        Some(format!("its release is stuck, so repair that first; pod {}: {symptom}", pod.name))
+    })
+}
+
 fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {
     let (controller, now, is_asked) = (member.controller, member.now, rules.asked_at.is_some());
     if controller.would_lose_only_pod() || (controller.keeps_only_pod && method == Some(Method::Eviction)) {
@@ -229,6 +240,9 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
             return Stage::Stuck(Hindrance::NeedsEviction, format!("{}; {}", member.reason, obstacle.text()));
         }
     };
+    if let Some(why) = stuck_release(member).filter(|_| !(is_repair || rules.evict)) {
+        return Stage::Stuck(Hindrance::Blocked, why);
+    }
     let window = if (is_asked && !rules.keeps_windows) || is_repair {
         Ok(None)
     } else {

@@ -427,3 +427,29 @@ fn a_bad_value_that_returns_is_kept_from_pods_that_are_newer_than_its_failure() 
     }
     assert!(is_held(None));
 }
+
+#[test]
+fn a_stateful_set_that_is_stuck_on_an_image_takes_no_turn() {
+    for (kind, updated, reason, evict, expected) in [
+        ("StatefulSet", 1, "ImagePullBackOff", false, true),
+        ("StatefulSet", 1, "ImagePullBackOff", true, false),
+        ("StatefulSet", 2, "ImagePullBackOff", false, false),
+        ("StatefulSet", 1, "ContainerCreating", false, false),
+        ("StatefulSet", 1, "CrashLoopBackOff", false, false),
+        ("Deployment", 1, "ImagePullBackOff", false, false),
+    ] {
+        let workload = json!({"kind": kind, "metadata": {"name": "a", "namespace": "n", "generation": 1},
+            "spec": {"replicas": 2, "template": {"spec": {}}},
+            "status": {"observedGeneration": 1, "replicas": 2, "updatedReplicas": updated, "availableReplicas": 1}});
+        let mut pod = pod(&Value::Null);
+        pod["status"] = json!({"conditions": [{"type": "Ready", "status": "False"}],
+            "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": reason}}}]});
+        let (controller, pod) = parse(&workload, &pod);
+        let mut member = Member { pods: vec![&pod], ..Member::new(&controller, NOW) };
+        member.stale.insert(Input::new(InputKind::Secret, "db"));
+        let (stage, _) = stage::of(&member, None, &Rules { evict, ..Rules::default() });
+        let found =
+            (matches!(stage, Stage::Stuck(Hindrance::Blocked, _)), matches!(stage, Stage::Due { .. }));
+        assert_eq!(found, (expected, !expected), "{kind} {updated} {reason} {evict}");
+    }
+}

@@ -103,7 +103,7 @@ impl fmt::Display for Deferral {
             Self::Moment => formatter.write_str("it starts in a moment"),
             Self::Cooldown(_) => formatter.write_str("its last restart is too recent"),
             Self::Budget => formatter.write_str("its disruption budget allows no eviction"),
-            Self::Copy => formatter.write_str("another workload is trying a copy of its change"),
+            Self::Copy => formatter.write_str("it waits for the workloads of a copy"),
             Self::Window(start) => write!(formatter, "its restart window opens at {}", text::time(*start)),
         }
     }

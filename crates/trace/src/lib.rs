@@ -66,7 +66,7 @@ pub use copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials}
 pub use course::Course;
 pub use facts::{Trace, Traces};
 pub use holders::Confidence;
-pub use holders::table::{InvalidTable, ReferenceTable};
+pub use holders::table::{InvalidTable, ReferenceTable, names_credential};
 pub use holders::unchecked::{Acknowledgement, InvalidAcknowledgement, UncheckedHolder};
 pub use input::{Input, InputKind};
 pub use judge::summarize;

@@ -234,7 +234,7 @@ impl ReferenceTable {
     }
 
     /// Whether the name of a key ends in the words of an entry of `publicKeys`, and has none of a credential.
-    pub(crate) fn is_public(&self, key: &str) -> bool {
+    pub fn is_public(&self, key: &str) -> bool {
         let key = words::split(key);
         let is_credential =
             |word: &String| ["pass", "secret", "token", "conn"].iter().any(|it| word.starts_with(it));
@@ -248,7 +248,7 @@ impl ReferenceTable {
 }
 
 /// Whether the last word of a key says that its value is a credential and nothing more.
-pub(crate) fn names_credential(key: &str) -> bool {
+pub fn names_credential(key: &str) -> bool {
     words::split(key).last().is_some_and(|word| {
         word.starts_with("pass")
             || ["password", "pwd", "secret", "token", "key"].iter().any(|it| word.ends_with(it))

@@ -60,7 +60,9 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     loop {
         let companion = subject.companion().await?;
         let mut plan = match &companion {
-            Some(_) if flags.status => return Ok(Some(Request::Status)),
+            Some(it) if flags.status => {
+                return Ok(Some(Request::Status(Before { data: it.replaced.clone(), versions: None })));
+            }
             Some(companion) if flags.undo => Plan::for_undo(subject, &companion.record, flags.to_generation)?,
             None if flags.status || flags.undo => {
                 return Err(Failure::problem(format!(

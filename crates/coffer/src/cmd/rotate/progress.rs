@@ -24,8 +24,8 @@ pub(super) struct Progress {
 
 /// What the command has asked for.
 pub(super) enum Request {
-    /// Nothing.
-    Status,
+    /// Nothing. It has the values that the latest rotation replaces.
+    Status(Before),
     /// A refresh.
     Rotation {
         /// The `syncedResourceVersion` before it.
@@ -120,7 +120,7 @@ impl Watcher {
             Some(pending) => {
                 (rotation.stage, rotation.obstacle, rotation.stuck) =
                     (pending.stage(), pending.to_string(), false);
-                (matches!(self.request, Request::Status) && !self.waits).then_some(Ending::Unfinished)
+                (matches!(self.request, Request::Status(_)) && !self.waits).then_some(Ending::Unfinished)
             }
             None => match (self.ending(&rotation), &self.request) {
                 (Some(Ending::Finished | Ending::Delivered), Request::Rotation { unrevocable, .. })
@@ -154,8 +154,8 @@ impl Watcher {
     fn remainder(&self, object: &ExternalSecret, companion: &Companion) -> Option<Remainder> {
         let credentials = companion.record.current()?.credentials().unwrap_or_default();
         let before = match &self.request {
-            Request::Rotation { before, .. } => before,
-            _ => &Before::default(),
+            Request::Rotation { before, .. } | Request::Status(before) => before,
+            Request::Undo(_) => &Before::default(),
         };
         Remainder::new(object, &credentials, before, &companion.values)
     }
@@ -166,7 +166,7 @@ impl Watcher {
             _ if has_request => return Some(Pending::Undo),
             Request::Undo(_) => return None,
             // A refresh that waits for an unfinished rotation must not hide it.
-            Request::Status if (Stage::Rolling..Stage::Finished).contains(&rotation.stage) => return None,
+            Request::Status(_) if (Stage::Rolling..Stage::Finished).contains(&rotation.stage) => return None,
             Request::Rotation { .. } if object.annotations.contains_key(ROTATE) => Some(Pending::Request),
             Request::Rotation { synced, .. } if *synced == object.status.synced => {
                 subject::unsynced(object).or(Some(Pending::Sync))
@@ -198,11 +198,11 @@ impl Watcher {
             Request::Rotation { revoked, .. } if !revoked.is_empty() => None,
             _ if rotation.stuck => Some(Ending::Stuck),
             Request::Rotation { replaced, .. } if accepted <= *replaced => Some(Ending::Unchanged),
-            Request::Status if is_finished && current.restores.is_some() => Some(Ending::Undone),
-            Request::Status if is_finished && rotation.previous().is_empty() => Some(Ending::Unknown),
+            Request::Status(_) if is_finished && current.restores.is_some() => Some(Ending::Undone),
+            Request::Status(_) if is_finished && rotation.previous().is_empty() => Some(Ending::Unknown),
             _ if is_finished => Some(Ending::Finished),
             _ if self.waits => None,
-            Request::Status => Some(Ending::Unfinished),
+            Request::Status(_) => Some(Ending::Unfinished),
             _ => Some(Ending::Delivered),
         }
     }
@@ -232,6 +232,7 @@ mod tests {
         Some(Companion {
             record: serde_json::from_value(record).unwrap(),
             values: coffer_model::secret::SecretMap::new(),
+            replaced: coffer_model::secret::SecretMap::new(),
             version: String::new(),
             has_request: false,
         })
@@ -309,7 +310,7 @@ mod tests {
             (json!([{"number": 2}, {"number": 3, "restores": 1}]), Ending::Undone),
             (json!([{"number": 1}]), Ending::Unknown),
         ] {
-            let seen = Watcher::new(Request::Status, true)
+            let seen = Watcher::new(Request::Status(Before::default()), true)
                 .look(&object(true, "True"), companion("finished", generations));
             assert_eq!(seen.1, Some(expected));
         }

@@ -3,7 +3,7 @@
 use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::{ExternalSecret, Spec};
-use coffer_trace::has_same_credentials;
+use coffer_trace::{ReferenceTable, has_same_credentials, names_credential};
 use coffer_types::SecretBytes;
 use serde::Serialize;
 
@@ -50,11 +50,17 @@ impl Remainder {
             })
         };
         let unchanged_keys = Vec::from_iter(after.iter().filter(is_unchanged).map(|(key, _)| key.clone()));
-        Some(Self {
-            is_doubtful: only_reads && !after.is_empty() && unchanged_keys.len() == after.len(),
-            not_revoked,
-            unchanged_keys,
-        })
+        let (kept, replaced): (Vec<_>, Vec<_>) =
+            before.data.iter().partition(|(key, _)| unchanged_keys.contains(key));
+        let is_credential = |(key, value): &(&String, &SecretBytes)| {
+            names_credential(key) || has_same_credentials(value, value) || is_salted(spec, key)
+        };
+        let table = ReferenceTable::built_in();
+        let is_doubtful = only_reads
+            && !replaced.iter().any(is_credential)
+            && (kept.iter().any(is_credential)
+                || !kept.is_empty() && replaced.iter().all(|it| table.is_public(it.0)));
+        Some(Self { not_revoked, unchanged_keys, is_doubtful })
     }
 }
 
@@ -96,10 +102,27 @@ mod tests {
             let mut object =
                 ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
             object.source_versions = Some(version.to_owned());
-            let data = |value: &str| SecretMap::from([("k".to_owned(), value.as_bytes().to_vec().into())]);
+            let data = |value: &str| {
+                SecretMap::from(["k", "host"].map(|key| (key.to_owned(), value.as_bytes().to_vec().into())))
+            };
             let before = Before { data: data(old), versions: Some("1".to_owned()) };
             let remainder = Remainder::new(&object, &Credentials::default(), &before, &data(new)).unwrap();
             assert_eq!(remainder.is_doubtful, is_doubtful, "{new} {version}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_key_or_a_new_note_is_no_new_password() {
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
+        let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+        let old = SecretMap::from(
+            ["password", "note", "token"].map(|key| (key.to_owned(), b"old".to_vec().into())),
+        );
+        for (key, is_doubtful) in [("pasword", true), ("note", true), ("password", false)] {
+            let (before, mut new) = (Before { data: old.clone(), versions: None }, old.clone());
+            new.insert(key.to_owned(), b"new".to_vec().into());
+            let remainder = Remainder::new(&object, &Credentials::default(), &before, &new).unwrap();
+            assert_eq!(remainder.is_doubtful, is_doubtful, "{key}");
         }
     }
 }

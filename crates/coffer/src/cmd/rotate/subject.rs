@@ -46,6 +46,8 @@ pub(super) struct Companion {
     pub(super) record: Rotation,
     /// Those of the current generation.
     pub(super) values: SecretMap,
+    /// Those of the one before it, until they are retired.
+    pub(super) replaced: SecretMap,
     pub(super) version: String,
     /// Whether an undo waits for the operator.
     pub(super) has_request: bool,
@@ -120,6 +122,7 @@ impl Subject {
             let record = Rotation::of(&secret.metadata)?;
             Some(Companion {
                 values: record.current().map(|it| it.values(&secret.data)).unwrap_or_default(),
+                replaced: record.previous().last().map(|it| it.values(&secret.data)).unwrap_or_default(),
                 record,
                 version: secret.resource_version().to_owned(),
                 has_request: secret.annotation(rotation::UNDO).is_some(),

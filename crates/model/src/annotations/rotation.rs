@@ -136,14 +136,17 @@ impl Fate {
 pub struct Undone {
     keys: BTreeSet<String>,
     hash: String,
+    /// A digest of what asks for a refresh in the ExternalSecret, as of the undo.
+    #[serde(default)]
+    pub request: String,
 }
 
 impl Undone {
     /// `None` if they are equal.
-    pub fn new(undone: &SecretMap, restored: &SecretMap) -> Option<Self> {
+    pub fn new(undone: &SecretMap, restored: &SecretMap, request: String) -> Option<Self> {
         let keys = undone.keys().chain(restored.keys()).filter(|key| undone.get(*key) != restored.get(*key));
         let keys = BTreeSet::from_iter(keys.cloned());
-        (!keys.is_empty()).then(|| Self { hash: Self::hash(&keys, undone), keys })
+        (!keys.is_empty()).then(|| Self { hash: Self::hash(&keys, undone), keys, request })
     }
 
     /// Whether `values` has all of them again.

@@ -323,7 +323,10 @@ impl Controller {
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
             Some(Ok(fetched)) => {
                 let credentials = standing.credentials(&run, fetched.expires, self.shared.clock.now());
-                let undone = standing.undone.as_ref().filter(|_| matches!(why, Why::Due | Why::Expiring));
+                let undone = standing.undone.as_ref().filter(|it| {
+                    matches!(why, Why::Due | Why::Expiring)
+                        || why == Why::Changed && it.request == super::rotation::request_digest(object)
+                });
                 let deliver = self.deliver(object, spec, fetched, (&run, credentials, undone)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;
                 end.map(|end| End { since: run.oldest(), ..end })

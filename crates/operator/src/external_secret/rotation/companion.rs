@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::annotations::NOTIFIED;
 use coffer_model::annotations::rotation::{
     self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, Undone,
 };
+use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget;
 use coffer_resolver::spec::ExternalSecret;
@@ -14,6 +16,7 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use crate::external_secret::target::controller_reference;
+use crate::object::is_bookkeeping;
 
 /// The API server's limit for the data of a Secret.
 const MAX_BYTES: usize = 1 << 20;
@@ -22,6 +25,13 @@ const MAX_GENERATIONS: usize = 8;
 
 pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
     ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
+}
+
+/// Changes with each edit of `owner` that asks for undone values. A label or a deployment tool does not.
+pub(crate) fn request_digest(owner: &ExternalSecret) -> String {
+    let mut annotations = owner.annotations.clone();
+    annotations.retain(|name, _| !is_bookkeeping(name) && name != NOTIFIED);
+    hash::synced_version(owner.generation, &BTreeMap::new(), &annotations)
 }
 
 /// What the target has now.
@@ -82,13 +92,13 @@ impl Companion {
     }
 
     /// Notes what was undone, if the current generation restores the one that `request` names.
-    pub(super) fn note_undo(&mut self, request: &str) {
+    pub(super) fn note_undo(&mut self, owner: &ExternalSecret, request: &str) {
         if let [.., replaced, current] = self.record.generations.as_mut_slice()
             && current.restores.is_some_and(|number| request.parse() == Ok(number))
             && let Some((undone, restored)) =
                 self.values.get(&replaced.number).zip(self.values.get(&current.number))
         {
-            replaced.undone = Undone::new(undone, restored);
+            replaced.undone = Undone::new(undone, restored, request_digest(owner));
         }
     }
 

@@ -24,8 +24,8 @@ use coffer_runtime::queue::Urgency;
 use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
-pub(super) use self::companion::key as companion_key;
 use self::companion::{Companion, Delivered};
+pub(super) use self::companion::{key as companion_key, request_digest};
 use self::machine::Facts;
 use self::states::{States, terms};
 pub(super) use self::visit::Visit;
@@ -157,7 +157,7 @@ impl Case<'_> {
             }
         }
         if let Some(request) = self.existing.and_then(|it| it.annotation(UNDO)) {
-            companion.note_undo(request);
+            companion.note_undo(object, request);
         }
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
         let mut states = self.states(&companion.record, credentials.as_ref()).await?;

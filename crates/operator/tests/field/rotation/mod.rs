@@ -397,7 +397,8 @@ async fn only_a_request_delivers_a_value_again_that_was_undone() {
         site.rotate_and_pass(20).await;
         site.undo(1);
         site.world.remote.set("other", "two");
-        for _ in 0..2 {
+        for version in ["1", "2"] {
+            site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["labels"]["chart"] = version.into());
             site.pass(700).await;
             assert_eq!(site.services.delivered().as_deref(), Some("old"));
             assert!(site.message().contains("were undone"), "{}", site.message());

@@ -510,7 +510,7 @@ impl<'a> Attempt<'a> {
                 Some(found) => Box::pin(self.survey.would_revert(remote, &known, (source, found))).await?,
                 None => true,
             };
-            let is_equal = found.is_some_and(|it| !differs(it));
+            let is_equal = matches!(found, Some(Found::Equal | Found::Marked { equal: true }));
             if is_kept && !is_equal && !self.survey.has_read(&known, source) {
                 let message = format!(
                     "did not write {}, which may have been rotated in the store; to overwrite it, change the annotation force-sync",

@@ -60,8 +60,9 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     loop {
         let companion = subject.companion().await?;
         let mut plan = match &companion {
-            Some(it) if flags.status => {
-                return Ok(Some(Request::Status(Before { data: it.replaced.clone(), versions: None })));
+            Some(_) if flags.status => {
+                let versions = subject.object.source_versions.clone();
+                return Ok(Some(Request::Status(Before { versions, ..Before::default() })));
             }
             Some(companion) if flags.undo => Plan::for_undo(subject, &companion.record, flags.to_generation)?,
             None if flags.status || flags.undo => {

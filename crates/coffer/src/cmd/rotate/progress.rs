@@ -113,6 +113,11 @@ impl Watcher {
         companion: Option<Companion>,
     ) -> (Progress, Option<Ending>) {
         let has_request = companion.as_ref().is_some_and(|it| it.has_request);
+        if let (Request::Status(before), Some(companion)) = (&mut self.request, &companion)
+            && !companion.replaced.is_empty()
+        {
+            before.data.clone_from(&companion.replaced);
+        }
         let remainder = companion.as_ref().and_then(|it| self.remainder(object, it)).unwrap_or_default();
         let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
         let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());

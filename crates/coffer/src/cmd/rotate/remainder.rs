@@ -50,8 +50,11 @@ impl Remainder {
             })
         };
         let unchanged_keys = Vec::from_iter(after.iter().filter(is_unchanged).map(|(key, _)| key.clone()));
-        let (kept, replaced): (Vec<_>, Vec<_>) =
-            before.data.iter().partition(|(key, _)| unchanged_keys.contains(key));
+        let (kept, replaced): (Vec<_>, Vec<_>) = before
+            .data
+            .iter()
+            .filter(|(key, _)| after.contains_key(*key))
+            .partition(|(key, _)| unchanged_keys.contains(key));
         let is_credential = |(key, value): &(&String, &SecretBytes)| {
             names_credential(key) || has_same_credentials(value, value) || is_salted(spec, key)
         };
@@ -121,6 +124,7 @@ mod tests {
         for (key, is_doubtful) in [("pasword", true), ("note", true), ("password", false)] {
             let (before, mut new) = (Before { data: old.clone(), versions: None }, old.clone());
             new.insert(key.to_owned(), b"new".to_vec().into());
+            new.remove("token");
             let remainder = Remainder::new(&object, &Credentials::default(), &before, &new).unwrap();
             assert_eq!(remainder.is_doubtful, is_doubtful, "{key}");
         }

@@ -7,7 +7,7 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use super::controller::SKIP_POD_CHECKS;
+use super::controller::{Obstacle, SKIP_POD_CHECKS};
 use super::member::Member;
 use super::pod_security::{self, Finding};
 use super::refusal::without_values;
@@ -67,6 +67,33 @@ async fn refusal(
     let Some(pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
         return Ok(None);
     };
+    // An evicted pod then returns in its own revision, for which its spec has to stand.
+    let is_held = matches!(controller.obstacle, Some(Obstacle::Paused | Obstacle::Partitioned));
+    let specs =
+        if is_held && !controller.is_updated { claims::specs(api, member).await? } else { Vec::new() };
+    for spec in specs.first().into_iter().chain(specs.iter().skip(1).next_back()) {
+        let mut earlier =
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": pod["metadata"], "spec": spec});
+        if let Some(spec) = earlier["spec"].as_object_mut() {
+            spec.retain(|field, _| !["nodeName", "ephemeralContainers"].contains(&field.as_str()));
+        }
+        if let Some(why) = refusal_of(api, member, (&earlier, false), skipped).await? {
+            return Ok(Some(format!("its pods return in an earlier revision; {why}")));
+        }
+    }
+    let why = refusal_of(api, member, (&pod, true), skipped).await;
+    let mut seen = BTreeSet::new();
+    skipped.retain(|it| seen.insert(*it));
+    why
+}
+
+async fn refusal_of(
+    api: &Api,
+    member: &Member<'_>,
+    (pod, has_template): (&Json, bool),
+    skipped: &mut Vec<&'static str>,
+) -> Result<Option<String>, ApiError> {
+    let (controller, namespace) = (member.controller, member.controller.key().namespace);
     match cordon(api, member, &pod["spec"]).await {
         Ok(Some(node)) => {
             return Ok(Some(format!("its node {node} is cordoned, and no other node can take its pod")));
@@ -96,7 +123,11 @@ async fn refusal(
                 403 => "the admission of a new pod (Coffer may not create pods)",
                 _ => "the admission of a new pod (a webhook takes no dry runs)",
             });
-            match pod_security::check(api, controller).await? {
+            let finding = match has_template {
+                true => pod_security::check(api, controller).await?,
+                false => Finding::Skipped("Pod Security for the earlier revision of its pods"),
+            };
+            match finding {
                 Finding::Clear => {}
                 Finding::Refused(why) => return Ok(Some(why)),
                 Finding::Skipped(check) => skipped.push(check),

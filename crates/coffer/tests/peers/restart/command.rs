@@ -804,6 +804,26 @@ pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<
     ns.wait_for(&["a", "b"], NEW);
 }
 
+pub(super) fn no_pod_is_evicted_whose_earlier_revision_would_be_refused(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.add("serviceaccounts/own", json!({}));
+    let spec = json!({"replicas": 2, "template": {"spec": {"serviceAccountName": "own"}},
+        "updateStrategy": {"rollingUpdate": {"partition": 2}}});
+    ns.workload("statefulsets/a", DB, json!({"spec": spec}));
+    ns.settle();
+    ns.patch("statefulsets/a", &json!({"spec": {"template": {"spec": {"serviceAccountName": "default"}}}}));
+    ns.delete("serviceaccounts/own");
+    let start = ns.settle();
+    ns.rotate(NEW);
+    // This server's admission does not look for the account, but Coffer does if it may not create pods.
+    let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
+    let report = user.restart("secret/db --evict --wait", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("own does not exist"), "{report}");
+    assert_eq!(ns.fewest_ready("a", start), 2);
+    ns.add("serviceaccounts/own", json!({}));
+    ns.restart("secret/db --evict --wait", 0);
+}
+
 pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
     ns.input("secrets/db");
     ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 90}}));

@@ -47,6 +47,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("quoted", command::a_refusal_shows_no_value_from_the_spec_of_a_pod),
     ("overtaken", command::a_restart_in_probation_is_no_progress_for_a_newer_value),
     ("refused", command::no_pod_is_stopped_whose_successor_would_be_refused),
+    ("revision", command::no_pod_is_evicted_whose_earlier_revision_would_be_refused),
     ("podless", command::a_rollout_without_a_new_pod_shows_why),
     ("unsynced", command::an_external_secret_that_is_not_ready_is_no_success),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),

@@ -147,6 +147,18 @@ impl Child {
         canonical(&self.spec, "", &ANY) == canonical(&desired["spec"], "", &ANY)
     }
 
+    /// Whether an ExternalSecret `name` with another parent's `spec` would have the same generators and Secret.
+    pub(super) fn is_continued_by(&self, kind: &Kind, spec: &Json, name: &str) -> bool {
+        let generators = |spec: &Json| {
+            let references =
+                spec["dataFrom"].as_array().into_iter().flatten().map(|it| &it["sourceRef"]["generatorRef"]);
+            Vec::from_iter(
+                references.filter(|it| it.is_object()).map(|it| [it["kind"].clone(), it["name"].clone()]),
+            )
+        };
+        generators(&self.spec) == generators(spec) && self.target(kind, name) == target(kind, spec, name)
+    }
+
     fn has_generator(&self) -> bool {
         let mut sources =
             self.spec["dataFrom"].as_array().into_iter().flatten().map(|entry| &entry["sourceRef"]);

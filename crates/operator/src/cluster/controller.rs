@@ -414,10 +414,18 @@ impl Controller {
     }
 
     /// Whether the ExternalSecret `key` owns a password with an interval that stands for "never", and no other parent
-    /// waits for it.
+    /// waits to continue it.
     fn rarely_generates(&self, key: &ObjectKey) -> bool {
         let (object, child) = (self.shared.caches.external_secrets.get(key), self.children.get(key));
-        let is_awaited = child.as_deref().and_then(Option::as_ref).is_some_and(|it| !it.waiting.is_empty());
+        let is_awaited = child.as_deref().and_then(Option::as_ref).is_some_and(|child| {
+            let mut parents =
+                child.waiting.iter().filter_map(|name| self.parents.get(&ObjectKey::new("", name)));
+            parents.any(|it| {
+                it.spec
+                    .as_ref()
+                    .is_ok_and(|(spec, _)| child.is_continued_by(self.kind, &spec.child, &key.name))
+            })
+        });
         !is_awaited
             && object
                 .iter()

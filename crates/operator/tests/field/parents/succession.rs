@@ -543,3 +543,20 @@ async fn a_password_with_an_interval_of_a_year_outlasts_a_mistyped_name() {
         assert!(before.is_some() && family.test.world.secret("app") == before, "{name}");
     }
 }
+
+#[tokio::test]
+async fn a_password_with_an_interval_of_a_year_does_not_pass_to_a_parent_without_its_generator() {
+    let mut family = Family::new(PULL, &generated("Password", "t", "8760h")["spec"]);
+    let api = family.test.world.api.clone();
+    api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+    let other = json!({"namespaceSelectors": [team("b")], "externalSecretName": "app",
+        "externalSecretSpec": generated("Token", "t", "1h")["spec"]});
+    api.put(PULL.parents, "", "other", json!({"spec": other}));
+    family.restart().await;
+    let before = family.test.world.secret("app");
+    for label in ["b", "a"] {
+        family.label(label).await;
+        family.test.world.pass_collecting(seconds(60)).await;
+        assert!(before.is_some() && family.test.world.secret("app") == before, "{label}");
+    }
+}

@@ -501,11 +501,9 @@ pub(super) fn has_synced(owner: &ExternalSecret) -> bool {
 
 /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
 fn has_written(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
-    // Nothing restores a deleted Orphan at once, nor the Secret of one that fails, so a person may have made another.
+    // Nothing restores a deleted Orphan at once, nor any Secret during an outage, so a person may have made another.
     let is_unrestored = match spec.target.creation {
-        CreationPolicy::Owner => {
-            owner.status.ready() == "False" && !placeholder::precedes_refresh(owner, existing)
-        }
+        CreationPolicy::Owner => !placeholder::precedes_refresh(owner, existing),
         creation => creation == CreationPolicy::Orphan,
     };
     let is_replaced = is_unrestored && existing.annotation(HASH_ANNOTATION).is_none();

@@ -273,3 +273,16 @@ async fn a_forgotten_annotation_replaces_no_password_after_a_failed_read() {
     assert!(world.secret("es") == before && state(&world, "es") == SYNCED);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_secret_that_a_person_made_while_no_operator_ran_is_a_takeover() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({})));
+    world.start("operator", |_| {}).await.end().await;
+    world.pass(seconds(5)).await;
+    world.api.delete_object(SECRETS, "ns", "es");
+    let theirs = hand_made(&world, "es", &["k", "extra"]);
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!((state(&world, "es").as_str(), world.api.get(SECRETS, "ns", "es")), (FAILED, theirs));
+    operator.end().await;
+}

@@ -67,13 +67,15 @@ async fn refusal(
     let Some(pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
         return Ok(None);
     };
-    // An evicted pod then returns in its own revision, for which its spec has to stand.
+    // An evicted pod then returns in its own revision, for which it has to stand.
     let is_held = matches!(controller.obstacle, Some(Obstacle::Paused | Obstacle::Partitioned));
-    let specs =
-        if is_held && !controller.is_updated { claims::specs(api, member).await? } else { Vec::new() };
-    for spec in specs.first().into_iter().chain(specs.iter().skip(1).next_back()) {
+    let live =
+        if is_held && !controller.is_updated { claims::live_pods(api, member).await? } else { Vec::new() };
+    for Object { metadata, spec, .. } in live.first().into_iter().chain(live.iter().skip(1).next_back()) {
         let mut earlier =
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": pod["metadata"], "spec": spec});
+        earlier["metadata"]["labels"] = metadata.labels.clone();
+        earlier["metadata"]["annotations"] = metadata.annotations.clone();
         if let Some(spec) = earlier["spec"].as_object_mut() {
             spec.retain(|field, _| !["nodeName", "ephemeralContainers"].contains(&field.as_str()));
         }

@@ -30,15 +30,19 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
 
 /// The specs of its live pods, which an inventory does not keep.
 pub(super) async fn specs(api: &Api, member: &Member<'_>) -> Result<Vec<Json>, ApiError> {
-    let (controller, mut specs) = (member.controller, Vec::new());
+    Ok(live_pods(api, member).await?.into_iter().map(|pod| pod.spec).collect())
+}
+
+pub(super) async fn live_pods(api: &Api, member: &Member<'_>) -> Result<Vec<Object>, ApiError> {
+    let (controller, mut pods) = (member.controller, Vec::new());
     let live = BTreeSet::from_iter(member.live().map(|pod| pod.name.as_str()));
     let path =
         format!("{}?labelSelector={}", PODS.path(&controller.key().namespace, "", ""), controller.selector);
     list::each(api.client(), &path, &mut |pod: Object| {
-        specs.extend(live.contains(pod.metadata.name.as_str()).then_some(pod.spec));
+        pods.extend(live.contains(pod.metadata.name.as_str()).then_some(pod));
     })
     .await?;
-    Ok(specs)
+    Ok(pods)
 }
 
 async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {

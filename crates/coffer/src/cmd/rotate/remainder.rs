@@ -61,7 +61,7 @@ impl Remainder {
         let table = ReferenceTable::built_in();
         let is_doubtful = only_reads
             && !replaced.iter().any(is_credential)
-            && (kept.iter().any(is_credential)
+            && (before.data.iter().any(|it| is_credential(&it))
                 || !kept.is_empty() && replaced.iter().all(|it| table.is_public(it.0)));
         Some(Self { not_revoked, unchanged_keys, is_doubtful })
     }

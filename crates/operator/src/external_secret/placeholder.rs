@@ -88,6 +88,13 @@ pub(super) fn precedes_refresh(owner: &ExternalSecret, secret: &Secret) -> bool 
     created <= owner.status.refresh_time.map(|time| time.as_second())
 }
 
+/// Whether `secret` is too new to come from that refresh, of which the status has only the start.
+pub(super) fn follows_refresh(owner: &ExternalSecret, secret: &Secret) -> bool {
+    const USUAL_SECONDS: i64 = 30;
+    let created = secret.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
+    owner.status.refresh_time.map(|time| time.as_second() + USUAL_SECONDS) < created
+}
+
 /// Whether another ExternalSecret wrote the hash of `secret`, and nothing in it is from `owner`.
 fn has_only_neighbours(owner: &ExternalSecret, secret: &Secret) -> bool {
     secret.annotation(HASH_ANNOTATION).is_some()

@@ -503,7 +503,10 @@ pub(super) fn has_synced(owner: &ExternalSecret) -> bool {
 fn has_written(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
     // Nothing restores a deleted Orphan at once, nor any Secret during an outage, so a person may have made another.
     let is_unrestored = match spec.target.creation {
-        CreationPolicy::Owner => !placeholder::precedes_refresh(owner, existing),
+        CreationPolicy::Owner if owner.status.ready() == "False" => {
+            !placeholder::precedes_refresh(owner, existing)
+        }
+        CreationPolicy::Owner => placeholder::follows_refresh(owner, existing),
         creation => creation == CreationPolicy::Orphan,
     };
     let is_replaced = is_unrestored && existing.annotation(HASH_ANNOTATION).is_none();

@@ -279,7 +279,7 @@ async fn a_secret_that_a_person_made_while_no_operator_ran_is_a_takeover() {
     let world = setting();
     world.api.put(ES, "ns", "es", reading(json!({})));
     world.start("operator", |_| {}).await.end().await;
-    world.pass(seconds(5)).await;
+    world.pass(seconds(60)).await;
     world.api.delete_object(SECRETS, "ns", "es");
     let theirs = hand_made(&world, "es", &["k", "extra"]);
     let operator = world.start("operator", |_| {}).await;

@@ -335,7 +335,7 @@ fn the_operator_restarts_under_its_role_while_the_receiver_is_silent() {
     let mut operator = Installed::start(&server, &manifests, &silent);
     operator.has_metric(r#"coffer_restart_watch_current{resource="secrets"} 1"#);
     for name in ["api", "web"] {
-        cluster.kubectl(&format!(r#"patch secret {name} -p {{"stringData":{{"a":"new"}}}}"#));
+        cluster.kubectl(&format!(r#"patch secret {name} -p {{"stringData":{{"a":"new-{name}"}}}}"#));
         until("the restart", || is_restarted(&cluster, name).then_some(()));
     }
     // Both restarts preceded the last attempt of the first alert, which finds the new URL.

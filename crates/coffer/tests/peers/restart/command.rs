@@ -235,8 +235,13 @@ pub(super) fn a_rollout_keeps_to_its_parallelism_and_its_timeout(ns: &Namespace<
     );
     assert!(text(&report["problems"][0]).contains("the time ran out"), "{report}");
     assert_eq!(ns.restarted(), ["a", "b"]);
-    ns.restart("secret/db --max-parallel=0", 0);
-    assert_eq!(ns.restarted(), ["a", "b", "c", "d"]);
+}
+
+pub(super) fn a_rollout_without_a_limit_starts_all_workloads_before_one_works(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b", "c"], &json!({}));
+    ns.rotate(UNREADY);
+    ns.restart("secret/db --max-parallel=0 --timeout=1m", 0);
+    assert_eq!(ns.restarted(), ["a", "b", "c"]);
 }
 
 pub(super) fn an_argo_rollout_is_restarted_through_its_own_field(ns: &Namespace<'_>) {

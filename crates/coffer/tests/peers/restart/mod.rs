@@ -93,6 +93,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("chosen", command::a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_nothing),
     ("everywhere", command::all_namespaces_are_one_rollout),
     ("limits", command::a_rollout_keeps_to_its_parallelism_and_its_timeout),
+    ("unlimited", command::a_rollout_without_a_limit_starts_all_workloads_before_one_works),
     ("only-pod", command::an_only_pod_is_evicted_only_if_its_workload_accepts_that),
     ("terminating", command::a_wait_lasts_until_the_old_pods_have_terminated),
     ("argo", command::an_argo_rollout_is_restarted_through_its_own_field),

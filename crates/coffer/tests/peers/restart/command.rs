@@ -15,10 +15,10 @@ pub(super) const PERMISSIONS: [(&str, &str); 4] = [
     ("list patch", "deployments statefulsets daemonsets rollouts"),
     ("create", "pods/eviction"),
 ];
-const DB: &[&str] = &["secrets/db/a"];
+pub(super) const DB: &[&str] = &["secrets/db/a"];
 
 /// Creates the Secret `db` and Deployments that use it.
-fn deploy(ns: &Namespace<'_>, names: &[&str], body: &Value) -> Moment {
+pub(super) fn deploy(ns: &Namespace<'_>, names: &[&str], body: &Value) -> Moment {
     ns.input("secrets/db");
     for name in names {
         ns.workload(&format!("deployments/{name}"), DB, body.clone());
@@ -715,60 +715,6 @@ pub(super) fn a_rolling_workload_in_trouble_goes_before_one_with_downtime(ns: &N
     assert_eq!(ns.turns(start), ["a", "b"]);
 }
 
-pub(super) fn no_restart_completes_the_deletion_of_a_claim(ns: &Namespace<'_>) {
-    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
-    ns.add("persistentvolumeclaims/data", json!({"spec": spec}));
-    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
-    deploy(ns, &["a"], &json!({"spec": {"template": {"spec": {"volumes": volumes}}}}));
-    ns.delete("persistentvolumeclaims/data");
-    ns.rotate(NEW);
-    let report = ns.restart("secret/db", 1);
-    assert!(text(&report["workloads"][0]["message"]).contains("data is being deleted"), "{report}");
-    assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db", 4), ["Deployment/a unknown"]);
-    assert_eq!(ns.restarted(), [""; 0]);
-}
-
-pub(super) fn a_restart_names_the_checks_that_it_may_not_run(ns: &Namespace<'_>) {
-    deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}}}));
-    ns.rotate(NEW);
-    let user = ns.restricted(&PERMISSIONS);
-    for arguments in ["secret/db --dry-run", "secret/db --wait"] {
-        let report = user.restart(arguments, 0);
-        let message = text(&report["workloads"][0]["message"]);
-        assert!(
-            message.contains("may not list nodes") && message.contains("may not create pods"),
-            "{report}"
-        );
-    }
-}
-
-pub(super) fn a_refusal_shows_no_value_from_the_spec_of_a_pod(ns: &Namespace<'_>) {
-    let template = json!({"metadata": {"annotations": {"token": "literal-0f-the-spec"}}});
-    deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}, "template": template}}));
-    let rule =
-        json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
-    let selector = json!({"matchLabels": {"kubernetes.io/metadata.name": ns.name}});
-    let policy = json!({"matchConstraints": {"resourceRules": [rule], "namespaceSelector": selector},
-        "validations": [{"expression": "false", "messageExpression": "string(object.metadata.annotations.token)"}]});
-    let binding = json!({"policyName": "echo", "validationActions": ["Deny"]});
-    for (plural, spec) in
-        [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)]
-    {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{plural}");
-        ns.cluster.send(http::Method::POST, &path, &json!({"metadata": {"name": "echo"}, "spec": spec}));
-    }
-    ns.rotate(NEW);
-    until("the policy", || {
-        let output = ns.paste(&format!("kubectl -n {} run probe --image=app --dry-run=server", ns.name));
-        (output.code != 0).then_some(())
-    });
-    let report = ns.restart("secret/db", 1).to_string();
-    assert!(
-        report.contains("ValidatingAdmissionPolicy 'echo'") && !report.contains("literal-0f"),
-        "{report}"
-    );
-}
-
 pub(super) fn a_restart_in_probation_is_no_progress_for_a_newer_value(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
     ns.rotate(NEW);
@@ -779,65 +725,6 @@ pub(super) fn a_restart_in_probation_is_no_progress_for_a_newer_value(ns: &Names
     ns.restart("secret/db --probation=10m --timeout=5s", 1);
     assert_eq!(ns.actions("secret/db --probation=20s", 0), ["Deployment/a restarted"]);
     ns.wait_for(&["a"], OLD);
-}
-
-pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<'_>) {
-    ns.input("secrets/db");
-    ns.add("serviceaccounts/own", json!({}));
-    let spec = json!({"strategy": {"type": "Recreate"}, "template": {"spec": {"serviceAccountName": "own"}}});
-    ns.workload("deployments/a", DB, json!({"spec": spec}));
-    ns.workload("statefulsets/b", DB, json!({}));
-    let start = ns.settle();
-    ns.rotate(NEW);
-    let enforce = |level: &str| {
-        let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
-        ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);
-        next_second();
-    };
-    enforce("restricted");
-    let report = ns.restart("secret/db", 1);
-    assert_eq!(actions(&report), ["Deployment/a blocked", "StatefulSet/b blocked"]);
-    assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
-    enforce("privileged");
-
-    ns.delete("serviceaccounts/own");
-    let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
-    assert_eq!(user.actions("secret/db --wait", 1), ["Deployment/a blocked", "StatefulSet/b restarted"]);
-    assert_eq!(ns.fewest_ready("a", start), 1);
-    ns.add("serviceaccounts/own", json!({}));
-    ns.restart("secret/db --wait", 0);
-    ns.wait_for(&["a", "b"], NEW);
-}
-
-pub(super) fn no_pod_is_evicted_whose_earlier_revision_would_be_refused(ns: &Namespace<'_>) {
-    ns.input("secrets/db");
-    ns.add("serviceaccounts/own", json!({}));
-    let spec = json!({"replicas": 2, "template": {"spec": {"serviceAccountName": "own"}},
-        "updateStrategy": {"rollingUpdate": {"partition": 2}}});
-    ns.workload("statefulsets/a", DB, json!({"spec": spec}));
-    ns.settle();
-    ns.patch("statefulsets/a", &json!({"spec": {"template": {"spec": {"serviceAccountName": "default"}}}}));
-    ns.delete("serviceaccounts/own");
-    let start = ns.settle();
-    ns.rotate(NEW);
-    // This server's admission does not look for the account, but Coffer does if it may not create pods.
-    let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
-    let report = user.restart("secret/db --evict --wait", 1);
-    assert!(text(&report["workloads"][0]["message"]).contains("own does not exist"), "{report}");
-    assert_eq!(ns.fewest_ready("a", start), 2);
-    ns.add("serviceaccounts/own", json!({}));
-    ns.restart("secret/db --evict --wait", 0);
-}
-
-pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
-    ns.input("secrets/db");
-    ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 90}}));
-    ns.settle();
-    let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
-    ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);
-    ns.rotate(NEW);
-    let report = ns.restart("secret/db --wait", 1);
-    assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
 }
 
 pub(super) fn an_external_secret_that_is_not_ready_is_no_success(ns: &Namespace<'_>) {

@@ -1,6 +1,7 @@
 //! `coffer restart` and the operator's restarts, on kube-apiserver with upstream's workload controllers.
 //! `kubelet` runs the pods here; `cargo xtask conformance restart` uses a real one.
 
+mod admission;
 mod automatic;
 mod cluster;
 mod command;
@@ -42,13 +43,14 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("untried", command::a_key_that_has_worked_proves_no_other),
     ("release", command::a_workload_whose_release_is_stuck_goes_last),
     ("troubled", command::a_rolling_workload_in_trouble_goes_before_one_with_downtime),
-    ("claim", command::no_restart_completes_the_deletion_of_a_claim),
-    ("unchecked", command::a_restart_names_the_checks_that_it_may_not_run),
-    ("quoted", command::a_refusal_shows_no_value_from_the_spec_of_a_pod),
+    ("claim", admission::no_restart_completes_the_deletion_of_a_claim),
+    ("unchecked", admission::a_restart_names_the_checks_that_it_may_not_run),
+    ("quoted", admission::a_refusal_shows_no_value_from_the_spec_of_a_pod),
     ("overtaken", command::a_restart_in_probation_is_no_progress_for_a_newer_value),
-    ("refused", command::no_pod_is_stopped_whose_successor_would_be_refused),
-    ("revision", command::no_pod_is_evicted_whose_earlier_revision_would_be_refused),
-    ("podless", command::a_rollout_without_a_new_pod_shows_why),
+    ("refused", admission::no_pod_is_stopped_whose_successor_would_be_refused),
+    ("revision", admission::no_pod_is_evicted_whose_earlier_revision_would_be_refused),
+    ("earlier", admission::pod_security_is_asked_about_the_revision_in_which_a_pod_returns),
+    ("podless", admission::a_rollout_without_a_new_pod_shows_why),
     ("unsynced", command::an_external_secret_that_is_not_ready_is_no_success),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),
     ("lasting", automatic::a_halt_outlasts_the_failed_workload_the_operator_and_the_history),

@@ -1,0 +1,148 @@
+//! The checks that a new pod could start, before `coffer restart` stops an old one.
+
+use coffer_sim::peers::until;
+use serde_json::json;
+
+use super::cluster::text;
+use super::command::{DB, PERMISSIONS, deploy};
+use super::namespace::{NEW, Namespace, next_second};
+use super::programs::actions;
+
+/// Sets the namespace's level of Pod Security.
+fn enforce(ns: &Namespace<'_>, level: &str) {
+    let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
+    ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);
+    next_second();
+}
+
+pub(super) fn no_restart_completes_the_deletion_of_a_claim(ns: &Namespace<'_>) {
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    ns.add("persistentvolumeclaims/data", json!({"spec": spec}));
+    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    deploy(ns, &["a"], &json!({"spec": {"template": {"spec": {"volumes": volumes}}}}));
+    ns.delete("persistentvolumeclaims/data");
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("data is being deleted"), "{report}");
+    assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db", 4), ["Deployment/a unknown"]);
+    assert_eq!(ns.restarted(), [""; 0]);
+}
+
+pub(super) fn a_restart_names_the_checks_that_it_may_not_run(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}}}));
+    ns.rotate(NEW);
+    let user = ns.restricted(&PERMISSIONS);
+    for arguments in ["secret/db --dry-run", "secret/db --wait"] {
+        let report = user.restart(arguments, 0);
+        let message = text(&report["workloads"][0]["message"]);
+        assert!(
+            message.contains("may not list nodes") && message.contains("may not create pods"),
+            "{report}"
+        );
+    }
+}
+
+pub(super) fn a_refusal_shows_no_value_from_the_spec_of_a_pod(ns: &Namespace<'_>) {
+    let template = json!({"metadata": {"annotations": {"token": "literal-0f-the-spec"}}});
+    deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}, "template": template}}));
+    let rule =
+        json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
+    let selector = json!({"matchLabels": {"kubernetes.io/metadata.name": ns.name}});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule], "namespaceSelector": selector},
+        "validations": [{"expression": "false", "messageExpression": "string(object.metadata.annotations.token)"}]});
+    let binding = json!({"policyName": "echo", "validationActions": ["Deny"]});
+    for (plural, spec) in
+        [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)]
+    {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{plural}");
+        ns.cluster.send(http::Method::POST, &path, &json!({"metadata": {"name": "echo"}, "spec": spec}));
+    }
+    ns.rotate(NEW);
+    until("the policy", || {
+        let output = ns.paste(&format!("kubectl -n {} run probe --image=app --dry-run=server", ns.name));
+        (output.code != 0).then_some(())
+    });
+    let report = ns.restart("secret/db", 1).to_string();
+    assert!(
+        report.contains("ValidatingAdmissionPolicy 'echo'") && !report.contains("literal-0f"),
+        "{report}"
+    );
+}
+
+pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.add("serviceaccounts/own", json!({}));
+    let spec = json!({"strategy": {"type": "Recreate"}, "template": {"spec": {"serviceAccountName": "own"}}});
+    ns.workload("deployments/a", DB, json!({"spec": spec}));
+    ns.workload("statefulsets/b", DB, json!({}));
+    let start = ns.settle();
+    ns.rotate(NEW);
+    enforce(ns, "restricted");
+    let report = ns.restart("secret/db", 1);
+    assert_eq!(actions(&report), ["Deployment/a blocked", "StatefulSet/b blocked"]);
+    assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
+    enforce(ns, "privileged");
+
+    ns.delete("serviceaccounts/own");
+    let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
+    assert_eq!(user.actions("secret/db --wait", 1), ["Deployment/a blocked", "StatefulSet/b restarted"]);
+    assert_eq!(ns.fewest_ready("a", start), 1);
+    ns.add("serviceaccounts/own", json!({}));
+    ns.restart("secret/db --wait", 0);
+    ns.wait_for(&["a", "b"], NEW);
+}
+
+pub(super) fn no_pod_is_evicted_whose_earlier_revision_would_be_refused(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.add("serviceaccounts/own", json!({}));
+    let spec = json!({"replicas": 2, "template": {"spec": {"serviceAccountName": "own"}},
+        "updateStrategy": {"rollingUpdate": {"partition": 2}}});
+    ns.workload("statefulsets/a", DB, json!({"spec": spec}));
+    ns.settle();
+    ns.patch("statefulsets/a", &json!({"spec": {"template": {"spec": {"serviceAccountName": "default"}}}}));
+    ns.delete("serviceaccounts/own");
+    let start = ns.settle();
+    ns.rotate(NEW);
+    // This server's admission does not look for the account, but Coffer does if it may not create pods.
+    let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
+    let report = user.restart("secret/db --evict --wait", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("own does not exist"), "{report}");
+    assert_eq!(ns.fewest_ready("a", start), 2);
+    ns.add("serviceaccounts/own", json!({}));
+    ns.restart("secret/db --evict --wait", 0);
+}
+
+pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 90}}));
+    ns.settle();
+    enforce(ns, "restricted");
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db --wait", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("violates PodSecurity"), "{report}");
+}
+
+pub(super) fn pod_security_is_asked_about_the_revision_in_which_a_pod_returns(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    let template = json!({"spec": {"hostPID": true}});
+    ns.workload("deployments/a", DB, json!({"spec": {"replicas": 2, "template": template}}));
+    let spec =
+        json!({"replicas": 2, "template": template, "updateStrategy": {"rollingUpdate": {"partition": 2}}});
+    ns.workload("statefulsets/b", DB, json!({"spec": spec}));
+    ns.settle();
+    let template = json!({"spec": {"hostPID": false}});
+    ns.patch("deployments/a", &json!({"spec": {"paused": true, "template": template}}));
+    ns.patch("statefulsets/b", &json!({"spec": {"template": template}}));
+    let start = ns.settle();
+    ns.rotate(NEW);
+    enforce(ns, "baseline");
+    let report = ns.restart("secret/db --evict --wait --timeout=2m", 1);
+    assert_eq!(actions(&report), ["Deployment/a blocked", "StatefulSet/b blocked"]);
+    for message in [0, 1].map(|index| text(&report["workloads"][index]["message"])) {
+        assert!(message.contains("earlier revision") && message.contains("violates PodSecurity"), "{report}");
+    }
+    assert_eq!(["a", "b"].map(|it| ns.fewest_ready(it, start)), [2; 2]);
+    enforce(ns, "privileged");
+    ns.restart("secret/db --evict --wait", 0);
+    ns.wait_for(&["a", "b"], NEW);
+}

@@ -2,7 +2,8 @@
 
 Each namespace has 100 Secrets, 100 ConfigMaps of 1 KiB, and 20 annotated Deployments. Each of those has one pod, and
 uses one Secret and one ConfigMap. Requests are counted in the API server's audit log. The cost of a change includes
-the idle work until the program is quiet again and, for Coffer, watching the restart until it has succeeded.
+the idle work until the program is quiet again and, for Coffer, watching the restart until it has succeeded. Coffer
+examines the workload for five more minutes, which count too.
 """
 
 import argparse
@@ -22,6 +23,8 @@ PER_NAMESPACE, OBJECTS_PER_WORKLOAD = 100, 5
 UNUSED_CHANGES, USED_CHANGES = 100, 20
 # Seconds without a request after which a program has finished its work.
 QUIET = 5
+# Seconds after which Coffer has examined a restarted workload for the last time.
+AFTERMATH = 340
 TIMEOUT = 600
 MEMORY_MIB = 100
 # The factor by which the cost of a change may grow from the smallest size to the largest.
@@ -104,6 +107,13 @@ def restart(workload: Workload, turn: int) -> None:
     wait("its end", lambda: "coffer.dev/restart" not in send(workload.path, None, "GET")["metadata"]["annotations"])
 
 
+def in_pairs(workloads: list[Workload], turn: int) -> Workload:
+    """Coffer examines a namespace as a whole, so the restarts are in as many namespaces at every size."""
+    each = PER_NAMESPACE // OBJECTS_PER_WORKLOAD
+    pair, second = divmod(turn, 2)
+    return workloads[2 * pair * (len(workloads) // each) // USED_CHANGES * each + second]
+
+
 def measure(program: str, workloads: list[Workload]) -> dict[str, float]:
     meter, figures = Meter(), dict[str, float]()
 
@@ -119,7 +129,8 @@ def measure(program: str, workloads: list[Workload]) -> dict[str, float]:
             change(send, workloads[turn * len(workloads) // UNUSED_CHANGES].namespace, "app-1", turn)
         note("unused change", UNUSED_CHANGES)
         for turn in range(USED_CHANGES):
-            restart(workloads[turn * len(workloads) // USED_CHANGES], turn)
+            restart(in_pairs(workloads, turn), turn)
+        time.sleep(AFTERMATH if program == "coffer" else 0)
         note("restarting change", USED_CHANGES)
         assert count_restarts(workloads) == figures[RESTARTS], "a workload was restarted without a change"
         status = Path(f"/proc/{restarter.process.pid}/status").read_text()

@@ -469,14 +469,20 @@ impl Controller {
         let has_changed = self.followed.begin(&key, started);
         // After a restart, a label on the source would replace the values of a random template.
         let is_early = due.is_some_and(|it| !it.is_zero()) && !has_failed && attempt.replaced.is_empty();
-        if has_changed
-            && is_early
-            && object.rotation.is_some()
-            && let Some(version) =
-                Box::pin(super::source::version_with_same_data(attempt.survey.view, object)).await
-        {
-            attempt.survey.ledger.advance(&version);
-            return attempt.save(json!({})).await.map(|()| Outcome::After(Duration::ZERO));
+        if has_changed && is_early && object.rotation.is_some() {
+            match Box::pin(source::version_with_same_data(attempt.survey.view, object)).await {
+                Ok(None) => {}
+                Ok(Some(version)) => {
+                    attempt.survey.ledger.advance(&version);
+                    return attempt.save(json!({})).await.map(|()| Outcome::After(Duration::ZERO));
+                }
+                // A failed condition would make the retry a push.
+                Err(error) => {
+                    self.event(&object.meta, Severity::Warning, "SourceFailed", &error);
+                    self.followed.postpone(&key);
+                    return Ok(Outcome::Retry);
+                }
+            }
         }
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
         let is_edited = object.status.synced_resource_version != object.version();

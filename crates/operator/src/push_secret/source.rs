@@ -111,36 +111,48 @@ pub(super) async fn earlier(
     namespace: &str,
     input: &Input,
 ) -> Result<Option<(SourceSecret, String)>, String> {
-    let key = ObjectKey::new(namespace, &input.secret);
-    let failed = |error| format!("could not read an earlier state of Secret {}: {error}", key.name);
-    let Some(mut state) = view.api.get::<Secret>(&SECRETS, &key).await.map_err(failed)? else {
-        return Ok(None);
-    };
-    for _ in 0..EARLIER_STATES {
-        if state.resource_version() == input.version {
-            break;
-        }
-        let Some(before) = secret_before(&view.api, &key, &state).await.map_err(failed)? else { break };
-        state = before;
-    }
+    let Some((present, oldest)) = history(view, namespace, input).await? else { return Ok(None) };
+    let state = oldest.unwrap_or(present);
     let version = state.resource_version().to_owned();
     Ok(Some((hold(state, &mut Versions::new()).await?, version)))
 }
 
-/// The version of the named source of `owner`, if the history shows that it has the data of every current record.
-pub(super) async fn version_with_same_data(view: &View, owner: &PushSecret) -> Option<String> {
-    let (name, namespace) = (owner.source_name()?, &owner.meta.namespace);
-    let mut inputs = owner.ledger.records().filter(|it| !it.stale).map(|it| it.input.as_ref());
-    let input = inputs.next()?.filter(|it| it.secret == name)?;
-    if inputs.any(|it| it != Some(input)) {
-        return None;
+/// The present state of the source of `input` and, if the API server has an earlier one, the closest to `input`.
+async fn history(
+    view: &View,
+    namespace: &str,
+    input: &Input,
+) -> Result<Option<(Secret, Option<Secret>)>, String> {
+    let key = ObjectKey::new(namespace, &input.secret);
+    let failed = |error| format!("could not read an earlier state of Secret {}: {error}", key.name);
+    let Some(present) = view.api.get::<Secret>(&SECRETS, &key).await.map_err(failed)? else {
+        return Ok(None);
+    };
+    let mut oldest = None;
+    for _ in 0..EARLIER_STATES {
+        let state = oldest.as_ref().unwrap_or(&present);
+        if state.resource_version() == input.version {
+            break;
+        }
+        let Some(before) = secret_before(&view.api, &key, state).await.map_err(failed)? else { break };
+        oldest = Some(before);
     }
-    let present = view.api.get::<Secret>(&SECRETS, &ObjectKey::new(namespace, name)).await.ok()??;
-    let _charge = Budget::current().temporary();
-    let (then, version) = earlier(view, namespace, input).await.ok()??;
-    let is_later = present.resource_version() != version;
-    (is_later && version == input.version && then.data == present.data)
-        .then(|| present.resource_version().to_owned())
+    Ok(Some((present, oldest)))
+}
+
+/// The version of the named source of `owner`, if the history shows that it has the data of every current record.
+pub(super) async fn version_with_same_data(
+    view: &View,
+    owner: &PushSecret,
+) -> Result<Option<String>, String> {
+    let mut inputs = owner.ledger.records().filter(|it| !it.stale).map(|it| it.input.as_ref());
+    let first = inputs.next().flatten().filter(|it| Some(it.secret.as_str()) == owner.source_name());
+    let Some(input) = first.filter(|_| inputs.all(|it| it == first)) else { return Ok(None) };
+    let Some((present, Some(then))) = history(view, &owner.meta.namespace, input).await? else {
+        return Ok(None);
+    };
+    let is_same = then.resource_version() == input.version && then.data == present.data;
+    Ok(is_same.then(|| present.resource_version().to_owned()))
 }
 
 async fn list(

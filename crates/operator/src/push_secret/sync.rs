@@ -517,6 +517,7 @@ impl<'a> Attempt<'a> {
                     location.address
                 );
                 self.controller.event(&self.survey.object.meta, Severity::Warning, "ValueKept", &message);
+                self.skipped = true;
             }
             // This may be the retry of a push that has failed to read the identity.
             if is_kept && is_equal && known.identity.is_none() {

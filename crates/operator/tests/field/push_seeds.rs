@@ -734,6 +734,7 @@ async fn an_edited_source_reverts_no_rotation_under_an_interval_of_zero() {
         test.edit("p", "data", entries(&["a>k", "a>l", "b>m"])).await;
         assert_eq!(test.backends.shown(), "main/k=rotated main/l=3 main/m=2", "{versions}");
         test.expect_event("p", "may have been rotated");
+        test.expect_message("p", "Existing secrets in providers unchanged");
     }
 }
 
@@ -745,10 +746,24 @@ async fn a_label_on_the_source_replaces_no_random_value_after_a_restart() {
         .await;
     let before = test.backends.shown();
     operator.abort();
-    test.start().await;
-    test.world.api.edit(SECRETS, "ns", "source", |it| it["metadata"]["labels"] = json!({"team": "a"}));
-    test.world.pass(seconds(60)).await;
-    assert!(test.backends.shown() == before);
+    let rejects = Arc::new(AtomicBool::new(false));
+    let once = rejects.clone();
+    let interceptor = move |_: &Method, place: &api::Place, _: &mut Json| {
+        let fails = place.0 == SECRETS && once.swap(false, Ordering::SeqCst);
+        if fails { api::Fault::Reject(500) } else { api::Fault::None }
+    };
+    let mut config = test.config("operator");
+    config.client = test.world.api.intercepted_client("operator", Arc::new(interceptor));
+    let _operator = test.world.start("operator", |it| *it = config).await;
+    for fails in [false, true] {
+        rejects.store(fails, Ordering::SeqCst);
+        test.world
+            .api
+            .edit(SECRETS, "ns", "source", |it| it["metadata"]["labels"] = json!({"a": fails.to_string()}));
+        test.world.pass(seconds(60)).await;
+        assert!(!rejects.load(Ordering::SeqCst));
+        assert!(test.backends.shown() == before, "after a failed read: {fails}");
+    }
     test.source("3");
     test.world.pass(seconds(60)).await;
     assert!(test.backends.shown() != before);

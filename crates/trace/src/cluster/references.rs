@@ -8,7 +8,7 @@ use coffer_model::eso::{self, push_secret};
 use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 
-use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS, owner_kind};
+use super::kinds::{DEPLOYMENTS, GENERATORS, owner_kind};
 use super::object::{Object, filled, items, members, second, string};
 use crate::consumers::uses;
 use crate::holders::{Confidence, words};
@@ -248,16 +248,15 @@ impl Finder<'_> {
 
     fn workload(&mut self, inputs: &[InputKind]) {
         let object = self.object;
-        // Old revisions and finished Jobs start no more pods, and the others are listed as their owner.
-        let owner = object.controller();
-        let covered =
-            owner.as_ref().is_some_and(|it| it.kind == DEPLOYMENTS.kind || it.kind == CRON_JOBS.kind);
-        let retired = self.kind == "ReplicaSet" && owner.is_some() && object.spec["replicas"] == 0;
-        let wanted = health::wanted_pods(self.kind, object);
-        // A CronJob does not show that its Job is retrying.
-        if covered && !(self.kind == "Job" && 0 < wanted) || retired || object.has_finished() {
+        // Old revisions and finished Jobs start no more pods, and a Deployment stands for its ReplicaSets. A CronJob
+        // does not stand for a Job, which can still be waiting with an earlier template.
+        let is_covered = object.controller().is_some_and(|owner| {
+            owner.kind == DEPLOYMENTS.kind || self.kind == "ReplicaSet" && object.spec["replicas"] == 0
+        });
+        if is_covered || object.has_finished() {
             return;
         }
+        let wanted = health::wanted_pods(self.kind, object);
         let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let keys = usage.named_keys().collect();

@@ -40,7 +40,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     };
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(shared.operator("--install-crds"));
-    let scenarios: [(&str, Scenario); 17] = [
+    let scenarios: [(&str, Scenario); 18] = [
         ("rotation", consumers::a_rotation_is_traced_per_key),
         ("hostile", consumers::cluster_text_injects_nothing),
         ("crashing", health::crashing_pods_are_not_current_and_are_not_restarted),
@@ -50,6 +50,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         ("waited", health::a_sub_path_that_waited_for_its_secret_is_presumed_current),
         ("unverified", health::a_failed_exec_leaves_a_pod_created_after_the_change_current),
         ("owner", health::the_conditions_of_the_owner_are_shown),
+        ("queued-job", references::a_job_that_waits_keeps_the_template_that_its_cron_job_had),
         ("ingress", references::an_ingress_in_another_namespace_is_found),
         ("csi", references::the_versions_of_csi_mounts_are_compared),
         ("references", references::every_kind_of_reference_is_found),

@@ -52,6 +52,17 @@ pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
     );
 }
 
+pub(super) fn a_job_that_waits_keeps_the_template_that_its_cron_job_had(ns: &Namespace<'_>) {
+    ns.secret("db");
+    let mut spec = variable(&["db"], "a");
+    spec["restartPolicy"] = "Never".into();
+    ns.apply(&json!({"apiVersion": "batch/v1", "kind": "Job", "spec": {"suspend": true, "template": {"spec": spec}},
+        "metadata": {"name": "queued", "ownerReferences": owned_by("batch/v1", "CronJob", "nightly")}}));
+    assert_eq!(rows(&ns.json("trace db", 0)["references"], &["object"]), ["Job/queued"]);
+    ns.kubectl("delete secret db");
+    ns.expect("trace --all", 1, &["Job/queued is missing the Secret"]);
+}
+
 pub(super) fn an_ingress_in_another_namespace_is_found(ns: &Namespace<'_>) {
     ns.secret("db");
     let annotations = json!({"nginx.ingress.kubernetes.io/auth-tls-secret": format!("{}/db", ns.name)});

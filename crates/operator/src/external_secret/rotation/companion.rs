@@ -15,6 +15,7 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
+use super::machine;
 use crate::external_secret::target::controller_reference;
 use crate::object::is_bookkeeping;
 
@@ -113,8 +114,11 @@ impl Companion {
             let is_dispensable = |it: &Generation| it.states.is_empty() || it.fate == Fate::Revoked;
             // The latest predecessor is the one that somebody is about to revoke.
             let older = self.record.previous().split_last().map_or(&[][..], |(_, older)| older);
-            match older.iter().position(is_dispensable) {
-                Some(index) => drop(self.record.generations.remove(index)),
+            // Its holders may have worked with no other, so it goes last.
+            let fallback = machine::fallback(&self.record);
+            let dispensable = older.iter().enumerate().filter(|(_, it)| is_dispensable(it));
+            match dispensable.min_by_key(|(_, it)| Some(it.number) == fallback) {
+                Some((index, _)) => drop(self.record.generations.remove(index)),
                 None if MAX_BYTES < budget::size(&data) => return Err("its values would exceed 1 MiB"),
                 None => break,
             }
@@ -146,4 +150,27 @@ impl Companion {
 /// Whether nobody holds it, and nothing is left to revoke.
 fn is_settled(generation: &Generation, verified: u64) -> bool {
     generation.fate.has_ended() && generation.number < verified
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn passwords_that_never_worked_do_not_displace_the_one_in_use() {
+        let owner = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": {}})).unwrap();
+        let (mut companion, mut secret) = (Companion::default(), None);
+        for number in 1..=20 {
+            let values = SecretMap::from([("password".to_owned(), number.to_string().into())]);
+            let delivered = Delivered { values, states: Vec::new(), annotations: BTreeMap::new() };
+            companion.follow(delivered, Timestamp::UNIX_EPOCH);
+            companion.record.stage = Stage::Rolling;
+            secret = Some(companion.write(&owner, None).unwrap());
+        }
+        let numbers = Vec::from_iter(companion.record.generations.iter().map(|it| it.number));
+        assert_eq!(numbers, [1, 14, 15, 16, 17, 18, 19, 20]);
+        assert!(secret.unwrap().data["generation-1.password"] == "1".to_owned().into());
+    }
 }

@@ -147,11 +147,15 @@ enum Verdict {
     Proven,
 }
 
+/// The number of the oldest good generation that is kept.
+pub(super) fn fallback(record: &Rotation) -> Option<u64> {
+    record.previous().iter().find(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number)
+}
+
 /// Notes what the search has found.
 fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
     let has_failed = record.previous().iter().any(|it| it.failed && record.verified <= it.number);
-    let fallback =
-        record.previous().iter().find(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number);
+    let fallback = fallback(record);
     let Some(current) = record.generations.last_mut() else { return Verdict::Open };
     let report = match facts.report {
         Ok(report) => report,

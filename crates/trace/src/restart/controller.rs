@@ -7,6 +7,7 @@ use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_runtime::events;
 use serde_json::Value as Json;
 
+use super::partition::Partition;
 use super::record::{self, Method, Record};
 use super::reloader::Policy;
 use super::schedule::Schedule;
@@ -69,6 +70,7 @@ pub(crate) struct Controller {
     /// The time in the field that `method` sets.
     pub(super) restarted_at: Option<i64>,
     pub(super) obstacle: Option<Obstacle>,
+    pub(super) partition: Option<Partition>,
     pub(super) wanted: usize,
     pub(super) available: usize,
     /// Whether it has one pod, which works, and does not accept its eviction.
@@ -144,6 +146,7 @@ impl Controller {
             method,
             restarted_at: second(restarted_at),
             obstacle,
+            partition: Partition::of(object),
             claims: claims::named(&template["spec"], &spec["volumeClaimTemplates"]),
             skips_pod_checks: metadata.annotations[SKIP_POD_CHECKS] == "true",
             wanted,

@@ -18,6 +18,7 @@ mod layers;
 mod machine;
 mod member;
 mod onset;
+mod partition;
 mod plan;
 mod pod_security;
 mod progress;

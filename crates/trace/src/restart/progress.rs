@@ -56,9 +56,13 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         return Progress::Failed(symptom.unwrap_or_default());
     }
     let new = || member.live().filter(|pod| started <= pod.created);
+    // A pod that was being replaced at the start is trying the value too.
+    let is_early =
+        |pod: &Pod| attempt.method == Method::Eviction && !is_behind(pod) && trouble(pod).is_none();
+    let mut trying = member.live().filter(|pod| started <= pod.created || is_early(pod));
     if symptom.is_none()
         && !new().any(|pod| member.reservation(pod).is_none())
-        && let Some((pod, (_, why))) = new().find_map(|pod| Some((pod, member.reservation(pod)?)))
+        && let Some((pod, (_, why))) = trying.find_map(|pod| Some((pod, member.reservation(pod)?)))
     {
         return Progress::Rolling(format!("pod {}: {why}", pod.name), None);
     }

@@ -9,7 +9,7 @@ use super::admission::Skipped;
 use super::member::{self, Member};
 use super::record::{Method, Time};
 use super::stage::Hindrance;
-use super::{Controller, admission, claims};
+use super::{Controller, admission, claims, partition};
 use crate::consumers::pod::Pod;
 use crate::secret::{Secret, Timeline};
 use crate::{Input, UseKind, text};
@@ -90,6 +90,7 @@ pub(super) async fn check<'a>(
     }
     let (controller, api) = (member.controller, Api::new(client.clone()));
     claims::check(&api, member).await?;
+    partition::check(&api, member).await?;
     let stops_first = controller.has_downtime || controller.stops_first || method != Method::Template;
     let mut skipped = match stops_first && !controller.skips_pod_checks && member.live().next().is_some() {
         true => admission::check(&api, member).await?,

@@ -15,6 +15,7 @@ use super::controller::{ONLY_POD, Obstacle};
 use super::member::Member;
 use super::progress::{self, Progress};
 use super::record::{Attempt, Method};
+use super::schedule::Invalid;
 use crate::cluster::kinds::STATEFUL_SETS;
 use crate::consumers::pod::Pod;
 use crate::{Verdict, text};
@@ -167,14 +168,19 @@ pub(super) fn of<'a>(
             let waits = member.awaits_copy.is_some()
                 && matches!(progress, Progress::Rolling(..))
                 && progress::is_starting(member);
+            let changed = member.changes.values().map(|it| it.changed).max();
+            let is_urgent = matches!(progress, Progress::Failed(_))
+                || member.live().any(|pod| Some(pod.created) <= changed && pod.health.is_down());
+            let closed = closed_until(member, rules).ok().flatten().filter(|_| !is_urgent);
             match due(
                 member,
                 rules,
                 Some(attempt.method).filter(|it| *it == Method::Eviction && rules.evict),
                 true,
             ) {
-                Stage::Due { method, is_repair, .. } if waits => {
-                    Stage::Due { method, is_repair, deferral: Some(Deferral::Copy) }
+                Stage::Due { method, is_repair, deferral } => {
+                    let first = closed.map(Deferral::Window).or(waits.then_some(Deferral::Copy));
+                    Stage::Due { method, is_repair, deferral: first.or(deferral) }
                 }
                 stage => stage,
             }
@@ -226,6 +232,14 @@ fn stuck_release(member: &Member<'_>) -> Option<String> {
     })
 }
 
+/// The start of the next window, if a closed one applies.
+fn closed_until(member: &Member<'_>, rules: &Rules) -> Result<Option<i64>, Invalid> {
+    match rules.asked_at.is_none() || rules.keeps_windows {
+        true => member.controller.schedule.closed_until(member.now),
+        false => Ok(None),
+    }
+}
+
 fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair: bool) -> Stage<'a> {
     let (controller, now, is_asked) = (member.controller, member.now, rules.asked_at.is_some());
     if controller.would_lose_only_pod() || (controller.keeps_only_pod && method == Some(Method::Eviction)) {
@@ -243,11 +257,7 @@ fn due<'a>(member: &Member<'a>, rules: &Rules, method: Option<Method>, is_repair
     if let Some(why) = stuck_release(member).filter(|_| !(is_repair || rules.evict)) {
         return Stage::Stuck(Hindrance::Blocked, why);
     }
-    let window = if (is_asked && !rules.keeps_windows) || is_repair {
-        Ok(None)
-    } else {
-        controller.schedule.closed_until(now)
-    };
+    let window = if is_repair { Ok(None) } else { closed_until(member, rules) };
     let window = match controller.schedule.wave.and(window) {
         Ok(window) => window,
         Err(invalid) => return Stage::Stuck(Hindrance::Blocked, invalid.to_string()),

@@ -12,7 +12,7 @@ use super::holds::{self, Standing};
 use super::member::Member;
 use super::onset::Onsets;
 use super::record::{Attempt, Hold, KeyChange, Method};
-use super::stage::{self, Hindrance, Rules, Stage};
+use super::stage::{self, Deferral, Hindrance, Rules, Stage};
 use super::suspects::{self, Revisions, Witness};
 use super::tried::Times;
 use super::{Controller, RESTARTED_AT, exposure, plan, progress, requirements, unverified};
@@ -451,5 +451,41 @@ fn a_stateful_set_that_is_stuck_on_an_image_takes_no_turn() {
         let found =
             (matches!(stage, Stage::Stuck(Hindrance::Blocked, _)), matches!(stage, Stage::Due { .. }));
         assert_eq!(found, (expected, !expected), "{kind} {updated} {reason} {evict}");
+    }
+}
+
+#[test]
+fn only_a_pod_in_trouble_with_an_earlier_value_opens_a_closed_window() {
+    let workload = workload(&json!({"coffer.dev/restart-window": "0 2 * * 6 4h"}), &json!({}));
+    let mut pod = pod(&Value::Null);
+    pod["status"] = json!({"conditions": [{"type": "Ready", "status": "False"}]});
+    let ((controller, pod), input) = (parse(&workload, &pod), Input::new(InputKind::Secret, "db"));
+    // `kubectl rollout undo` brings back the record of a restart that has long succeeded.
+    let attempt = Attempt::new(NOW - 10, Method::Template, [input.clone()].into());
+    for (changed, waits) in [(pod.created - 1, true), (pod.created + 1, false)] {
+        let mut member = Member { pods: vec![&pod], ..Member::new(&controller, NOW) };
+        let change = KeyChange { changed, keys: ["a".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(input.clone(), change);
+        let (Stage::Due { deferral, .. }, _) = stage::of(&member, Some(&attempt), &Rules::default()) else {
+            panic!("it is not due");
+        };
+        assert_eq!(matches!(deferral, Some(Deferral::Window(_))), waits);
+    }
+}
+
+#[test]
+fn an_eviction_awaits_the_probation_of_a_pod_from_just_before_the_restart() {
+    let workload = json!({"kind": "StatefulSet", "metadata": {"name": "a", "namespace": "n"},
+        "spec": {"replicas": 2, "template": {"spec": {}}}, "status": {"availableReplicas": 2}});
+    let (controller, early) = parse(&workload, &pod(&Value::Null));
+    let mut old = early.clone();
+    (old.name, old.created) = ("a-0".to_owned(), 0);
+    let attempt = Attempt::new(early.created + 1, Method::Eviction, [].into());
+    for (now, evicts) in [(NOW, false), (NOW + 60, true)] {
+        let mut member = Member { pods: vec![&old, &early], ..Member::new(&controller, now) };
+        member.probation = progress::PROBATION;
+        member.stale_pods.insert(&old.name, &old);
+        let found = progress::of(&member, &attempt, true);
+        assert_eq!(matches!(found, progress::Progress::Rolling(_, Some(_))), evicts);
     }
 }

@@ -146,3 +146,26 @@ pub(super) fn pod_security_is_asked_about_the_revision_in_which_a_pod_returns(ns
     ns.restart("secret/db --evict --wait", 0);
     ns.wait_for(&["a", "b"], NEW);
 }
+
+pub(super) fn no_eviction_takes_a_pod_back_to_an_earlier_release(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    let partition = |number: u8| json!({"spec": {"replicas": 2, "updateStrategy": {"rollingUpdate": {"partition": number}}}});
+    ns.workload("statefulsets/a", DB, partition(1));
+    ns.settle();
+    ns.patch("statefulsets/a", &json!({"spec": {"template": {"metadata": {"labels": {"release": "2"}}}}}));
+    let released = || ns.get("pods?labelSelector=release=2")["items"].as_array().map(Vec::len);
+    until("the release", || (released() == Some(1)).then_some(()));
+    ns.patch("statefulsets/a", &partition(2));
+    let start = ns.settle();
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db --evict --wait", 1);
+    assert!(
+        text(&report["workloads"][0]["message"]).contains("pod a-1 would return in an earlier"),
+        "{report}"
+    );
+    assert_eq!(ns.fewest_ready("a", start), 2);
+    ns.patch("statefulsets/a", &partition(1));
+    ns.restart("secret/db --evict --wait", 0);
+    ns.wait_for(&["a"], NEW);
+    assert_eq!(released(), Some(1));
+}

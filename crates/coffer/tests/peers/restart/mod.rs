@@ -50,6 +50,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("refused", admission::no_pod_is_stopped_whose_successor_would_be_refused),
     ("revision", admission::no_pod_is_evicted_whose_earlier_revision_would_be_refused),
     ("earlier", admission::pod_security_is_asked_about_the_revision_in_which_a_pod_returns),
+    ("downgrade", admission::no_eviction_takes_a_pod_back_to_an_earlier_release),
     ("podless", admission::a_rollout_without_a_new_pod_shows_why),
     ("unsynced", command::an_external_secret_that_is_not_ready_is_no_success),
     ("keys", automatic::a_halt_outlasts_a_newer_value_of_only_one_of_its_keys),

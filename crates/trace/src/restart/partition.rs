@@ -1,0 +1,57 @@
+//! Whether an evicted pod of a partitioned StatefulSet would return in its own revision.
+//!
+//! A pod below the partition is created from the StatefulSet's current revision, even if a lower partition had
+//! updated it before.
+
+use coffer_runtime::api::Api;
+
+use super::claims;
+use super::member::Member;
+use super::stage::Hindrance;
+use crate::cluster::object::{Object, filled};
+
+/// The pods that a partition keeps from a release.
+pub(super) struct Partition {
+    /// The first ordinal that gets the release.
+    end: i64,
+    /// The revision of the pods that are created below it.
+    revision: String,
+}
+
+impl Partition {
+    pub(super) fn of(workload: &Object) -> Option<Self> {
+        let size =
+            workload.spec["updateStrategy"]["rollingUpdate"]["partition"].as_i64().filter(|it| 0 < *it)?;
+        let start = workload.spec["ordinals"]["start"].as_i64().unwrap_or_default();
+        let revision = filled(&workload.status["currentRevision"])?.to_owned();
+        Some(Self { end: start.saturating_add(size), revision })
+    }
+
+    fn would_revert(&self, pod: &Object) -> bool {
+        let ordinal = pod.metadata.name.rsplit_once('-').and_then(|(_, it)| it.parse::<i64>().ok());
+        ordinal.is_some_and(|it| it < self.end)
+            && filled(&pod.metadata.labels["controller-revision-hash"]).is_some_and(|it| it != self.revision)
+    }
+}
+
+/// Call this before an eviction.
+pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindrance, String)> {
+    let Some(partition) = &member.controller.partition else { return Ok(()) };
+    let pods = claims::live_pods(api, member).await;
+    let pods = pods.map_err(|error| (Hindrance::Unknown, format!("cannot read its pods: {error}")))?;
+    let is_due = |pod: &&Object| {
+        member.stale_pods.contains_key(&*pod.metadata.name)
+            || member.live().any(|it| it.name == pod.metadata.name && it.health.is_down())
+    };
+    match pods.iter().filter(is_due).find(|pod| partition.would_revert(pod)) {
+        None => Ok(()),
+        Some(pod) => Err((
+            Hindrance::Blocked,
+            format!(
+                "pod {} would return in an earlier revision, because the partition was raised after its update; \
+                 lower the partition to that pod",
+                pod.metadata.name
+            ),
+        )),
+    }
+}

@@ -57,8 +57,7 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
     }
     let new = || member.live().filter(|pod| started <= pod.created);
     // A pod that was being replaced at the start is trying the value too.
-    let is_early =
-        |pod: &Pod| attempt.method == Method::Eviction && !is_behind(pod) && trouble(pod).is_none();
+    let is_early = |pod: &Pod| attempt.method == Method::Eviction && !is_behind(pod) && !pod.health.is_down();
     let mut trying = member.live().filter(|pod| started <= pod.created || is_early(pod));
     if symptom.is_none()
         && !new().any(|pod| member.reservation(pod).is_none())
@@ -119,6 +118,12 @@ pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
         (verdict == Verdict::Stale || pod.created + SLOW <= member.now)
             .then(|| format!("pod {}: {symptom}", pod.name))
     })
+}
+
+/// Whether `pod` fails, or is down and no longer new.
+pub(super) fn is_suffering(pod: &Pod, now: i64) -> bool {
+    pod.health.trouble(now, Duration::ZERO).is_some_and(|(verdict, _)| verdict == Verdict::Stale)
+        || (pod.health.is_down() && pod.created + GRACE <= now)
 }
 
 /// Whether the attempt is under way, and none of its pods works yet.

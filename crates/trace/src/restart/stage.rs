@@ -170,7 +170,9 @@ pub(super) fn of<'a>(
                 && progress::is_starting(member);
             let changed = member.changes.values().map(|it| it.changed).max();
             let is_urgent = matches!(progress, Progress::Failed(_))
-                || member.live().any(|pod| Some(pod.created) <= changed && pod.health.is_down());
+                || member
+                    .live()
+                    .any(|pod| Some(pod.created) <= changed && progress::is_suffering(pod, member.now));
             let closed = closed_until(member, rules).ok().flatten().filter(|_| !is_urgent);
             match due(
                 member,

@@ -462,8 +462,9 @@ fn only_a_pod_in_trouble_with_an_earlier_value_opens_a_closed_window() {
     let ((controller, pod), input) = (parse(&workload, &pod), Input::new(InputKind::Secret, "db"));
     // `kubectl rollout undo` brings back the record of a restart that has long succeeded.
     let attempt = Attempt::new(NOW - 10, Method::Template, [input.clone()].into());
-    for (changed, waits) in [(pod.created - 1, true), (pod.created + 1, false)] {
-        let mut member = Member { pods: vec![&pod], ..Member::new(&controller, NOW) };
+    let (before, after) = (pod.created - 1, pod.created + 1);
+    for (changed, now, waits) in [(before, NOW + 60, true), (after, NOW, true), (after, NOW + 60, false)] {
+        let mut member = Member { pods: vec![&pod], ..Member::new(&controller, now) };
         let change = KeyChange { changed, keys: ["a".to_owned()].into(), earlier: [].into() };
         member.changes.insert(input.clone(), change);
         let (Stage::Due { deferral, .. }, _) = stage::of(&member, Some(&attempt), &Rules::default()) else {
@@ -477,11 +478,16 @@ fn only_a_pod_in_trouble_with_an_earlier_value_opens_a_closed_window() {
 fn an_eviction_awaits_the_probation_of_a_pod_from_just_before_the_restart() {
     let workload = json!({"kind": "StatefulSet", "metadata": {"name": "a", "namespace": "n"},
         "spec": {"replicas": 2, "template": {"spec": {}}}, "status": {"availableReplicas": 2}});
-    let (controller, early) = parse(&workload, &pod(&Value::Null));
-    let mut old = early.clone();
-    (old.name, old.created) = ("a-0".to_owned(), 0);
-    let attempt = Attempt::new(early.created + 1, Method::Eviction, [].into());
-    for (now, evicts) in [(NOW, false), (NOW + 60, true)] {
+    let mut unprobed = pod(&Value::Null);
+    unprobed["spec"]["containers"][0] = json!({"name": "c"});
+    let (probed, later) = (pod(&Value::Null), NOW + 60);
+    for (early, now, evicts) in
+        [(&probed, NOW, false), (&unprobed, NOW, false), (&probed, later, true), (&unprobed, later, true)]
+    {
+        let (controller, early) = parse(&workload, early);
+        let mut old = early.clone();
+        (old.name, old.created) = ("a-0".to_owned(), 0);
+        let attempt = Attempt::new(early.created + 1, Method::Eviction, [].into());
         let mut member = Member { pods: vec![&old, &early], ..Member::new(&controller, now) };
         member.probation = progress::PROBATION;
         member.stale_pods.insert(&old.name, &old);

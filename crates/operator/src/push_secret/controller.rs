@@ -50,6 +50,8 @@ const EXPIRED: &str = "CredentialExpired";
 const SYNCED: &str = "PushSecret synced successfully";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
+const PARTLY: &str = "PushSecret synced, except for values that may have been rotated in their stores. To \
+    overwrite them, change the force-sync annotation.";
 /// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
 const MOVE_FAILED: &str = "after an edit of a store: ";
 /// Follows the names of the stores that are new or lead to other secrets. After a failed push, no record shows that.
@@ -584,6 +586,7 @@ impl Controller {
             Ok(finished @ (Finished::Pushed | Finished::NoSource)) => {
                 let message = match spec.update_policy {
                     UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
+                    _ if attempt.has_kept => PARTLY,
                     _ if attempt.skipped => KEPT,
                     _ => SYNCED,
                 };

@@ -64,6 +64,8 @@ pub(super) struct Attempt<'a> {
     pub(super) wrote: bool,
     /// Whether an entry may have kept an older value.
     pub(super) skipped: bool,
+    /// Whether a changed source was not written over a value that may have been rotated.
+    pub(super) has_kept: bool,
     /// Whether a deletion may have been an orphaning one, so that values are passed on but not deleted.
     pub(super) may_orphan: bool,
     /// The stores that lead elsewhere, if nothing else causes the push. The others keep the values that they have.
@@ -141,6 +143,7 @@ impl<'a> Attempt<'a> {
             run: Run::new(&controller.shared, object.meta.reference(&PUSH_SECRETS), Holder::Stores),
             wrote: false,
             skipped: false,
+            has_kept: false,
             may_orphan: false,
             only_moved: None,
             replaced: BTreeSet::new(),
@@ -517,7 +520,7 @@ impl<'a> Attempt<'a> {
                     location.address
                 );
                 self.controller.event(&self.survey.object.meta, Severity::Warning, "ValueKept", &message);
-                self.skipped = true;
+                self.has_kept = true;
             }
             // This may be the retry of a push that has failed to read the identity.
             if is_kept && is_equal && known.identity.is_none() {

@@ -734,7 +734,7 @@ async fn an_edited_source_reverts_no_rotation_under_an_interval_of_zero() {
         test.edit("p", "data", entries(&["a>k", "a>l", "b>m"])).await;
         assert_eq!(test.backends.shown(), "main/k=rotated main/l=3 main/m=2", "{versions}");
         test.expect_event("p", "may have been rotated");
-        test.expect_message("p", "Existing secrets in providers unchanged");
+        test.expect_message("p", "except for values that may have been rotated");
     }
 }
 

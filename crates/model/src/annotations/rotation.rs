@@ -18,7 +18,7 @@ pub const WHEN_UNUSED: &str = "when-unused";
 /// On an ExternalSecret: the share of a credential's lifetime after which it is replaced, such as `67%`.
 pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 /// On an ExternalSecret, with the value "true": every program reads its mounted files again.
-const FILES_REREAD: &str = "coffer.dev/files-reread";
+pub const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 pub const REVOKE: &str = "coffer.dev/revoke";
 /// On an ExternalSecret: a request for a rotation, whose value is that of [`REVOKE`] or "". The operator removes it.

@@ -1,6 +1,8 @@
 //! Keeps the Ready condition true to the target while no refresh is due.
 
+use coffer_model::annotations::rotation::{REFRESH_AT, RETIRE};
 use coffer_model::eso::SyncWindows;
+use coffer_model::eso::external_secret::Status;
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
@@ -53,7 +55,9 @@ impl Controller {
                 "syncWindows allows no refresh, because each schedule is invalid or never occurs. Correct the \
                  schedules, or stop refreshes with refreshPolicy OnChange",
             )
-        } else if (says_missing || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))
+        } else if (says_missing
+            || says_invalid_annotation(status)
+            || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {
             End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })
@@ -111,6 +115,14 @@ impl Controller {
             || target::written_hash(object, &secret).is_some();
         Ok(has_own_keys && target::is_intact(object, spec, &secret, own.as_ref()))
     }
+}
+
+/// Whether the last failure was that of [`Standing::invalid`](super::standing::Standing::invalid).
+fn says_invalid_annotation(status: &Status) -> bool {
+    let names = |message: &str| {
+        [RETIRE, REFRESH_AT].iter().any(|it| message.starts_with(&format!("the annotation {it} ")))
+    };
+    status.conditions.iter().any(|it| !it.holds() && names(&it.message))
 }
 
 fn remedy(spec: &Spec) -> &'static str {

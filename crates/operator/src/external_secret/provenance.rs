@@ -8,7 +8,6 @@ use std::ops::Deref;
 
 use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::annotations::refresh::{Generated, Record};
-use coffer_model::annotations::rotation::REFRESH_AT;
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
@@ -20,7 +19,7 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::takeover;
-use crate::object::{ADOPT, is_bookkeeping};
+use crate::object::{ADOPT, is_no_request};
 
 /// A longer record is left out. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 64 * 1024;
@@ -551,7 +550,7 @@ fn rotates(spec: &Spec) -> bool {
 fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     let digest = spec.values_digest.as_deref()?;
     let mut annotations = owner.annotations.clone();
-    annotations.retain(|name, _| !is_bookkeeping(name) && ![ADOPT, REFRESH_AT].contains(&name.as_str()));
+    annotations.retain(|name, _| !is_no_request(name));
     Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
 }
 

@@ -239,7 +239,12 @@ async fn the_settings_among_coffers_annotations_replace_no_password() {
         world.api.put(ES, "ns", "es", object.clone());
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("es");
-        for (name, value) in [("adopt", json!("true")), ("refresh-at", json!("50%")), ("adopt", Json::Null)] {
+        for (name, value) in [
+            ("adopt", json!("true")),
+            ("refresh-at", json!("50%")),
+            ("files-reread", json!("true")),
+            ("adopt", Json::Null),
+        ] {
             world.api.edit(ES, "ns", "es", |it| {
                 let name = format!("coffer.dev/{name}");
                 it["metadata"]["annotations"][&name] = value;

@@ -17,7 +17,7 @@ use coffer_types::time::Timestamp;
 
 use super::machine;
 use crate::external_secret::target::controller_reference;
-use crate::object::is_bookkeeping;
+use crate::object::is_no_request;
 
 /// The API server's limit for the data of a Secret.
 const MAX_BYTES: usize = 1 << 20;
@@ -28,10 +28,10 @@ pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
     ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
 }
 
-/// Changes with each edit of `owner` that asks for undone values. A label or a deployment tool does not.
+/// Changes with each edit of `owner` that asks for undone values. A label, a setting or a deployment tool does not.
 pub(crate) fn request_digest(owner: &ExternalSecret) -> String {
     let mut annotations = owner.annotations.clone();
-    annotations.retain(|name, _| !is_bookkeeping(name) && name != NOTIFIED);
+    annotations.retain(|name, _| !is_no_request(name) && name != NOTIFIED);
     hash::synced_version(owner.generation, &BTreeMap::new(), &annotations)
 }
 

@@ -270,6 +270,17 @@ async fn an_invalid_annotation_stops_the_refreshes_and_is_named() {
 }
 
 #[tokio::test]
+async fn an_invalid_annotation_that_is_undone_between_two_refreshes_leaves_no_failure() {
+    let site = Site::running(rotated(leased("24h")), LONG).await;
+    site.annotate(RETIRE, "when-unsued".into());
+    site.pass(10).await;
+    assert!(site.ready().starts_with("False"));
+    site.annotate(RETIRE, "when-unused".into());
+    site.pass(10).await;
+    assert_eq!((site.live(), site.ready().as_str()), (vec![1], READY));
+}
+
+#[tokio::test]
 async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
     let mut site = Site::running(leased("24h"), (3600, 36_000)).await;
     for _ in 0..3 {

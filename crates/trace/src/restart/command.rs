@@ -22,7 +22,7 @@ use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
 use super::suspects::{self, Witness};
 use super::tried::{self, Comparisons, Tried};
-use super::{Action, Report, Step, progress, unverified};
+use super::{Action, Report, Step, progress, twins, unverified};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
@@ -539,9 +539,9 @@ impl Command<'_> {
 
     /// A workload that has failed on or is trying an input which only its annotations name counts as using that.
     fn members<'e>(&self, evidence: &'e Evidence) -> BTreeMap<&'e ObjectRef, Member<'e>> {
-        let Evidence { inventory, layers, .. } = evidence;
+        let Evidence { inventory, layers, subjects, .. } = evidence;
         let mut members = Member::all(inventory, self.request.probation);
-        members.values_mut().for_each(|member| member.layers = layers.clone());
+        members.values_mut().for_each(|member| (member.layers, member.subjects) = (layers.clone(), subjects));
         let failed =
             inventory.controllers.values().flat_map(holds::recorded).map(|(input, _, by)| (input, by));
         let trying = inventory.controllers.values().flat_map(|it| {
@@ -569,7 +569,9 @@ impl Command<'_> {
             for (holder, controller) in &evidence.inventory.controllers {
                 for (input, hold, cause) in holds::recorded(controller) {
                     if !self.excludes(&cause)
-                        && (hold.namespace.is_none() || self.request.namespace.is_empty())
+                        && (hold.namespace.is_none()
+                            || hold.twin.is_some()
+                            || self.request.namespace.is_empty())
                     {
                         let own = (controller.record.holds.get(input) == Some(&hold)).then_some(holder);
                         recorded.entry(input).or_default().entry((cause, hold)).or_default().extend(own);
@@ -582,14 +584,17 @@ impl Command<'_> {
                     let times = compared.times(self.client, evidence.named(), input, tried).await;
                     // A deletion is no newer value, because the object can come back as it was.
                     let times = times.filter(|it| !it.last.is_empty());
-                    let by = members.get(&cause);
+                    let by = members
+                        .get(&cause)
+                        .filter(|by| twins::is_retried(&hold, (&evidence.subjects, input), by));
+                    let used = hold.twin.as_ref().unwrap_or(input);
                     let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
-                    let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, input));
-                    match holds::standing(&hold, input, times.as_ref(), by, is_selected) {
+                    let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
+                    match holds::standing(&hold, used, times.as_ref(), by, is_selected) {
                         Standing::Void => {
                             failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
                         }
-                        Standing::Retried => drop(failures.blamed.insert((cause, input.clone()))),
+                        Standing::Retried => drop(failures.blamed.insert((cause, used.clone()))),
                         Standing::Blocks(keys) => {
                             let gets = |it: &&ObjectRef| {
                                 members[*it].has_use_of(input)

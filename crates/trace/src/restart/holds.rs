@@ -1,6 +1,7 @@
 //! What a command leaves on the workloads that a failure has kept waiting, and what a later one makes of it. Pure.
 //!
-//! A hold outlasts the workload that has failed, and the fading evidence in its pods. The first row that applies decides.
+//! A hold outlasts the workload that has failed, and the fading evidence in its pods. A workload that has failed on a
+//! [twin](twins) counts only while that has the same values. The first row that applies decides.
 //!
 //! | The workload that caused it | The hold |
 //! |---|---|
@@ -13,11 +14,11 @@ use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
 
-use super::Controller;
 use super::member::Member;
 use super::onset::Onsets;
 use super::record::{Halt, Hold};
 use super::tried::Times;
+use super::{Controller, twins};
 use crate::consumers::pod::Pod;
 use crate::secret::Timeline;
 use crate::{Input, UseKind};
@@ -44,12 +45,20 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
                 .and_then(|it| it.versions.get(input))
                 .filter(|_| object.namespace == own.namespace)
                 .cloned(),
+            twin: None,
             implied: &by.implied(input) & &keys,
             keys,
         };
-        (own != object && !hold.keys.is_empty()).then(|| (input.clone(), hold))
+        (!hold.keys.is_empty()).then_some(hold)
     };
-    member.stale.iter().filter_map(hold).collect()
+    let strongest = |input: &Input| {
+        // A later failure on other values takes back nothing.
+        let kept = member.holds.get(input).filter(|it| it.twin.is_some()).cloned();
+        let direct = hold(input).filter(|_| object.namespace == own.namespace);
+        let twin = || twins::hold(member, input, by, halt);
+        Some((input.clone(), kept.or(direct).or_else(twin).or_else(|| hold(input))?))
+    };
+    member.stale.iter().filter(|_| own != object).filter_map(strongest).collect()
 }
 
 /// The holds in the record of `holder` and the halts of its own namespace, each with the workload that has failed.
@@ -63,7 +72,8 @@ pub(super) fn recorded(holder: &Controller) -> impl Iterator<Item = (&Input, Hol
     })
 }
 
-/// `times` is `None` if the object cannot be read, and `by` if the workload has been deleted.
+/// `times` is `None` if the object cannot be read, and `by` if the workload has been deleted or has left the values of a
+/// twin behind. `input` is the object that `by` uses.
 pub(super) fn standing(
     hold: &Hold,
     input: &Input,
@@ -73,7 +83,7 @@ pub(super) fn standing(
 ) -> Standing {
     let by = by.filter(|it| {
         (it.named.contains(input) || it.has_use_of(input))
-            && hold.keys.iter().all(|key| it.can_retry(input, key, &hold.implied))
+            && (hold.twin.is_some() || hold.keys.iter().all(|key| it.can_retry(input, key, &hold.implied)))
     });
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
     let doubt = |key: &String| match times {

@@ -13,6 +13,7 @@ use crate::cluster::Inventory;
 use crate::consumers::Holder;
 use crate::consumers::pod::{Pod, Run};
 use crate::consumers::uses::{OtherKeys, Use};
+use crate::gather::Subject;
 use crate::{Input, State, UseKind, Verdict, text, wait};
 
 #[derive(Clone)]
@@ -50,6 +51,8 @@ pub(super) struct Member<'a> {
     pub(super) cured: BTreeSet<Input>,
     /// The keyed hash of each changed key of a Secret. Only automatic restarts have these.
     pub(super) values: BTreeMap<(Input, String), u64>,
+    /// For a command, the objects that it names in this namespace.
+    pub(super) subjects: &'a [(Input, Subject)],
     /// The halts of copies.
     pub(super) inherited: BTreeMap<Input, Halt>,
     /// Describes the copy that is being tried of a change that it would get.
@@ -104,6 +107,7 @@ impl<'a> Member<'a> {
             layers: Arc::default(),
             cured: BTreeSet::new(),
             values: BTreeMap::new(),
+            subjects: &[],
             inherited: BTreeMap::new(),
             awaits_copy: None,
             last_write: None,

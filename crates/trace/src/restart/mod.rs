@@ -33,6 +33,7 @@ mod suspects;
 #[cfg(test)]
 mod tests;
 mod tried;
+mod twins;
 mod unverified;
 
 use futures::future::BoxFuture;

@@ -164,6 +164,9 @@ pub(super) struct Hold {
     /// The resource version that it has tried. Nothing else shows which keys were absent then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) version: Option<String>,
+    /// The object through which it has tried the same values, if that is another or in another namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) twin: Option<Input>,
     pub(super) keys: BTreeSet<String>,
     /// Those of them that its pods did not receive through their spec.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -189,6 +192,7 @@ impl From<&Halt> for Hold {
             namespace: None,
             started: *started,
             version: None,
+            twin: None,
             keys: keys.clone(),
             implied: implied.clone(),
         }

@@ -632,6 +632,8 @@ pub(super) fn a_bad_value_reaches_one_workload_of_the_secrets_that_have_it(ns: &
     ns.workload("deployments/b", &["secrets/twin/b"], recreated());
     let (start, operator) = (deploy(ns, &["a"]), ns.operator(""));
     ns.rotate(BAD);
+    // A busy operator may otherwise let the other workload try it.
+    until("the restart", || ns.restarted().pop());
     ns.change("secrets/twin", &[("a", NEW), ("b", BAD)]);
     halt(ns);
     let message = until("the event of the other workload", || ns.event("b", "RestartHalted"));

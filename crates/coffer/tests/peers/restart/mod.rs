@@ -10,6 +10,7 @@ mod layers;
 mod namespace;
 mod programs;
 mod rotate;
+mod twins;
 
 use cluster::Cluster;
 use namespace::Namespace;
@@ -27,6 +28,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
+    ("pair", twins::correcting_one_secret_releases_no_other_with_its_value),
+    ("half", twins::correcting_one_namespace_releases_no_copy),
     ("deleted", command::a_failure_outlasts_its_workload),
     ("override", layers::an_override_ends_no_failure_even_after_it_is_removed),
     ("restored", layers::restoring_a_key_ends_the_failure_that_its_removal_has_caused),

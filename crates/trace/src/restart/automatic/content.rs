@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use super::trial::Place;
+use crate::restart::twins::DISTINCTIVE_BYTES;
 use crate::secret::Secret;
 use crate::{Input, InputKind};
 
-/// A shorter value recurs by accident and can be guessed, so it links only the Secrets of one namespace.
-const DISTINCTIVE_BYTES: usize = 12;
 /// The only key in the trial of a value, which each Secret may have under another name.
 const VALUE: &str = "value";
 

@@ -107,7 +107,7 @@ pub(crate) fn row(
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
     for referrer in references.iter().filter(|_| secret.is_some()) {
-        if matches!(referrer.usage, Usage::Pushed(push) if push.failed) {
+        if matches!(referrer.usage, Usage::Pushed(push) if push.failed && !referrer.is_former) {
             row.sync = SyncState::Failed.name();
             row.note(Verdict::Stale, format!("{} failed to push it", referrer.object));
         }

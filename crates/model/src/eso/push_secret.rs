@@ -199,6 +199,9 @@ pub struct Status {
     pub conditions: Vec<Condition>,
 }
 
+/// The member of a pushed entry's `metadata` that holds Coffer's records. Upstream's CRD keeps unknown fields only there.
+pub const RECORDS: &str = "coffer.dev/receipts";
+
 /// `status.syncedPushSecrets`: entries by [`store_id`] and [`Entry::id`].
 pub type Pushed = BTreeMap<String, BTreeMap<String, Entry>>;
 

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use coffer_model::eso::push_secret::{DeletionPolicy, Destination, Entry, Pushed, Spec, UpdatePolicy};
+use coffer_model::eso::push_secret::{
+    DeletionPolicy, Destination, Entry, Pushed, RECORDS, Spec, UpdatePolicy,
+};
 use coffer_providers::contract::{Address, Found};
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -14,8 +16,6 @@ use super::generated::Origin;
 use super::ownership::{Standing, differs};
 use super::undo::Shelf;
 
-/// The member of an entry's `metadata` that holds its records. Upstream's CRD keeps unknown fields only there.
-const RECORDS: &str = "coffer.dev/receipts";
 /// The member that holds the shelf, in the first entry that has records. Upstream would delete an entry of its own.
 const SHELF: &str = "coffer.dev/left";
 /// Half of etcd's 1.5 MiB for an object. The spec and `managedFields`, which repeats every key, need the rest.

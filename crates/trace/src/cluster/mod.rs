@@ -260,8 +260,8 @@ impl Inventory {
         let at = |namespace: &str, name: &str| {
             self.mentions.get(&ObjectKey::new(namespace, name)).into_iter().flatten()
         };
-        let selected =
-            at(&key.namespace, "").filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels)));
+        let selected = at(&key.namespace, "")
+            .filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels) || it.has_pushed(&key.name)));
         let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
         let referrers = all.filter(|mention| mention.kind == kind).map(|mention| mention.referrer(secret));
         referrers.map(|it| (Reference::from(&it), it)).collect::<BTreeMap<_, _>>().into_values().collect()

@@ -1,5 +1,6 @@
 //! The Secrets that an object other than a pod names. Pure.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -34,6 +35,8 @@ pub(crate) struct Referrer<'a> {
     pub(crate) missing: Option<String>,
     /// The number of pods that it should have.
     pub(crate) wanted: usize,
+    /// Whether it is a PushSecret that has pushed the Secret, and whose selector no longer matches it.
+    pub(crate) is_former: bool,
 }
 
 impl From<&Referrer<'_>> for Reference {
@@ -81,6 +84,8 @@ pub(crate) struct Push {
     /// The time of the last push, in Unix seconds.
     pub(crate) refreshed: Option<i64>,
     pub(crate) destinations: Vec<Destination>,
+    /// The Secrets that Coffer's records name.
+    sources: BTreeSet<String>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -95,6 +100,10 @@ pub(crate) struct Destination {
 impl Push {
     fn new(object: &Object) -> Self {
         let status: push_secret::Status = eso::decode_partly(&object.status);
+        let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
+        let records =
+            entries.filter_map(|it| it.metadata.as_ref()).flat_map(|it| items(&it[push_secret::RECORDS]));
+        let sources = records.filter_map(|it| filled(&it["input"]["secret"])).map(str::to_owned).collect();
         let mut destinations = Vec::new();
         for (store, entries) in status.synced_push_secrets {
             let (kind, name) = store.split_once('/').unwrap_or_default();
@@ -112,6 +121,7 @@ impl Push {
             replaces: object.spec["updatePolicy"] != "IfNotExists",
             refreshed: second(&object.status["refreshTime"]),
             destinations,
+            sources,
         }
     }
 }
@@ -151,7 +161,12 @@ pub(crate) struct Mention {
 impl Mention {
     pub(super) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
         let missing = self.required.as_ref().and_then(|keys| secret::missing(self.kind, secret, keys));
-        Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted }
+        let is_former = self.selector.is_object() && secret.is_some_and(|it| !self.selects(&it.labels));
+        Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted, is_former }
+    }
+
+    pub(super) fn has_pushed(&self, name: &str) -> bool {
+        matches!(&self.usage, Usage::Pushed(push) if push.sources.contains(name))
     }
 
     /// Whether the name is the text of an annotation that can also be a value or a digest.
@@ -164,7 +179,7 @@ impl Mention {
         matches!(self.usage, Usage::PodTemplate(..)).then_some(&self.object)
     }
 
-    pub(super) fn selects(&self, labels: &std::collections::BTreeMap<String, String>) -> bool {
+    pub(super) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         let label = |key: &str| labels.get(key).map(String::as_str);
         members(&self.selector["matchLabels"]).all(|(key, value)| label(key) == value.as_str())
             && items(&self.selector["matchExpressions"]).iter().all(|rule| {

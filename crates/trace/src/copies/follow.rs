@@ -276,7 +276,12 @@ impl Follower<'_> {
         }
         for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
-            let (verdict, message) = pushed(push, changed);
+            let (verdict, message) = match referrer.is_former {
+                true => {
+                    (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
+                }
+                false => pushed(push, changed),
+            };
             note(OtherCopy {
                 verdict,
                 message: message.to_owned(),

@@ -46,7 +46,9 @@ impl Readers {
             Vec::from_iter(entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path, changed))));
         for referrer in inventory.references(key, timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
-            let pushed = push.refreshed.filter(|it| push.ready && push.replaces && changed <= *it);
+            let pushed = push
+                .refreshed
+                .filter(|it| push.ready && push.replaces && !referrer.is_former && changed <= *it);
             for Destination { store, key: path, .. } in &push.destinations {
                 let first = pushes
                     .entry((key.clone(), changed, referrer.object.clone(), path.clone()))

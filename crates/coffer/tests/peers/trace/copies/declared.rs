@@ -97,6 +97,20 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     waiting.shows("it has not pushed since the Secret was last written");
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
     waiting.passes();
+
+    // A Secret that is created again can lose the label by which it was pushed.
+    let selector = json!({"secret": {"name": null, "selector": {"matchLabels": {"push": "yes"}}}});
+    hub.kubectl(&format!(
+        "patch pushsecret push --type=merge -p {}",
+        json!({"spec": {"selector": selector}})
+    ));
+    let receipts = json!({"coffer.dev/receipts": [{"standing": "created", "input": {"secret": "source"}}]});
+    let entries = json!({"ClusterSecretStore/outside": {"team/db/a": {"metadata": receipts}}});
+    hub.status("pushsecret/push", json!({"syncedPushSecrets": entries}));
+    let waiting = hub.wait("source", "it no longer selects the Secret");
+    hub.kubectl("label secret source push=yes");
+    pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
+    waiting.passes();
 }
 
 fn behind_a_mirror(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

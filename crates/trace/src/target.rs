@@ -34,10 +34,12 @@ const RESOURCES: [(Resource, &str); 11] = [
 pub struct Target {
     resource: Resource,
     name: String,
+    namespace: Option<String>,
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.namespace.iter().try_for_each(|namespace| write!(formatter, "{namespace}:"))?;
         write!(formatter, "{}/{}", self.resource.kind.to_lowercase(), self.name)
     }
 }
@@ -54,9 +56,17 @@ impl Target {
         (self.resource == kinds::EXTERNAL_SECRETS).then_some(&self.name)
     }
 
-    /// Whether it names this workload, in whichever namespace.
+    /// As a workload that a restart excludes, it then stands for the one in this namespace only.
+    #[must_use]
+    pub fn within(self, namespace: &str) -> Self {
+        Self { namespace: Some(namespace.to_owned()), ..self }
+    }
+
+    /// Whether it names this workload. Without a namespace of its own, it does so in all.
     pub(crate) fn is(&self, workload: &ObjectRef) -> bool {
-        workload.kind == kinds::owner_kind(&self.resource) && workload.name == self.name
+        workload.kind == kinds::owner_kind(&self.resource)
+            && workload.name == self.name
+            && (self.namespace.is_none() || self.namespace == workload.namespace)
     }
 
     /// Whether it always stands for exactly one Secret.
@@ -154,7 +164,7 @@ pub fn parse(arguments: &[String]) -> Result<Vec<Target>, String> {
             (None, Some((kind, name))) => (resource(kind)?, name),
             _ => (shared.unwrap_or(SECRETS), argument),
         };
-        is_name(name).then(|| Target { resource, name: name.to_owned() })
+        is_name(name).then(|| Target { resource, name: name.to_owned(), namespace: None })
     };
     let names = arguments.iter().skip(usize::from(shared.is_some()));
     names.map(|name| target(name).ok_or_else(|| format!("{name:?} does not name a Secret"))).collect()

@@ -23,7 +23,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
         return Err(usage("with --all-namespaces, name the Secret instead of its ExternalSecret"));
     }
     let mut request = Request::default();
-    request.excluded = flags.exclude.iter().map(workload).collect::<Result<_, _>>()?;
+    request.excluded = flags.exclude.iter().map(|it| workload(it)).collect::<Result<_, _>>()?;
     let server = client::connect(global).await?;
     let (client, options) = (&server.client, trace::options(global, &flags.consumers));
     let inputs = target::inputs(client, client.default_namespace(), &targets).await;
@@ -55,8 +55,10 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     Ok(reports.verdict.into())
 }
 
-fn workload(argument: &String) -> Result<Target, Failure> {
-    let parsed = target::parse(std::slice::from_ref(argument)).ok().and_then(|mut all| all.pop());
+fn workload(argument: &str) -> Result<Target, Failure> {
+    let (namespace, name) = argument.split_once(':').unzip();
+    let parsed = target::parse(&[name.unwrap_or(argument).to_owned()]).ok().and_then(|mut all| all.pop());
+    let parsed = parsed.map(|it| namespace.into_iter().fold(it, Target::within));
     parsed.filter(|it| !it.is_one_secret() && it.input().is_none()).ok_or_else(|| {
         Failure::usage(format!("--exclude: {argument:?} does not name a workload"))
             .next("write it as: --exclude deployment/NAME")

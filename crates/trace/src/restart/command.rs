@@ -568,11 +568,7 @@ impl Command<'_> {
             let mut recorded = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
             for (holder, controller) in &evidence.inventory.controllers {
                 for (input, hold, cause) in holds::recorded(controller) {
-                    if !self.excludes(&cause)
-                        && (hold.namespace.is_none()
-                            || hold.twin.is_some()
-                            || self.request.namespace.is_empty())
-                    {
+                    if !self.excludes(&cause) {
                         let own = (controller.record.holds.get(input) == Some(&hold)).then_some(holder);
                         recorded.entry(input).or_default().entry((cause, hold)).or_default().extend(own);
                     }
@@ -580,32 +576,41 @@ impl Command<'_> {
             }
             for (input, holds) in recorded {
                 for ((cause, hold), holders) in holds {
-                    let tried = Some(Tried { started: hold.started, version: hold.version.clone() });
-                    let times = compared.times(self.client, evidence.named(), input, tried).await;
-                    // A deletion is no newer value, because the object can come back as it was.
-                    let times = times.filter(|it| !it.last.is_empty());
-                    let by = members
-                        .get(&cause)
-                        .filter(|by| twins::is_retried(&hold, (&evidence.subjects, input), by));
-                    let used = hold.twin.as_ref().unwrap_or(input);
-                    let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
-                    let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
-                    match holds::standing(&hold, used, times.as_ref(), by, is_selected) {
-                        Standing::Void => {
-                            failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
+                    let (by, mut is_void) = (members.get(&cause), true);
+                    let mut parts = Vec::from_iter(twins::split(&hold, (&evidence.subjects, input), by));
+                    // In another namespace, the same name may have had other values.
+                    if !hold.keys.is_empty()
+                        && (hold.namespace.is_none() || self.request.namespace.is_empty())
+                    {
+                        parts.push((hold.clone(), input, holds::retrier(&hold, input, by)));
+                    } else {
+                        is_void = hold.keys.is_empty();
+                    }
+                    for (part, used, by) in parts {
+                        let tried = Some(Tried { started: part.started, version: part.version.clone() });
+                        let times = compared.times(self.client, evidence.named(), input, tried).await;
+                        // A deletion is no newer value, because the object can come back as it was.
+                        let times = times.filter(|it| !it.last.is_empty());
+                        let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
+                        let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
+                        match holds::standing(&part, used, times.as_ref(), by, is_selected) {
+                            Standing::Void => continue,
+                            Standing::Retried => drop(failures.blamed.insert((cause.clone(), used.clone()))),
+                            Standing::Blocks(keys) => {
+                                let users = evidence.inventory.controllers.keys().filter(|it| {
+                                    members[*it].has_use_of(input)
+                                        && suspects::would_get(&members[*it], input, &keys)
+                                });
+                                let name = part.namespace.map(|it| it + ":").unwrap_or_default() + &part.by;
+                                failures
+                                    .blocked
+                                    .extend(users.map(|it| (it.clone(), (input.clone(), name.clone()))));
+                            }
                         }
-                        Standing::Retried => drop(failures.blamed.insert((cause, used.clone()))),
-                        Standing::Blocks(keys) => {
-                            let gets = |it: &&ObjectRef| {
-                                members[*it].has_use_of(input)
-                                    && suspects::would_get(&members[*it], input, &keys)
-                            };
-                            let users = evidence.inventory.controllers.keys().filter(gets);
-                            let name = hold.namespace.map(|it| it + ":").unwrap_or_default() + &hold.by;
-                            failures
-                                .blocked
-                                .extend(users.map(|it| (it.clone(), (input.clone(), name.clone()))));
-                        }
+                        is_void = false;
+                    }
+                    if is_void {
+                        failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
                     }
                 }
             }

@@ -35,30 +35,29 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
     let attempt = by.controller.record.attempt.as_ref().filter(|it| it.started == halt.started);
     let (own, object) = (&member.controller.object, &by.controller.object);
     let hold = |input: &Input| {
-        let mut keys = member.changes.get(input)?.all_keys();
-        keys.retain(|key| by.asks_for(input, key));
-        let hold = Hold {
+        let change = member.changes.get(input)?;
+        // While the values are the same, a later failure on others takes back nothing.
+        let earlier =
+            member.holds.get(input).filter(|it| !it.twins.is_empty() && change.changed < it.started);
+        let (mut keys, twins) = (change.all_keys(), twins::find(member, input, by));
+        keys.retain(|key| by.changes.contains_key(input) && by.asks_for(input, key));
+        let tried = twins.values().map(|it| &it.0).chain([input]).filter_map(|it| by.changes.get(it));
+        let changed = tried.chain((!twins.is_empty()).then_some(change)).map(|it| it.changed).max();
+        let new = changed.filter(|_| !(keys.is_empty() && twins.is_empty())).map(|changed| Hold {
             by: object.to_string(),
             namespace: object.namespace.clone().filter(|_| object.namespace != own.namespace),
-            started: halt.started.max(by.changes.get(input)?.changed + 1),
+            started: halt.started.max(changed + 1),
             version: attempt
                 .and_then(|it| it.versions.get(input))
                 .filter(|_| object.namespace == own.namespace)
                 .cloned(),
-            twin: None,
             implied: &by.implied(input) & &keys,
+            twins,
             keys,
-        };
-        (!hold.keys.is_empty()).then_some(hold)
+        });
+        Some((input.clone(), earlier.cloned().or(new)?))
     };
-    let strongest = |input: &Input| {
-        // A later failure on other values takes back nothing.
-        let kept = member.holds.get(input).filter(|it| it.twin.is_some()).cloned();
-        let direct = hold(input).filter(|_| object.namespace == own.namespace);
-        let twin = || twins::hold(member, input, by, halt);
-        Some((input.clone(), kept.or(direct).or_else(twin).or_else(|| hold(input))?))
-    };
-    member.stale.iter().filter(|_| own != object).filter_map(strongest).collect()
+    member.stale.iter().filter(|_| own != object).filter_map(hold).collect()
 }
 
 /// The holds in the record of `holder` and the halts of its own namespace, each with the workload that has failed.
@@ -72,8 +71,16 @@ pub(super) fn recorded(holder: &Controller) -> impl Iterator<Item = (&Input, Hol
     })
 }
 
-/// `times` is `None` if the object cannot be read, and `by` if the workload has been deleted or has left the values of a
-/// twin behind. `input` is the object that `by` uses.
+/// The workload that has failed on the keys of `hold`, if it still takes them from `input`.
+pub(super) fn retrier<'m, 'a>(
+    hold: &Hold,
+    input: &Input,
+    by: Option<&'m Member<'a>>,
+) -> Option<&'m Member<'a>> {
+    by.filter(|it| hold.keys.iter().all(|key| it.can_retry(input, key, &hold.implied)))
+}
+
+/// `times` is `None` if the object cannot be read, and `by` if it can no longer try the values. `by` uses `input`.
 pub(super) fn standing(
     hold: &Hold,
     input: &Input,
@@ -81,10 +88,7 @@ pub(super) fn standing(
     by: Option<&Member<'_>>,
     is_selected: bool,
 ) -> Standing {
-    let by = by.filter(|it| {
-        (it.named.contains(input) || it.has_use_of(input))
-            && (hold.twin.is_some() || hold.keys.iter().all(|key| it.can_retry(input, key, &hold.implied)))
-    });
+    let by = by.filter(|it| it.named.contains(input) || it.has_use_of(input));
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
     let doubt = |key: &String| match times {
         Some(times) if !is_ailing && hold.started <= *times.presumed.get(key)? => None,

@@ -125,10 +125,7 @@ fn in_command(
     match (halted, &member.suspect) {
         (Some((input, by)), _) => _ = block(seat, member, input, by, ""),
         (None, Some((input, by))) => {
-            let way = format!(
-                "; it waits for a value that is known to differ, or for --exclude {}",
-                record::workload(by)
-            );
+            let way = format!("; it waits for a value that is known to differ, or for --exclude {by}");
             block(seat, member, input, by, &way);
         }
         (None, None) => {}

@@ -164,9 +164,10 @@ pub(super) struct Hold {
     /// The resource version that it has tried. Nothing else shows which keys were absent then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) version: Option<String>,
-    /// The object through which it has tried the same values, if that is another or in another namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) twin: Option<Input>,
+    /// The keys whose values it has tried through another object or in another namespace, each with that object and key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) twins: BTreeMap<String, (Input, String)>,
+    /// The keys that it has tried under the same names.
     pub(super) keys: BTreeSet<String>,
     /// Those of them that its pods did not receive through their spec.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -192,7 +193,7 @@ impl From<&Halt> for Hold {
             namespace: None,
             started: *started,
             version: None,
-            twin: None,
+            twins: BTreeMap::new(),
             keys: keys.clone(),
             implied: implied.clone(),
         }

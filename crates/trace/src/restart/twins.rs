@@ -1,59 +1,48 @@
 //! Whether two objects of a command have the same values, so that a failure on one speaks against the other. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_types::SecretBytes;
 
 use super::member::Member;
-use super::record::{Halt, Hold};
+use super::record::{Hold, KeyChange};
 use crate::gather::Subject;
 use crate::{Input, InputKind};
 
 /// A shorter value recurs by accident and can be guessed, so it links only the Secrets of one namespace.
 pub(super) const DISTINCTIVE_BYTES: usize = 12;
 
-/// The hold for `input` of `member`, if `by` has failed on one of its changed values through another object.
-pub(super) fn hold(member: &Member<'_>, input: &Input, by: &Member<'_>, halt: &Halt) -> Option<Hold> {
-    let (own, object) = (member.changes.get(input)?, &by.controller.object);
-    let is_near = object.namespace == member.controller.object.namespace;
-    let mut others = by.changes.iter().filter(|(twin, _)| !(is_near && *twin == input));
-    others.find_map(|(twin, change)| {
-        let is_shared = |key: &String| {
-            let Some(found) = value(member.subjects, input, key) else { return false };
-            let are_secrets = [input, twin].iter().all(|it| it.kind == InputKind::Secret);
+/// The changed keys of `input` whose values `by` has received through another object, each with that object and key.
+pub(super) fn find(member: &Member<'_>, input: &Input, by: &Member<'_>) -> BTreeMap<String, (Input, String)> {
+    let is_near = by.controller.object.namespace == member.controller.object.namespace;
+    let others = by.changes.iter().filter(|(other, _)| !(is_near && *other == input));
+    let tried = others.flat_map(|(other, change)| change.all_keys().into_iter().map(move |key| (other, key)));
+    let tried = Vec::from_iter(tried.filter(|(other, key)| by.will_receive(other, key)));
+    let twin = |key: String| {
+        let found = value(member.subjects, input, &key)?;
+        let (other, name) = tried.iter().find(|(other, name)| {
+            let are_secrets = input.kind == InputKind::Secret && other.kind == InputKind::Secret;
             let is_telling = are_secrets && (is_near || DISTINCTIVE_BYTES <= found.len());
-            change.all_keys().iter().any(|other| {
-                (is_telling || (twin, other) == (input, key))
-                    && by.will_receive(twin, other)
-                    && value(by.subjects, twin, other) == Some(found)
-            })
-        };
-        let keys = BTreeSet::from_iter(own.all_keys().into_iter().filter(is_shared));
-        (!keys.is_empty()).then(|| Hold {
-            by: object.to_string(),
-            namespace: object.namespace.clone().filter(|_| !is_near),
-            started: halt.started.max(own.changed.max(change.changed) + 1),
-            version: None,
-            twin: Some(twin.clone()),
-            keys,
-            implied: BTreeSet::new(),
-        })
-    })
+            (is_telling || (*other, name) == (input, &key)) && value(by.subjects, other, name) == Some(found)
+        })?;
+        Some((key, ((*other).clone(), name.clone())))
+    };
+    member.changes.get(input).map(KeyChange::all_keys).into_iter().flatten().filter_map(twin).collect()
 }
 
-/// Whether `by` would still get the values that `hold` withholds from `input`, which is among `subjects`.
-pub(super) fn is_retried(
-    hold: &Hold,
+/// A hold for each twin key of `hold`, with the object that `by` uses, and with `by` while it would get that value again.
+/// `input` is the object that is withheld, and `subjects` are those of its namespace.
+pub(super) fn split<'h, 'm, 'a>(
+    hold: &'h Hold,
     (subjects, input): (&[(Input, Subject)], &Input),
-    by: &Member<'_>,
-) -> bool {
-    let Some(twin) = &hold.twin else { return true };
-    let secret = by.subjects.iter().find(|it| it.0 == *twin).and_then(|it| it.1.secret.as_ref());
-    hold.keys.iter().all(|key| {
-        let mut others = secret.iter().flat_map(|it| &it.data);
-        others.any(|(other, found)| {
-            value(subjects, input, key) == Some(found) && by.can_retry(twin, other, &hold.implied)
-        })
+    by: Option<&'m Member<'a>>,
+) -> impl Iterator<Item = (Hold, &'h Input, Option<&'m Member<'a>>)> {
+    hold.twins.iter().map(move |(key, (other, name))| {
+        let is_retried = |by: &&Member<'_>| {
+            value(subjects, input, key).is_some_and(|it| value(by.subjects, other, name) == Some(it))
+                && by.can_retry(other, name, &BTreeSet::new())
+        };
+        (Hold { keys: [key.clone()].into(), ..hold.clone() }, other, by.filter(is_retried))
     })
 }
 

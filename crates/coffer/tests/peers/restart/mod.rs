@@ -29,6 +29,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
     ("pair", twins::correcting_one_secret_releases_no_other_with_its_value),
+    ("each", twins::each_shared_key_is_released_by_itself),
     ("half", twins::correcting_one_namespace_releases_no_copy),
     ("deleted", command::a_failure_outlasts_its_workload),
     ("override", layers::an_override_ends_no_failure_even_after_it_is_removed),

@@ -2,8 +2,10 @@
 
 use serde_json::json;
 
+use super::cluster::text;
 use super::kubelet::BAD;
 use super::namespace::{NEW, Namespace};
+use super::programs::actions;
 
 /// Gives a bad value to `deployments/a` through `first`, and to the only pod of `statefulsets/b` through `second`.
 fn fail(first: (&Namespace<'_>, &str), second: (&Namespace<'_>, &str), arguments: &str) {
@@ -34,7 +36,12 @@ pub(super) fn correcting_one_secret_releases_no_other_with_its_value(ns: &Namesp
 pub(super) fn correcting_one_namespace_releases_no_copy(ns: &Namespace<'_>) {
     let (other, all) = (Namespace::create(ns.cluster, "half-else"), "-A secret/half --wait");
     fail((ns, "secrets/half"), (&other, "secrets/half"), all);
-    assert_eq!(other.actions("secret/half --wait", 1), ["StatefulSet/b blocked"]);
+    let report = other.restart("secret/half --wait", 1);
+    assert!(text(&report["workloads"][0]["message"]).ends_with("--exclude half:Deployment/a"), "{report}");
+    let dry_run =
+        |excluded: &str, code| other.restart(&format!("secret/half --dry-run --exclude={excluded}"), code);
+    dry_run("other:Deployment/a", 1);
+    assert_eq!(actions(&dry_run("half:Deployment/a", 0)), ["StatefulSet/b wouldRestart"]);
     ns.change("secrets/half", &[("a", NEW)]);
     ns.restart(all, 1);
     ns.wait_for(&["a"], NEW);
@@ -42,4 +49,23 @@ pub(super) fn correcting_one_namespace_releases_no_copy(ns: &Namespace<'_>) {
     other.change("secrets/half", &[("a", NEW)]);
     ns.restart(all, 0);
     other.wait_for(&["b"], NEW);
+}
+
+pub(super) fn each_shared_key_is_released_by_itself(ns: &Namespace<'_>) {
+    let (secrets, both) = (["secrets/one", "secrets/two"], "secret/one secret/two --wait");
+    for (secret, workload) in secrets.into_iter().zip(["deployments/a", "statefulsets/b"]) {
+        ns.input(secret);
+        ns.workload(workload, &[&format!("{secret}/a"), &format!("{secret}/b")], json!({}));
+    }
+    ns.settle();
+    for secret in secrets {
+        ns.change(secret, &[("a", BAD), ("b", NEW)]);
+    }
+    ns.restart(both, 1);
+    ns.change("secrets/one", &[("a", "first")]);
+    assert_eq!(ns.actions(both, 1), ["Deployment/a restarted", "StatefulSet/b blocked"]);
+    let _history = ns.cluster.history.read_recursive();
+    ns.change("secrets/two", &[("a", "second")]);
+    ns.restart(both, 0);
+    assert_eq!(ns.restarted(), ["a", "b"]);
 }

@@ -201,6 +201,9 @@ pub struct Status {
 
 /// The member of a pushed entry's `metadata` that holds Coffer's records. Upstream's CRD keeps unknown fields only there.
 pub const RECORDS: &str = "coffer.dev/receipts";
+/// The member that holds the receipts of values that were left in their stores, in the first entry that has records.
+/// Upstream would delete an entry of its own.
+pub const SHELF: &str = "coffer.dev/left";
 
 /// `status.syncedPushSecrets`: entries by [`store_id`] and [`Entry::id`].
 pub type Pushed = BTreeMap<String, BTreeMap<String, Entry>>;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use coffer_model::eso::push_secret::{
-    DeletionPolicy, Destination, Entry, Pushed, RECORDS, Spec, UpdatePolicy,
+    DeletionPolicy, Destination, Entry, Pushed, RECORDS, SHELF, Spec, UpdatePolicy,
 };
 use coffer_providers::contract::{Address, Found};
 use coffer_types::time::Timestamp;
@@ -16,8 +16,6 @@ use super::generated::Origin;
 use super::ownership::{Standing, differs};
 use super::undo::Shelf;
 
-/// The member that holds the shelf, in the first entry that has records. Upstream would delete an entry of its own.
-const SHELF: &str = "coffer.dev/left";
 /// Half of etcd's 1.5 MiB for an object. The spec and `managedFields`, which repeats every key, need the rest.
 pub(super) const SIZE_LIMIT: usize = 768 * 1024;
 

@@ -101,8 +101,10 @@ impl Push {
     fn new(object: &Object) -> Self {
         let status: push_secret::Status = eso::decode_partly(&object.status);
         let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
-        let records =
-            entries.filter_map(|it| it.metadata.as_ref()).flat_map(|it| items(&it[push_secret::RECORDS]));
+        let records = entries.filter_map(|it| it.metadata.as_ref()).flat_map(|it| {
+            let left = items(&it[push_secret::SHELF]).iter().map(|it| &it["receipt"]);
+            items(&it[push_secret::RECORDS]).iter().chain(left)
+        });
         let sources = records.filter_map(|it| filled(&it["input"]["secret"])).map(str::to_owned).collect();
         let mut destinations = Vec::new();
         for (store, entries) in status.synced_push_secrets {

@@ -104,9 +104,13 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         "patch pushsecret push --type=merge -p {}",
         json!({"spec": {"selector": selector}})
     ));
-    let receipts = json!({"coffer.dev/receipts": [{"standing": "created", "input": {"secret": "source"}}]});
-    let entries = json!({"ClusterSecretStore/outside": {"team/db/a": {"metadata": receipts}}});
-    hub.status("pushsecret/push", json!({"syncedPushSecrets": entries}));
+    let receipt = |source: &str| json!({"standing": "created", "input": {"secret": source}});
+    for (current, left) in [("source", "other"), ("other", "source")] {
+        let records = json!({"coffer.dev/receipts": [receipt(current)], "coffer.dev/left": [{"receipt": receipt(left)}]});
+        let entries = json!({"ClusterSecretStore/outside": {"team/db/a": {"metadata": records}}});
+        hub.status("pushsecret/push", json!({"syncedPushSecrets": entries}));
+        assert_eq!(copies(hub, "source")[0], "hub PushSecret/push pushed unknown");
+    }
     let waiting = hub.wait("source", "it no longer selects the Secret");
     hub.kubectl("label secret source push=yes");
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());

@@ -90,10 +90,10 @@ pub(super) fn standing(
 ) -> Standing {
     let by = by.filter(|it| it.named.contains(input) || it.has_use_of(input));
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
-    let doubt = |key: &String| match times {
+    let doubt = |key: &String| match times.filter(|it| it.present.contains(key)) {
         Some(times) if !is_ailing && hold.started <= *times.presumed.get(key)? => None,
         Some(times) => times.last.get(key).copied(),
-        // Any pod may lack the value.
+        // Any pod may lack the value. The absence of a key is no correction, and may be what has failed.
         None => Some(i64::MAX),
     };
     let doubted = BTreeMap::from_iter(hold.keys.iter().filter_map(|key| Some((key.clone(), doubt(key)?))));

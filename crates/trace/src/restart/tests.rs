@@ -422,7 +422,7 @@ fn a_bad_value_that_returns_is_kept_from_pods_that_are_newer_than_its_failure() 
         [(pod.created + 1, started - 1, true), (pod.created - 1, started - 1, false), (NOW, NOW, false)]
     {
         let [last, presumed] = [last, presumed].map(|time| [("pw".to_owned(), time)].into());
-        let times = Times { last, presumed };
+        let times = Times { last, presumed, present: ["pw".to_owned()].into() };
         let doubted = Witness::new(&failed, &revisions).doubted(&input, &times);
         assert_eq!([is_held(Some(&times)), suspects::would_get(&other, &input, &doubted)], [expected; 2]);
     }

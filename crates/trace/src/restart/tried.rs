@@ -30,6 +30,8 @@ pub(super) struct Times {
     pub(super) last: BTreeMap<String, i64>,
     /// The same, but a key is older than the restart unless its value is known to be another.
     pub(super) presumed: BTreeMap<String, i64>,
+    /// The keys that it has now.
+    pub(super) present: BTreeSet<String>,
 }
 
 /// A namespace, an input, its resource version, and the restart.
@@ -80,7 +82,8 @@ impl Comparisons {
             }
         };
         let last = last_changes(subject);
-        let mut times = Times { presumed: last.clone(), last };
+        let keys = subject.secret.iter().flat_map(|it| it.data.keys().cloned());
+        let mut times = Times { presumed: last.clone(), last, present: keys.collect() };
         let Some((present, tried)) = subject.secret.as_ref().zip(tried) else { return Some(times) };
         let started = tried.started;
         let is_later = |key: &&String| Some(&started) <= times.last.get(*key);

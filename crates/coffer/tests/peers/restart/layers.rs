@@ -1,9 +1,11 @@
 //! `coffer restart` for workloads with several `envFrom` sources.
 
+use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
 use super::kubelet::BAD;
 use super::namespace::{NEW, Namespace, OLD, content, next_second};
+use super::programs::{Operator, auto};
 
 fn sources(names: [&str; 2]) -> Value {
     let all = names.map(|name| json!({"secretRef": {"name": name}}));
@@ -48,4 +50,47 @@ pub(super) fn restoring_a_key_ends_the_failure_that_its_removal_has_caused(ns: &
     ns.rotate(OLD);
     ns.change("secrets/db", &[("b", NEW)]);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/b restarted"]);
+}
+
+/// Lets `a` halt the change that `edit` makes, and scales it to zero. Without its key `a`, the Secret `db` fails too.
+fn halt_and_park<'n>(ns: &'n Namespace<'_>, edit: impl FnOnce()) -> Operator<'n> {
+    ns.add("secrets/defaults", content("secrets/defaults", &[("a", BAD)]));
+    ns.input("secrets/db");
+    for name in ["a", "b"] {
+        let mut body = sources(["defaults", "db"]);
+        body["metadata"] = auto()["metadata"].take();
+        ns.workload(&format!("deployments/{name}"), &[], body);
+    }
+    ns.sentinel();
+    ns.settle();
+    let operator = ns.operator("");
+    next_second();
+    edit();
+    until("the halt", || ns.event("b", "RestartHalted"));
+    ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
+    until("the pods to go", || ns.pods("a").is_empty().then_some(()));
+    operator
+}
+
+fn assert_halted_until_corrected(ns: &Namespace<'_>, operator: &Operator<'_>) {
+    (0..2).for_each(|_| operator.catch_up());
+    assert_eq!(ns.restarted(), ["a"]);
+    ns.change("secrets/db", &[("a", NEW), ("b", NEW)]);
+    ns.wait_for(&["b"], NEW);
+}
+
+pub(super) fn neither_another_key_nor_a_command_ends_the_halt_of_a_removed_key(ns: &Namespace<'_>) {
+    let operator = halt_and_park(ns, || ns.patch("secrets/db", &json!({"data": {"a": null}})));
+    let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --timeout=1m", ns.name));
+    assert_ne!(output.code, 0, "{output:?}");
+    ns.change("secrets/db", &[("b", "third")]);
+    assert_halted_until_corrected(ns, &operator);
+}
+
+pub(super) fn a_bad_value_that_is_removed_and_added_again_stays_halted(ns: &Namespace<'_>) {
+    let operator = halt_and_park(ns, || ns.rotate(BAD));
+    ns.patch("secrets/db", &json!({"data": {"a": null}}));
+    operator.catch_up();
+    ns.rotate(BAD);
+    assert_halted_until_corrected(ns, &operator);
 }

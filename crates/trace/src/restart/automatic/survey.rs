@@ -17,7 +17,7 @@ use crate::restart::progress;
 use crate::restart::record::{Halt, KeyChange, Record};
 use crate::restart::reloader::Choice;
 use crate::secret::Secret;
-use crate::{Evidence, Input, Options, Verdict};
+use crate::{Evidence, Input, InputKind, Options, Verdict};
 
 /// An input with the changes that a watch, its history or the operator's record proves.
 pub(super) struct Proven {
@@ -89,6 +89,19 @@ impl Proven {
         written.map(|(key, time)| (key.clone(), time)).collect()
     }
 
+    /// The changes whose values are not those that `halt` has tried. A removal counts only if the key was absent before.
+    fn differing(&self, halt: &Halt) -> BTreeMap<String, i64> {
+        let mut changed = self.seen.changed.clone();
+        changed.retain(|key, _| match self.seen.returned.get(key) {
+            Some(periods) => periods.iter().find(|(start, _)| *start < halt.started).is_none_or(|it| !it.1),
+            None => {
+                self.input.kind == InputKind::ProviderClass
+                    || self.object().is_some_and(|it| it.data.contains_key(key))
+            }
+        });
+        changed
+    }
+
     /// `None` if it has no data.
     pub(super) fn content(&self, namespace: &str, hasher: &impl BuildHasher) -> Option<(Input, Content)> {
         Some((self.input.clone(), Content::new(namespace, &self.input, self.object()?, hasher)?))
@@ -154,7 +167,7 @@ pub(super) fn of<'a>(
         });
         for (member, record) in members.iter_mut().zip(&records) {
             let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-            if halt.is_some_and(|it| it.is_outdated(&seen.changed)) {
+            if halt.is_some_and(|it| it.is_outdated(&proven.differing(it))) {
                 member.cured.insert(input.clone());
             }
             member.frozen.extend(seen.frozen.map(|time| (input.clone(), time)));

@@ -95,10 +95,19 @@ pub fn run<'a>(
 /// Whether the periodic refresh of `owner` should have happened well before `now`.
 pub fn is_overdue(owner: &ExternalSecret, now: Timestamp) -> bool {
     let Ok(spec) = &owner.spec else { return false };
-    let Ok(earlier) = now.checked_sub(spec.interval.clamp(GRACE.0, GRACE.1)) else { return false };
-    let due = owner.status.refresh_time.and_then(|last| last.checked_add(spec.interval).ok());
+    let Ok(earlier) = now.checked_sub(grace(spec.interval)) else { return false };
     let blocked = |time| spec.windows.as_ref().is_some_and(|windows| windows.blocked_for(time).is_some());
-    spec.is_periodic() && due.is_some_and(|due| due < earlier) && !blocked(now) && !blocked(earlier)
+    let is_due = owner.status.refresh_time.is_some_and(|last| is_late(last, spec.interval, now));
+    spec.is_periodic() && is_due && !blocked(now) && !blocked(earlier)
+}
+
+/// Whether the refresh or push that follows the one at `last` should have happened well before `now`.
+pub fn is_late(last: Timestamp, interval: Duration, now: Timestamp) -> bool {
+    !interval.is_zero() && last.checked_add(interval.saturating_add(grace(interval))).is_ok_and(|it| it < now)
+}
+
+fn grace(interval: Duration) -> Duration {
+    interval.clamp(GRACE.0, GRACE.1)
 }
 
 /// Whether a Secret lacks a key that `owner` names and that every successful sync writes.

@@ -46,7 +46,7 @@ pub fn listing<'a>(
                 options.copies.date(&key, &mut outline.timeline);
             }
             let part = Mirroring::of(&secret, &options.reference_table);
-            mirrors.replace(&key, part.as_deref(), outline.timeline.last_change());
+            mirrors.replace(&key, part.as_deref(), Some(&outline.timeline));
             absent.remove(&key);
             rows.push(row(&inventory, options, &key, Some(&outline)));
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
@@ -79,7 +79,8 @@ pub fn listing<'a>(
         for listed in &mut rows {
             let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
             let Some((implied, acknowledged)) = own.remove(&key) else { continue };
-            mirrors.newer_source(&key).iter().for_each(|source| listed.row.note_lag(source));
+            let whole = options.selector.is_none().then_some(namespace);
+            mirrors.lag(&key, whole).iter().for_each(|lag| listed.row.note_lag(lag));
             let found = matches.of(&key, implied);
             listed.row.references += found.len();
             listed.unchecked_holders =

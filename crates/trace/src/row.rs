@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::cluster::references::Usage;
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
+use crate::copies::lag::Lag;
 use crate::holders::unchecked::{self, UncheckedHolder};
 use crate::secret::{self, Outline};
 use crate::text::{self, count};
@@ -107,10 +108,14 @@ pub(crate) fn row(
     let sync = row.check_sync(inventory, key, secret);
     row.sync = sync.map_or("", SyncState::name);
     for referrer in references.iter().filter(|_| secret.is_some()) {
-        if matches!(referrer.usage, Usage::Pushed(push) if push.failed && !referrer.is_former) {
-            row.sync = SyncState::Failed.name();
-            row.note(Verdict::Stale, format!("{} failed to push it", referrer.object));
-        }
+        let (state, problem) = match referrer.usage {
+            _ if referrer.is_former => continue,
+            Usage::Pushed(push) if push.failed => (SyncState::Failed, "failed to push it"),
+            Usage::Pushed(push) if push.is_overdue(inventory.now) => (SyncState::Overdue, "is overdue"),
+            _ => continue,
+        };
+        row.sync = if row.sync == SyncState::Failed.name() { row.sync } else { state.name() };
+        row.note(Verdict::Stale, format!("{} {problem}", referrer.object));
     }
     let evaluator = Evaluator::new(inventory, options, key, timeline);
     let vacancies = vacancy::find(InputKind::Secret, &key.name, inventory, &references);
@@ -251,12 +256,22 @@ impl Row {
         sync
     }
 
-    /// Says that the Secret is a mirror whose `source` has changed since.
-    pub(crate) fn note_lag(&mut self, source: &ObjectKey) {
+    pub(crate) fn note_lag(&mut self, lag: &Lag) {
         if ["", SyncState::Synced.name()].contains(&self.sync) {
             self.sync = SyncState::Outdated.name();
         }
-        self.note_as(Verdict::Stale, false, format!("it mirrors {source}, which may have changed since"));
+        match lag {
+            Lag::Older(source) => {
+                self.note_as(
+                    Verdict::Stale,
+                    false,
+                    format!("it mirrors {source}, which may have changed since"),
+                );
+            }
+            Lag::Orphaned(source) => {
+                self.note(Verdict::Unknown, format!("it mirrors {source}, which does not exist"))
+            }
+        }
     }
 
     /// Returns the numbers of pods that fail and that are not ready. Those that are `behind` their template count as

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_model::ObjectRef;
 use coffer_model::eso::{self, push_secret};
+use coffer_providers::duration;
+use coffer_resolver::compare;
 use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use super::kinds::{DEPLOYMENTS, GENERATORS, owner_kind};
@@ -83,6 +87,8 @@ pub(crate) struct Push {
     pub(crate) replaces: bool,
     /// The time of the last push, in Unix seconds.
     pub(crate) refreshed: Option<i64>,
+    /// Zero if it pushes only once.
+    interval: Duration,
     pub(crate) destinations: Vec<Destination>,
     /// The Secrets that Coffer's records name.
     sources: BTreeSet<String>,
@@ -122,9 +128,15 @@ impl Push {
             failed: object.condition("Ready")["status"] == "False",
             replaces: object.spec["updatePolicy"] != "IfNotExists",
             refreshed: second(&object.status["refreshTime"]),
+            interval: duration::parse(string(&object.spec["refreshInterval"])).unwrap_or_default(),
             destinations,
             sources,
         }
+    }
+
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        let last = self.refreshed.and_then(|it| Timestamp::from_second(it).ok());
+        last.is_some_and(|last| compare::is_late(last, self.interval, now))
     }
 }
 

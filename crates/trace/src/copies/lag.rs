@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use coffer_runtime::api::ObjectKey;
 
 use crate::ReferenceTable;
-use crate::secret::Secret;
+use crate::secret::{Secret, Timeline};
 
 /// The part that a Secret has in mirroring.
 #[derive(Clone)]
@@ -25,10 +25,16 @@ impl Mirroring {
     }
 }
 
+/// Why a mirror may have other values than it should, with its source.
+pub(crate) enum Lag {
+    Older(ObjectKey),
+    Orphaned(ObjectKey),
+}
+
 #[derive(Default)]
 pub(crate) struct Mirrors {
-    /// The last change of a key of each Secret.
-    changed: HashMap<ObjectKey, i64>,
+    /// The last change of a key of each Secret, if it has any.
+    changed: HashMap<ObjectKey, Option<i64>>,
     /// The names and namespaces of the Secrets that allow copies, with the controllers that may make them.
     sources: BTreeMap<(String, String), Vec<String>>,
     /// Each source as its copies state it, with one of them.
@@ -37,8 +43,8 @@ pub(crate) struct Mirrors {
 }
 
 impl Mirrors {
-    /// Replaces what is known about a Secret whose keys last `changed` then.
-    pub(crate) fn replace(&mut self, key: &ObjectKey, part: Option<&Mirroring>, changed: Option<i64>) {
+    /// Replaces what is known about a Secret. It has no `timeline` if it was deleted.
+    pub(crate) fn replace(&mut self, key: &ObjectKey, part: Option<&Mirroring>, timeline: Option<&Timeline>) {
         if let Some((_, source)) = self.copies.remove(key) {
             self.followers.remove(&(source, key.clone()));
         }
@@ -46,8 +52,8 @@ impl Mirrors {
             self.followers.insert((source.clone(), key.clone()));
             self.copies.insert(key.clone(), (controller, source));
         }
-        match changed {
-            Some(changed) => self.changed.insert(key.clone(), changed),
+        match timeline {
+            Some(timeline) => self.changed.insert(key.clone(), timeline.last_change()),
             None => self.changed.remove(key),
         };
         let position = (key.name.clone(), key.namespace.clone());
@@ -70,7 +76,10 @@ impl Mirrors {
 
     /// The source of `copy`, if that has changed since the values of the copy were written. Where the copy states no namespace,
     /// this must hold for every Secret of that name that its controller may copy.
-    pub(crate) fn newer_source(&self, copy: &ObjectKey) -> Option<ObjectKey> {
+    ///
+    /// An absent source counts if all Secrets of its namespace are known. `whole` is that namespace, or "" for all.
+    pub(crate) fn lag(&self, copy: &ObjectKey, whole: Option<&str>) -> Option<Lag> {
+        let changed = |key: &ObjectKey| self.changed.get(key).copied().flatten();
         let (controller, stated) = self.copies.get(copy)?;
         let mut source = stated.clone();
         if stated.namespace.is_empty() {
@@ -78,8 +87,13 @@ impl Mirrors {
             let named = later.take_while(|((name, _), _)| *name == stated.name);
             let allowed = named.filter(|(_, allows)| allows.contains(controller));
             let keys = allowed.map(|((name, namespace), _)| ObjectKey::new(namespace, name));
-            source = keys.min_by_key(|key| self.changed.get(key))?;
+            source = keys.min_by_key(changed)?;
         }
-        (self.changed.get(copy) < self.changed.get(&source)).then_some(source)
+        if !self.changed.contains_key(&source)
+            && whole.is_some_and(|it| it.is_empty() || it == source.namespace)
+        {
+            return Some(Lag::Orphaned(source));
+        }
+        (changed(copy) < changed(&source)).then_some(Lag::Older(source))
     }
 }

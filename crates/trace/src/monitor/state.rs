@@ -149,9 +149,8 @@ impl State {
             }
         }
         let part = secret.as_ref().and_then(|it| it.mirroring.as_deref());
-        let changed = secret.as_ref().and_then(|it| it.timeline.last_change());
         let mut mirrors = self.mirrors.followers(key);
-        self.mirrors.replace(key, part, changed);
+        self.mirrors.replace(key, part, secret.as_ref().map(|it| &it.timeline));
         mirrors.extend(self.mirrors.followers(key));
         mirrors.iter().for_each(|mirror| self.touch(mirror));
         if let Some(entry) = self.entries.get_mut(key) {
@@ -257,9 +256,9 @@ impl State {
         inventory.frozen_nodes.extend((!nodes.is_empty()).then(|| (ObjectKey::clone(&key), nodes)));
         self.evaluations += 1;
         if secret.is_some() || inventory.expected().contains(&*key) {
-            let source = self.mirrors.newer_source(&key);
+            let lag = self.mirrors.lag(&key, Some(&self.namespace));
             let (status, due) =
-                Status::forecast(inventory, options, &key, outline.as_deref(), source.as_ref(), now);
+                Status::forecast(inventory, options, &key, outline.as_deref(), lag.as_ref(), now);
             self.schedule.insert((due, key.clone()));
             self.entries.insert(
                 key,

@@ -4,6 +4,7 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use crate::cluster::Inventory;
+use crate::copies::lag::Lag;
 use crate::secret::Outline;
 use crate::{ListedSecret, Options, Verdict, judge, row};
 
@@ -34,13 +35,13 @@ impl Status {
         options: &Options,
         key: &ObjectKey,
         secret: Option<&Outline>,
-        newer_source: Option<&ObjectKey>,
+        lag: Option<&Lag>,
         now: i64,
     ) -> (Self, i64) {
         let mut at = |second| {
             inventory.now = Timestamp::from_second(second).unwrap_or(Timestamp::MAX);
             let mut listed = row::row(&inventory, options, key, secret);
-            newer_source.iter().for_each(|source| listed.row.note_lag(source));
+            lag.iter().for_each(|lag| listed.row.note_lag(lag));
             Self::new(listed, &inventory, options, secret)
         };
         let (status, mut holds, mut due) = (at(now), now, now + HORIZON);

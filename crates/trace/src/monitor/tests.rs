@@ -564,6 +564,32 @@ fn a_failed_push_is_a_sync_problem_of_its_source() {
 }
 
 #[test]
+fn a_push_that_stays_away_is_overdue() {
+    for (interval, expected) in [("1m", &["ns db overdue=1"][..]), ("1h", &[]), ("0s", &[])] {
+        let mut cluster = Cluster::new(Settings::default());
+        cluster.put_secret("ns", "db", secret(0));
+        let push = json!({"spec": {"refreshInterval": interval, "selector": {"secret": {"name": "db"}}},
+            "status": {"refreshTime": time(NOW), "conditions": [{"type": "Ready", "status": "True"}]}});
+        cluster.put(&kinds::PUSH_SECRETS, "p", push);
+        assert_eq!(cluster.series(NOW + 100, "secret_sync_problem"), [""; 0]);
+        assert_eq!(cluster.series(NOW + 130, "secret_sync_problem"), expected);
+    }
+}
+
+#[test]
+fn a_mirror_is_outdated_if_its_source_is_known_to_be_absent() {
+    for (namespace, expected) in [("", &["ns db outdated=1"][..]), ("ns", &[])] {
+        let mut cluster = Cluster::new(Settings { namespace: namespace.to_owned(), ..Settings::default() });
+        let mut copy = secret(10);
+        copy["metadata"]["annotations"] = json!({"reflector.v1.k8s.emberstack.com/reflects": "hub/db"});
+        cluster.put_secret("ns", "db", copy);
+        assert_eq!(cluster.series(NOW, "secret_sync_problem"), expected);
+        cluster.put_secret("hub", "db", secret(10));
+        assert_eq!(cluster.series(NOW + 60, "secret_sync_problem"), [""; 0]);
+    }
+}
+
+#[test]
 fn a_container_is_behind_although_another_has_its_new_secret() {
     let with = |first: &str| {
         let mut pod = with_variable(first, "a");

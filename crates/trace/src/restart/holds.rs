@@ -36,11 +36,17 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
     let (own, object) = (&member.controller.object, &by.controller.object);
     let hold = |input: &Input| {
         let change = member.changes.get(input)?;
-        // While the values are the same, a later failure on others takes back nothing.
-        let earlier =
-            member.holds.get(input).filter(|it| !it.twins.is_empty() && change.changed < it.started);
-        let (mut keys, twins) = (change.all_keys(), twins::find(member, input, by));
+        let (mut keys, mut twins) = (change.all_keys(), twins::find(member, input, by));
         keys.retain(|key| by.changes.contains_key(input) && by.asks_for(input, key));
+        twins.retain(|key, _| object.namespace != own.namespace || !keys.contains(key));
+        // A later failure on other values takes back nothing.
+        if let Some(earlier) = member.holds.get(input).filter(|it| !it.twins.is_empty()) {
+            if change.changed < earlier.started {
+                return Some((input.clone(), earlier.clone()));
+            } else if earlier.cause(own) == *object {
+                twins = earlier.twins.clone().into_iter().chain(twins).collect();
+            }
+        }
         let tried = twins.values().map(|it| &it.0).chain([input]).filter_map(|it| by.changes.get(it));
         let changed = tried.chain((!twins.is_empty()).then_some(change)).map(|it| it.changed).max();
         let new = changed.filter(|_| !(keys.is_empty() && twins.is_empty())).map(|changed| Hold {
@@ -55,7 +61,7 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
             twins,
             keys,
         });
-        Some((input.clone(), earlier.cloned().or(new)?))
+        Some((input.clone(), new?))
     };
     member.stale.iter().filter(|_| own != object).filter_map(hold).collect()
 }

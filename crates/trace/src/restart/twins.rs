@@ -42,7 +42,8 @@ pub(super) fn split<'h, 'm, 'a>(
             value(subjects, input, key).is_some_and(|it| value(by.subjects, other, name) == Some(it))
                 && by.can_retry(other, name, &BTreeSet::new())
         };
-        (Hold { keys: [key.clone()].into(), ..hold.clone() }, other, by.filter(is_retried))
+        let twins = [(key.clone(), (other.clone(), name.clone()))].into();
+        (Hold { keys: [key.clone()].into(), twins, ..hold.clone() }, other, by.filter(is_retried))
     })
 }
 

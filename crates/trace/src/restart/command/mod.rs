@@ -1,5 +1,7 @@
 //! A rollout that somebody asks for. It repeats rounds until nothing is left for it to do.
 
+mod failures;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +14,16 @@ use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::Serialize;
 
+use self::failures::Failures;
 use super::engine::{Engine, Status};
-use super::holds::{self, Standing};
 use super::layers::{Keys, Layers};
 use super::member::{self, Member};
 use super::plan::{self, Planner};
 use super::record::{Attempt, KeyChange};
 use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
-use super::suspects::{self, Witness};
-use super::tried::{self, Comparisons, Tried};
-use super::{Action, Report, Step, progress, twins, unverified};
+use super::tried::{self, Comparisons};
+use super::{Action, Report, Step, holds, progress, unverified};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
@@ -163,17 +164,6 @@ impl Evidence {
     fn named(&self) -> (&str, &[(Input, Subject)]) {
         (&self.namespace, &self.subjects)
     }
-}
-
-/// What the recorded failures mean in one round.
-#[derive(Default)]
-struct Failures {
-    /// The holds that no longer count, by the workload that has them.
-    void: BTreeSet<(ObjectRef, Input)>,
-    /// The workloads that go first.
-    blamed: BTreeSet<(ObjectRef, Input)>,
-    /// The workloads that would get a value with which another has not worked, each with both.
-    blocked: BTreeMap<ObjectRef, (Input, String)>,
 }
 
 /// What is known so far.
@@ -461,7 +451,11 @@ impl Command<'_> {
             let found = found.map(|(input, by)| (input.clone(), *by)).or_else(|| doubted.remove(workload));
             let found = found.map(|(input, by)| (input, by.to_string()));
             member.suspect = found.or_else(|| failures.blocked.get(*workload).cloned());
-            member.holds.retain(|input, _| !failures.void.contains(&((*workload).clone(), input.clone())));
+            member.holds.retain(|input, hold| {
+                let place = ((*workload).clone(), input.clone());
+                hold.twins.retain(|key, _| failures.released.get(&place).is_none_or(|it| !it.contains(key)));
+                !failures.void.contains(&place)
+            });
         }
         for member in members.values_mut().filter(|_| !untried.is_empty()) {
             let waits = member.uses().any(|usage| untried.contains_key(&usage.input()));
@@ -558,111 +552,6 @@ impl Command<'_> {
             }
         }
         members
-    }
-
-    /// Evaluates the holds of earlier commands, and the halts of automatic restarts.
-    async fn failures(&self, all: &[Evidence], compared: &mut Comparisons) -> Failures {
-        let members = all.iter().flat_map(|it| self.members(it));
-        let (members, mut failures) = (BTreeMap::from_iter(members), Failures::default());
-        for evidence in all {
-            let mut recorded = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
-            for (holder, controller) in &evidence.inventory.controllers {
-                for (input, hold, cause) in holds::recorded(controller) {
-                    if !self.excludes(&cause) {
-                        let own = (controller.record.holds.get(input) == Some(&hold)).then_some(holder);
-                        recorded.entry(input).or_default().entry((cause, hold)).or_default().extend(own);
-                    }
-                }
-            }
-            for (input, holds) in recorded {
-                for ((cause, hold), holders) in holds {
-                    let (by, mut is_void) = (members.get(&cause), true);
-                    let mut parts = Vec::from_iter(twins::split(&hold, (&evidence.subjects, input), by));
-                    // In another namespace, the same name may have had other values.
-                    if !hold.keys.is_empty()
-                        && (hold.namespace.is_none() || self.request.namespace.is_empty())
-                    {
-                        parts.push((hold.clone(), input, holds::retrier(&hold, input, by)));
-                    } else {
-                        is_void = hold.keys.is_empty();
-                    }
-                    for (part, used, by) in parts {
-                        let tried = Some(Tried { started: part.started, version: part.version.clone() });
-                        let times = compared.times(self.client, evidence.named(), input, tried).await;
-                        // A deletion is no newer value, because the object can come back as it was.
-                        let times = times.filter(|it| !it.last.is_empty());
-                        let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
-                        let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
-                        match holds::standing(&part, used, times.as_ref(), by, is_selected) {
-                            Standing::Void => continue,
-                            Standing::Retried => drop(failures.blamed.insert((cause.clone(), used.clone()))),
-                            Standing::Blocks(keys) => {
-                                let users = evidence.inventory.controllers.keys().filter(|it| {
-                                    members[*it].has_use_of(input)
-                                        && suspects::would_get(&members[*it], input, &keys)
-                                });
-                                let name = part.namespace.map(|it| it + ":").unwrap_or_default() + &part.by;
-                                failures
-                                    .blocked
-                                    .extend(users.map(|it| (it.clone(), (input.clone(), name.clone()))));
-                            }
-                        }
-                        is_void = false;
-                    }
-                    if is_void {
-                        failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
-                    }
-                }
-            }
-        }
-        failures
-    }
-
-    /// The workloads that a restart would give a value with which another has not worked, each with both.
-    async fn doubted<'e>(
-        &self,
-        evidence: &'e Evidence,
-        members: &BTreeMap<&'e ObjectRef, Member<'e>>,
-        compared: &mut Comparisons,
-    ) -> BTreeMap<&'e ObjectRef, (Input, &'e ObjectRef)> {
-        let mut witnesses = BTreeMap::<_, Vec<_>>::new();
-        for member in members.values().filter(|it| !self.excludes(&it.controller.object)) {
-            let witness = Witness::new(member, &evidence.inventory.revisions);
-            // A workload without pods cannot try the value again.
-            let is_retried = |it: &Input| 0 < member.controller.wanted && self.repairs(evidence, member, it);
-            for input in witness.inputs().into_iter().filter(|it| !is_retried(it)) {
-                witnesses.entry(input).or_default().push(witness);
-            }
-        }
-        let mut found = BTreeMap::new();
-        for (input, witnesses) in witnesses {
-            let is_concerned = |it: &&Member<'e>| {
-                it.has_use_of(&input)
-                    && evidence
-                        .subjects
-                        .iter()
-                        .any(|(named, _)| self.repairs(evidence, it, named) && it.has_use_of(named))
-            };
-            let users = Vec::from_iter(members.values().filter(is_concerned));
-            if users.is_empty() {
-                continue;
-            }
-            for witness in witnesses {
-                let times =
-                    compared.times(self.client, evidence.named(), &input, witness.tried(&input)).await;
-                let doubted = times.as_ref().map(|times| witness.doubted(&input, times));
-                let gets = |it: &&&Member<'e>| {
-                    doubted.as_ref().is_none_or(|keys| suspects::would_get(it, &input, keys))
-                };
-                found.extend(
-                    users
-                        .iter()
-                        .filter(gets)
-                        .map(|it| (&it.controller.object, (input.clone(), witness.workload()))),
-                );
-            }
-        }
-        found
     }
 
     /// Whether this rollout answers for `input` in that workload.

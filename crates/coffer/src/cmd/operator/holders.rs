@@ -85,8 +85,23 @@ impl Holders for Tracer {
         let is_doubt = |it: &Finding| {
             it.severity != Severity::Warning && matches!(it.part, Part::Secret | Part::Elsewhere)
         };
-        let is_alone = |it: &Trace| it.life.copies.is_empty() && !it.life.findings.iter().any(is_doubt);
-        !traces.is_ok_and(|traces| traces.items.first().is_some_and(is_alone))
+        let doubt = |trace: &Trace| {
+            let finding = trace
+                .life
+                .findings
+                .iter()
+                .find(|it| is_doubt(it))
+                .map(|it| printable(&it.message).to_string());
+            finding.or_else(|| (!trace.life.copies.is_empty()).then(|| "it has copies".to_owned()))
+        };
+        let why = match traces {
+            Ok(traces) => traces.items.first().map_or_else(|| Some("it was not traced".to_owned()), doubt),
+            Err(error) => Some(ApiError::from(error).message),
+        };
+        why.inspect(
+            |why| tracing::warn!(%secret, why, "a credential stays valid, because it may have a copy"),
+        )
+        .is_some()
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {

@@ -1,6 +1,6 @@
 //! An object reduced to what verdicts depend on, and its links to other objects. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
@@ -123,12 +123,13 @@ impl Reduced {
 
     /// A copy without the mentions of other Secrets.
     pub(super) fn about(&self, secret: &ObjectKey) -> Self {
-        let mentions = self.mentions.iter().filter(|mention| mention.secret == *secret);
+        let may_select = |it: &Mention| it.secret.name.is_empty() && it.secret.namespace == secret.namespace;
+        let mentions = self.mentions.iter().filter(|it| it.secret == *secret || may_select(it));
         Self { role: self.role.clone(), mentions: mentions.cloned().collect(), loan: self.loan.clone() }
     }
 
-    /// The Secrets that it uses, writes or names, with repetitions. Mentions that match by label or in every
-    /// namespace are left out: they require nothing, so they change no verdict.
+    /// The Secrets that it uses, writes or names, with repetitions. Mentions that match in every namespace are left
+    /// out: they require nothing, so they change no verdict. A key without a name stands for those that it [`Self::selects`].
     pub(crate) fn secrets(&self) -> Vec<ObjectKey> {
         let mut keys = match &self.role {
             Role::Pod(pod) => pod.uses.iter().map(|it| ObjectKey::new(&pod.namespace, &it.secret)).collect(),
@@ -136,8 +137,13 @@ impl Reduced {
             _ => Vec::new(),
         };
         let mentioned = self.mentions.iter().map(|mention| &mention.secret);
-        keys.extend(mentioned.filter(|key| !key.namespace.is_empty() && !key.name.is_empty()).cloned());
+        keys.extend(mentioned.filter(|key| !key.namespace.is_empty()).cloned());
         keys
+    }
+
+    /// Whether one of its label selectors matches.
+    pub(crate) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.mentions.iter().any(|it| it.secret.name.is_empty() && it.selects(labels))
     }
 
     pub(crate) fn depends_on(&self) -> Vec<Context<'_>> {

@@ -324,6 +324,7 @@ impl Follower<'_> {
 /// Whether the stores of a PushSecret have received the last change, as far as its status shows.
 fn pushed(push: &Push, changed: Option<i64>) -> (Verdict, &'static str) {
     match push {
+        Push { failed: true, .. } => (Verdict::Stale, "its last push has failed"),
         Push { ready: false, .. } => (Verdict::Unknown, "it is not ready"),
         Push { replaces: false, .. } => (Verdict::Unknown, "it does not replace a value that exists"),
         Push { refreshed, .. } if *refreshed < changed || changed.is_none() => {

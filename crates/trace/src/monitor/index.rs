@@ -47,6 +47,7 @@ impl Index {
     /// Each object that the verdict on `secret` depends on.
     pub(super) fn concerning(&self, secret: &ObjectKey) -> Vec<&Reduced> {
         let (mut found, mut pending) = (BTreeMap::new(), Vec::from_iter(self.by_secret.get(secret)));
+        pending.extend(self.by_secret.get(&ObjectKey::new(&secret.namespace, "")));
         while let Some(object) = pending.pop() {
             if found.insert(address(object), &**object).is_none() {
                 pending.extend(object.depends_on().iter().flat_map(|context| self.describing.get(context)));

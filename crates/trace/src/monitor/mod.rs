@@ -234,8 +234,6 @@ fn outline_with(metadata: ObjectMeta, content: Option<Secret>, table: &Reference
     let has_content = content.is_some();
     let secret = Secret { metadata, ..content.unwrap_or_default() };
     let mirroring = Mirroring::of(&secret, table);
-    let mut outline = if has_content { secret.outline() } else { Outline::from_metadata(secret.metadata) };
-    // Labels take memory and change no verdict.
-    outline.timeline.labels.clear();
+    let outline = if has_content { secret.outline() } else { Outline::from_metadata(secret.metadata) };
     Outline { mirroring, ..outline }
 }

@@ -186,7 +186,17 @@ impl State {
             new.as_deref().and_then(Reduced::pod),
             is_event,
         );
-        self.index.replace(old, new).iter().for_each(|key| self.touch(key));
+        for key in self.index.replace(old.clone(), new.clone()) {
+            if !key.name.is_empty() {
+                self.touch(&key);
+                continue;
+            }
+            let is_selected = |it: &Outline| old.iter().chain(&new).any(|by| by.selects(&it.timeline.labels));
+            let near =
+                self.entries.range::<ObjectKey, _>(&key..).take_while(|it| it.0.namespace == key.namespace);
+            let selected = near.filter(|(_, it)| it.secret.as_deref().is_some_and(is_selected));
+            Vec::from_iter(selected.map(|it| it.0.clone())).iter().for_each(|key| self.touch(key));
+        }
     }
 
     /// Schedules an evaluation.

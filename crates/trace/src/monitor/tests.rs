@@ -564,6 +564,29 @@ fn a_failed_push_is_a_sync_problem_of_its_source() {
 }
 
 #[test]
+fn a_failed_push_is_a_sync_problem_of_the_secrets_with_its_label() {
+    for metadata_only in [false, true] {
+        let mut cluster = Cluster::new(Settings { metadata_only, ..Settings::default() });
+        let label = |cluster: &mut Cluster, namespace: &str, name: &str, value: &str| {
+            let mut object = secret(0);
+            object["metadata"]["labels"] = json!({"push": value});
+            cluster.put_secret(namespace, name, object);
+        };
+        for (namespace, name, value) in [("ns", "db", "yes"), ("ns", "own", "no"), ("other", "db", "yes")] {
+            label(&mut cluster, namespace, name, value);
+        }
+        for (ready, expected) in [("True", &[][..]), ("False", &["ns db failed=1"])] {
+            let push = json!({"spec": {"selector": {"secret": {"selector": {"matchLabels": {"push": "yes"}}}}},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+            cluster.put(&kinds::PUSH_SECRETS, "p", push);
+            assert_eq!(cluster.series(NOW, "secret_sync_problem"), expected);
+        }
+        label(&mut cluster, "ns", "db", "no");
+        assert_eq!(cluster.series(NOW, "secret_sync_problem"), [""; 0]);
+    }
+}
+
+#[test]
 fn a_push_that_stays_away_is_overdue() {
     for (interval, expected) in [("1m", &["ns db overdue=1"][..]), ("1h", &[]), ("0s", &[])] {
         let mut cluster = Cluster::new(Settings::default());

@@ -98,6 +98,10 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
     waiting.passes();
 
+    hub.status("pushsecret/push", json!({"conditions": [{"type": "Ready", "status": "False"}]}));
+    hub.expect("trace source", 1, &["its last push has failed"]);
+    pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
+
     // A Secret that is created again can lose the label by which it was pushed.
     let selector = json!({"secret": {"name": null, "selector": {"matchLabels": {"push": "yes"}}}});
     hub.kubectl(&format!(

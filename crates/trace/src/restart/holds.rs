@@ -6,7 +6,7 @@
 //! | The workload that caused it | The hold |
 //! |---|---|
 //! | has a pod that works and has read the keys since | is void |
-//! | has no pod in trouble, and every key has a value that is known to be another | is void |
+//! | has no pod in trouble, and every key has a value that is known to be another | is void, or dormant if this command can restart it |
 //! | can be restarted by this command | puts it before all others |
 //! | otherwise | blocks every restart that would deliver one of the keys |
 
@@ -16,15 +16,20 @@ use coffer_model::ObjectRef;
 
 use super::member::Member;
 use super::onset::Onsets;
-use super::record::{Halt, Hold};
+use super::record::{Halt, Hold, Time};
 use super::tried::Times;
 use super::{Controller, twins};
 use crate::consumers::pod::Pod;
 use crate::secret::Timeline;
 use crate::{Input, UseKind};
 
+/// The earlier failures that a hold keeps.
+const MAX_BEFORE: usize = 4;
+
 pub(super) enum Standing {
     Void,
+    /// It has no effect, but stays on record in case the newer value fails too.
+    Dormant,
     Retried,
     /// With the last change of each key that may be bad.
     Blocks(BTreeMap<String, i64>),
@@ -53,6 +58,7 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
             by: object.to_string(),
             namespace: object.namespace.clone().filter(|_| object.namespace != own.namespace),
             started: halt.started.max(changed + 1),
+            before: before(member.holds.get(input), halt.started.max(changed + 1)),
             version: attempt
                 .and_then(|it| it.versions.get(input))
                 .filter(|_| object.namespace == own.namespace)
@@ -64,6 +70,13 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
         Some((input.clone(), new?))
     };
     member.stale.iter().filter(|_| own != object).filter_map(hold).collect()
+}
+
+/// The failures of the `earlier` hold that precede the one that has `started`.
+fn before(earlier: Option<&Hold>, started: i64) -> Vec<Time> {
+    let all =
+        earlier.into_iter().flat_map(|it| [Time(it.started)].into_iter().chain(it.before.iter().copied()));
+    all.filter(|it| it.0 < started).take(MAX_BEFORE).collect()
 }
 
 /// The holds in the record of `holder` and the halts of its own namespace, each with the workload that has failed.
@@ -103,10 +116,14 @@ pub(super) fn standing(
         None => Some(i64::MAX),
     };
     let doubted = BTreeMap::from_iter(hold.keys.iter().filter_map(|key| Some((key.clone(), doubt(key)?))));
+    let is_outdated = doubted.is_empty() && !is_ailing;
     match by {
         Some(by) if Some(hold.started) <= by.proven(input) => Standing::Void,
-        _ if doubted.is_empty() && !is_ailing => Standing::Void,
-        Some(by) if is_selected && 0 < by.controller.wanted => Standing::Retried,
+        Some(by) if is_selected && 0 < by.controller.wanted => match is_outdated {
+            true => Standing::Dormant,
+            false => Standing::Retried,
+        },
+        _ if is_outdated => Standing::Void,
         _ => Standing::Blocks(doubted),
     }
 }

@@ -164,6 +164,9 @@ pub(super) struct Hold {
     /// The resource version that it has tried. Nothing else shows which keys were absent then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) version: Option<String>,
+    /// The same as `started` for the failures that this one has followed, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) before: Vec<Time>,
     /// The keys whose values it has tried through another object or in another namespace, each with that object and key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) twins: BTreeMap<String, (Input, String)>,
@@ -193,6 +196,7 @@ impl From<&Halt> for Hold {
             namespace: None,
             started: *started,
             version: None,
+            before: Vec::new(),
             twins: BTreeMap::new(),
             keys: keys.clone(),
             implied: implied.clone(),
@@ -224,7 +228,7 @@ impl Record {
 }
 
 /// Unix seconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Time(#[serde(with = "time")] pub(super) i64);
 
 /// Unix seconds as RFC 3339.

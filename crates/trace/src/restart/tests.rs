@@ -412,8 +412,16 @@ fn a_bad_value_that_returns_is_kept_from_pods_that_are_newer_than_its_failure() 
     let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
     let other = Member { pods: vec![&pod], ..Member::new(&controller, NOW) };
     let (by, keys) = ("Deployment/a".to_owned(), ["pw".to_owned()].into());
-    let hold =
-        Hold { by, namespace: None, started, version: None, twins: [].into(), keys, implied: [].into() };
+    let hold = Hold {
+        by,
+        namespace: None,
+        started,
+        version: None,
+        before: Vec::new(),
+        twins: [].into(),
+        keys,
+        implied: [].into(),
+    };
     let is_held = |times: Option<&Times>| {
         matches!(holds::standing(&hold, &input, times, Some(&failed), true),
             Standing::Blocks(keys) if suspects::would_get(&other, &input, &keys))

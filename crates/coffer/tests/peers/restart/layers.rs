@@ -3,6 +3,8 @@
 use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
+use super::cluster::text;
+use super::command::deploy;
 use super::kubelet::BAD;
 use super::namespace::{NEW, Namespace, OLD, content, next_second};
 use super::programs::{Operator, auto};
@@ -93,4 +95,39 @@ pub(super) fn a_bad_value_that_is_removed_and_added_again_stays_halted(ns: &Name
     operator.catch_up();
     ns.rotate(BAD);
     assert_halted_until_corrected(ns, &operator);
+}
+
+pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>) {
+    let operator = halt_and_park(ns, || {
+        ns.rotate(BAD);
+        until("the first halt", || ns.event("b", "RestartHalted"));
+        let halt = || {
+            let record = &ns.get("deployments/b")["metadata"]["annotations"]["coffer.dev/restart"];
+            let record: Value = serde_json::from_str(text(record)).unwrap_or_default();
+            Some(record["pending"]["secret/db"]["halt"].clone()).filter(|it| it["since"].is_string())
+        };
+        let first = until("its record", halt);
+        ns.rotate(&format!("also-{BAD}"));
+        until("the second halt", || halt().filter(|it| it["started"] != first["started"]));
+    });
+    ns.rotate(BAD);
+    assert_halted_until_corrected(ns, &operator);
+}
+
+pub(super) fn an_earlier_bad_value_that_returns_still_blocks_a_command(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({}));
+    let _history = ns.cluster.history.read_recursive();
+    for word in [BAD, &format!("also-{BAD}")] {
+        ns.rotate(word);
+        ns.restart("secret/db --wait", 1);
+        // Nothing is in trouble when the next command begins.
+        assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/a", ns.name)).code, 0);
+        until("the rollback", || ns.holds("a", OLD).then_some(()));
+        ns.settle();
+    }
+    ns.remove("a");
+    ns.rotate(BAD);
+    assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/b blocked"]);
+    ns.rotate(NEW);
+    assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/b restarted"]);
 }

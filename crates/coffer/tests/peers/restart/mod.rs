@@ -28,6 +28,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
+    ("reverts", layers::an_earlier_bad_value_that_returns_stays_halted),
+    ("reverts-asked", layers::an_earlier_bad_value_that_returns_still_blocks_a_command),
     ("keyless", layers::neither_another_key_nor_a_command_ends_the_halt_of_a_removed_key),
     ("readded", layers::a_bad_value_that_is_removed_and_added_again_stays_halted),
     ("pair", twins::correcting_one_secret_releases_no_other_with_its_value),

@@ -89,11 +89,16 @@ impl Proven {
         written.map(|(key, time)| (key.clone(), time)).collect()
     }
 
-    /// The changes whose values are not those that `halt` has tried. A removal counts only if the key was absent before.
-    fn differing(&self, halt: &Halt) -> BTreeMap<String, i64> {
-        let mut changed = self.seen.changed.clone();
+    /// The changes whose values are neither those that `halt` has tried, nor others that `member` has been spared. A
+    /// removal counts only if the key was absent before.
+    fn differing(&self, halt: &Halt, member: &Member<'_>) -> BTreeMap<String, i64> {
+        let (mut changed, oldest) = (self.seen.changed.clone(), member.live().map(|pod| pod.created).min());
         changed.retain(|key, _| match self.seen.returned.get(key) {
-            Some(periods) => periods.iter().find(|(start, _)| *start < halt.started).is_none_or(|it| !it.1),
+            Some(periods) => {
+                let tried = periods.iter().find(|(start, _)| *start < halt.started);
+                let spared = periods.iter().skip(1).filter(|(start, _)| oldest.is_some_and(|it| it < *start));
+                !spared.chain(tried).any(|(_, is_present)| *is_present)
+            }
             None => {
                 self.input.kind == InputKind::ProviderClass
                     || self.object().is_some_and(|it| it.data.contains_key(key))
@@ -167,7 +172,7 @@ pub(super) fn of<'a>(
         });
         for (member, record) in members.iter_mut().zip(&records) {
             let halt = record.pending.get(input).and_then(|it| it.halt.as_ref());
-            if halt.is_some_and(|it| it.is_outdated(&proven.differing(it))) {
+            if halt.is_some_and(|it| it.is_outdated(&proven.differing(it, member))) {
                 member.cured.insert(input.clone());
             }
             member.frozen.extend(seen.frozen.map(|time| (input.clone(), time)));

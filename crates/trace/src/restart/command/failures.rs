@@ -8,7 +8,7 @@ use super::{Command, Evidence};
 use crate::Input;
 use crate::restart::holds::{self, Standing};
 use crate::restart::member::Member;
-use crate::restart::record::Hold;
+use crate::restart::record::{Hold, Time};
 use crate::restart::suspects::{self, Witness};
 use crate::restart::tried::{Comparisons, Tried};
 use crate::restart::twins;
@@ -61,7 +61,14 @@ impl Command<'_> {
                         let tried = Some(Tried { started: part.started, version: part.version.clone() });
                         let times = compared.times(self.client, evidence.named(), input, tried).await;
                         // A deletion is no newer value, because the object can come back as it was.
-                        let times = times.filter(|it| !it.last.is_empty());
+                        let mut times = times.filter(|it| !it.last.is_empty());
+                        for &Time(started) in &part.before {
+                            let tried = Some(Tried { started, version: None });
+                            let then = compared.times(self.client, evidence.named(), input, tried).await;
+                            if let Some((times, then)) = times.as_mut().zip(then) {
+                                times.presumed.extend(then.presumed.into_iter().filter(|it| it.1 < started));
+                            }
+                        }
                         let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
                         let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
                         match holds::standing(&part, used, times.as_ref(), by, is_selected) {
@@ -76,6 +83,7 @@ impl Command<'_> {
                                 }
                                 continue;
                             }
+                            Standing::Dormant => {}
                             Standing::Retried => drop(failures.blamed.insert((cause.clone(), used.clone()))),
                             Standing::Blocks(keys) => {
                                 let users = evidence.inventory.controllers.keys().filter(|it| {

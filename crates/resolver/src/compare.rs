@@ -179,6 +179,17 @@ async fn compare(
         found.differing.extend(own.into_iter().filter(|key| !wanted.contains_key(key)));
     }
     found.removed = found.differing.iter().filter(|key| !wanted.contains_key(*key)).cloned().collect();
+    // A merge leaves a key that somebody else has written too.
+    let lost = spec
+        .data
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| found.absent_entries.contains(&EntryPath::Data(*index)));
+    let kept = lost.map(|(_, entry)| entry.secret_key.to_string());
+    let kept = Vec::from_iter(kept.filter(|key| secret.data.contains_key(key) && !wanted.contains_key(key)));
+    if template.is_none_or(|it| it.keeps_fetched()) && !spec.has_generators() {
+        found.differing.extend(kept);
+    }
     Ok(found)
 }
 

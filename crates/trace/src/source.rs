@@ -351,8 +351,9 @@ fn apply(source: &mut Source, comparison: &Comparison) {
     source.differing_keys = comparison.differing.iter().cloned().collect();
     let incomparable = Vec::from_iter(comparison.incomparable.iter().cloned());
     (source.verdict, source.evidence) = if comparison.blocked {
-        let gone: Vec<&str> =
-            source.entries.iter().filter(|it| it.gone).map(|it| it.remote.as_str()).collect();
+        let name =
+            |it: &Entry| if it.path.is_empty() { "a match for a find".to_owned() } else { it.remote.clone() };
+        let gone = Vec::from_iter(source.entries.iter().filter(|it| it.gone).map(name));
         (Verdict::Stale, format!("the store does not have {}", gone.join(", ")))
     } else if !source.differing_keys.is_empty() {
         let mut evidence =

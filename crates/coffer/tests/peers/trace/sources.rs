@@ -69,6 +69,11 @@ pub(super) fn values_are_compared_whatever_the_versions_say(ns: &Namespace<'_>) 
     ns.expect("trace two", 1, &["the store does not have two#a"]);
     bao.write("two", json!({"a": NEW, "b": OLD}));
     ns.expect("trace es/two", 1, &differs);
+    ns.secret("merged");
+    let mut merged = external("merged", "v2", "deleted");
+    merged["spec"]["target"] = json!({"creationPolicy": "Merge", "deletionPolicy": "Merge"});
+    ns.apply(&merged);
+    assert_eq!(ns.json("trace merged", 1)["source"]["differingKeys"], json!(["a", "b"]));
     call("POST", "/v1/sys/seal", json!({}));
     ns.expect("trace two", 4, &["the store was not read"]);
     ns.expect("trace two --skip-source", 0, &["Not checked: the source's value"]);

@@ -131,3 +131,16 @@ pub(super) fn an_earlier_bad_value_that_returns_still_blocks_a_command(ns: &Name
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/b restarted"]);
 }
+
+pub(super) fn a_command_drops_its_hold_once_the_old_value_is_back(ns: &Namespace<'_>) {
+    deploy(ns, &["a", "b"], &json!({}));
+    let _history = ns.cluster.history.read_recursive();
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait", 1);
+    assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/a", ns.name)).code, 0);
+    until("the rollback", || ns.holds("a", OLD).then_some(()));
+    ns.settle();
+    ns.rotate(OLD);
+    ns.restart("secret/db --wait", 0);
+    assert!(ns.get("deployments/b")["metadata"]["annotations"]["coffer.dev/restart"].is_null());
+}

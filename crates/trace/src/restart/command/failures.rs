@@ -18,6 +18,8 @@ use crate::restart::twins;
 pub(super) struct Failures {
     /// The holds that no longer count, by the workload that has them.
     pub(super) void: BTreeSet<(ObjectRef, Input)>,
+    /// Those that stay only while their workload is stale.
+    pub(super) dormant: BTreeSet<(ObjectRef, Input)>,
     /// The twin keys that no longer count, of the holds that remain.
     pub(super) released: BTreeMap<(ObjectRef, Input), BTreeSet<String>>,
     /// The workloads that go first.
@@ -43,7 +45,7 @@ impl Command<'_> {
             }
             for (input, holds) in recorded {
                 for ((cause, hold), holders) in holds {
-                    let (by, mut is_void) = (members.get(&cause), true);
+                    let (by, mut is_void, mut is_dormant) = (members.get(&cause), true, false);
                     let mut parts = Vec::from_iter(twins::split(&hold, (&evidence.subjects, input), by));
                     // In another namespace, the same name may have had other values.
                     if !hold.keys.is_empty()
@@ -83,7 +85,10 @@ impl Command<'_> {
                                 }
                                 continue;
                             }
-                            Standing::Dormant => {}
+                            Standing::Dormant => {
+                                is_dormant = true;
+                                continue;
+                            }
                             Standing::Retried => drop(failures.blamed.insert((cause.clone(), used.clone()))),
                             Standing::Blocks(keys) => {
                                 let users = evidence.inventory.controllers.keys().filter(|it| {
@@ -99,7 +104,8 @@ impl Command<'_> {
                         is_void = false;
                     }
                     if is_void {
-                        failures.void.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
+                        let all = if is_dormant { &mut failures.dormant } else { &mut failures.void };
+                        all.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
                     }
                 }
             }

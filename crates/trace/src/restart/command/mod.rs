@@ -514,7 +514,9 @@ impl Command<'_> {
                 }
             }
         }
-        for member in members.values_mut() {
+        for (workload, member) in &mut members {
+            let is_dormant = |input: &Input| failures.dormant.contains(&((*workload).clone(), input.clone()));
+            member.holds.retain(|input, _| member.stale.contains(input) || !is_dormant(input));
             member.undone = inventory.revisions.reverted(member);
             member.unverified = unverified::remaining(member, &holders);
         }

@@ -170,12 +170,15 @@ pub(crate) struct Mention {
     pub(crate) required: Option<Vec<String>>,
     /// The number of pods that the object should have.
     wanted: usize,
+    /// Whether only the record of a push names the Secret.
+    is_former: bool,
 }
 
 impl Mention {
     pub(super) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
         let missing = self.required.as_ref().and_then(|keys| secret::missing(self.kind, secret, keys));
-        let is_former = self.selector.is_object() && secret.is_some_and(|it| !self.selects(&it.labels));
+        let is_former =
+            self.is_former || self.selector.is_object() && secret.is_some_and(|it| !self.selects(&it.labels));
         Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted, is_former }
     }
 
@@ -253,6 +256,7 @@ impl Finder<'_> {
             usage,
             required: None,
             wanted: 0,
+            is_former: false,
         }
     }
 
@@ -373,12 +377,16 @@ impl Finder<'_> {
 
     fn push(&mut self) {
         let object = self.object;
-        let usage = Usage::Pushed(Arc::new(Push::new(object)));
-        let source = &object.spec["selector"]["secret"];
+        let push = Arc::new(Push::new(object));
+        let (usage, source) = (Usage::Pushed(push.clone()), &object.spec["selector"]["secret"]);
         self.named(source, usage.clone());
         if filled(&source["name"]).is_none() && source["selector"].is_object() {
             self.mentions
                 .push(Mention { selector: source["selector"].clone(), ..self.mention(None, "", usage) });
+        } else {
+            for former in push.sources.iter().filter(|it| source["name"] != **it) {
+                self.mentions.push(Mention { is_former: true, ..self.mention(None, former, usage.clone()) });
+            }
         }
         self.templates(&object.spec["template"]);
     }

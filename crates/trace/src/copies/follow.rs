@@ -126,7 +126,7 @@ impl Follower<'_> {
     /// The copies of `root`, whose values are item `index` of the scan.
     pub(crate) async fn copies(&self, root: &Subject, index: usize) -> Vec<Followed> {
         let mut found = BTreeMap::new();
-        let mut links = self.links(root, &mut found);
+        let mut links = self.links(root, true, &mut found);
         for (target, remote) in remote::siblings(self.inventory, &root.key) {
             // Without its store, only a later refresh shows that it has a value which its template hides.
             let timeline = root
@@ -171,7 +171,7 @@ impl Follower<'_> {
                     Err(why) => copy.add(Verdict::Unknown, why),
                     Ok(subject) => {
                         let data = subject.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
-                        pending.push((data, self.links(subject, &mut found)));
+                        pending.push((data, self.links(subject, false, &mut found)));
                     }
                 }
                 found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
@@ -238,7 +238,7 @@ impl Follower<'_> {
     }
 
     /// The Secrets that are declared to be copies of `source`. Other objects on their way are added to `found`.
-    fn links(&self, source: &Subject, found: &mut BTreeMap<ObjectRef, Followed>) -> Vec<Link> {
+    fn links(&self, source: &Subject, is_root: bool, found: &mut BTreeMap<ObjectRef, Followed>) -> Vec<Link> {
         let Some(secret) = &source.secret else { return Vec::new() };
         let changed = source.timeline.as_ref().and_then(Timeline::last_change);
         let keys = |key: &str| match secret.data.contains_key(key) {
@@ -277,6 +277,8 @@ impl Follower<'_> {
         for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
             let (verdict, message) = match referrer.is_former {
+                // It may be pushing the traced Secret now.
+                true if !is_root => continue,
                 true => {
                     (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
                 }
@@ -287,7 +289,8 @@ impl Follower<'_> {
                 message: message.to_owned(),
                 ..OtherCopy::new(CopyKind::Pushed, referrer.object.clone())
             });
-            for destination in &push.destinations {
+            // Those of a former source may belong to another by now.
+            for destination in push.destinations.iter().filter(|_| !referrer.is_former) {
                 let through = format!("{} pushes {}", referrer.object, source.key);
                 for reader in remote::after_push(self.inventory, destination) {
                     let key = if destination.source_key.is_empty() {

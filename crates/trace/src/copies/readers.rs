@@ -44,11 +44,9 @@ impl Readers {
         let entries = inventory.writers(key).iter().flat_map(|it| &it.source.entries);
         let mut remote =
             Vec::from_iter(entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path, changed))));
-        for referrer in inventory.references(key, timeline.as_ref()) {
+        for referrer in inventory.references(key, timeline.as_ref()).iter().filter(|it| !it.is_former) {
             let Usage::Pushed(push) = referrer.usage else { continue };
-            let pushed = push
-                .refreshed
-                .filter(|it| push.ready && push.replaces && !referrer.is_former && changed <= *it);
+            let pushed = push.refreshed.filter(|it| push.ready && push.replaces && changed <= *it);
             for Destination { store, key: path, .. } in &push.destinations {
                 let first = pushes
                     .entry((key.clone(), changed, referrer.object.clone(), path.clone()))

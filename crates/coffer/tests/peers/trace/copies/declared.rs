@@ -119,6 +119,10 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     hub.kubectl("label secret source push=yes");
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
     waiting.passes();
+
+    hub.kubectl(r#"patch pushsecret push --type=merge -p {"spec":{"selector":{"secret":{"name":"shared","selector":null}}}}"#);
+    assert_eq!(copies(hub, "source")[0], "hub PushSecret/push pushed unknown");
+    hub.kubectl("delete pushsecret push");
 }
 
 fn behind_a_mirror(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

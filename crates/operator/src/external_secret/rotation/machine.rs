@@ -111,6 +111,9 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
             retire.extend(own.into_iter().cloned());
         }
     }
+    // An early refresh keeps the credentials that are not expiring, so generations can share them.
+    let kept = record.previous().iter().filter(|it| it.fate == Fate::Kept);
+    retire.retain(|name| kept.clone().all(|it| !it.states.contains(name)));
     retire.extend(unused.iter().filter(|_| is_proven).map(|(name, _)| name.to_string()));
     retire.extend(facts.emergency.iter().filter(|name| is_free(name)).map(|name| (*name).to_owned()));
     retire.retain(|name| facts.states.contains_key(name));
@@ -237,4 +240,29 @@ pub(super) fn awaits_undo(record: &Rotation, now: Timestamp) -> bool {
 pub(super) fn is_full(record: &Rotation) -> bool {
     let live = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
     MAX_LIVE <= BTreeSet::from_iter(live.map(|it| &it.states).filter(|it| !it.is_empty())).len()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::visit::Unheld;
+    use super::*;
+
+    #[test]
+    fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
+        let generations = json!([{"number": 1, "fate": "kept", "states": ["a1", "b1"]},
+            {"number": 2, "fate": "kept", "states": ["a2", "b1"]}, {"number": 3, "states": ["a3", "b3"]}]);
+        let mut record: Rotation = serde_json::from_value(json!({"generations": generations})).unwrap();
+        let states = ["a1", "a2", "a3", "b1", "b3"].map(|it| (it.to_owned(), Recorded::default())).into();
+        let report = Report { proof: Some(Unheld::untried()), ..Report::waiting() };
+        let facts = Facts {
+            states: &states,
+            is_delivered: true,
+            in_use: Some(["a3", "b3"].into()),
+            emergency: BTreeSet::new(),
+            report: Ok(&report),
+        };
+        assert_eq!(Vec::from_iter(advance(&mut record, &facts).retire.iter().map(Retirable::name)), ["a2"]);
+    }
 }

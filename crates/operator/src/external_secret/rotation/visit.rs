@@ -30,6 +30,13 @@ pub(super) struct Unheld {
     pub(super) is_untried: bool,
 }
 
+#[cfg(test)]
+impl Unheld {
+    pub(super) fn untried() -> Self {
+        Self { at: Duration::ZERO, is_in_use: false, is_untried: true }
+    }
+}
+
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Report {
     /// Whether no workload needs a restart.

@@ -125,10 +125,11 @@ impl Run {
             keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
         let mut earlier: Vec<_> = earlier.map(|((version, state), name)| (state, name, version)).collect();
         earlier.retain(|(state, ..)| {
-            // Only a rotation retires a lease.
+            // Only a rotation retires a lease, or a credential that was issued for one.
             state.deadline.is_none()
                 && !state.left
                 && state.term.is_none()
+                && !state.is_traced
                 && state.holder.as_ref().is_none_or(is_replaced)
         });
         // Creating the owner again is no request for a new credential, so its pods may have any of the inherited ones.

@@ -394,6 +394,19 @@ async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
 }
 
 #[tokio::test]
+async fn removing_the_annotation_in_a_halt_revokes_no_token() {
+    let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
+    site.outside().issues_tokens = true;
+    site.start().await;
+    site.deploy(2);
+    site.outside().issues_bad_ones = true;
+    site.rotate_and_pass(20).await;
+    site.annotate(RETIRE, Json::Null);
+    site.pass(2000).await;
+    assert_eq!((site.live()[0], site.outside().holder(&value(1))), (1, Some("a pod")));
+}
+
+#[tokio::test]
 async fn only_a_request_delivers_a_value_again_that_was_undone() {
     for (next, is_requested) in [("new", false), (WRONG, true)] {
         let mut site =

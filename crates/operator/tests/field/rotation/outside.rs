@@ -71,6 +71,8 @@ pub(crate) struct Outside {
     /// What an issue or a renewal grants, and the maximum lifetime.
     pub(crate) lifetime: (Duration, Duration),
     pub(crate) issues_bad_ones: bool,
+    /// Whether it issues tokens, which have no term to renew.
+    pub(crate) issues_tokens: bool,
     pub(crate) renewals: u64,
     pub(crate) workloads: Vec<Workload>,
     /// The value in a hand-made copy.
@@ -228,8 +230,9 @@ impl Generator for Services {
             let mut issued = Issued::default();
             issued.generated.data.insert("token".to_owned(), value(id).into());
             // Only a renewal tells the maximum lifetime.
-            issued.lifetime = Some(Lifetime::new(self.wall(ends), None));
-            issued.lease = Some(json!(id));
+            issued.lifetime = (!outside.issues_tokens).then(|| Lifetime::new(self.wall(ends), None));
+            *(if outside.issues_tokens { &mut issued.generated.state } else { &mut issued.lease }) =
+                Some(json!(id));
             issued
         };
         self.call(SERVER, issue).await

@@ -156,6 +156,11 @@ fn result(rotation: &Rotation, not_revoked: &[String]) -> String {
             "Nobody holds an earlier value. Coffer has revoked what it can of {revoked}, but nothing from: {}.",
             printable(&not_revoked.join(", "))
         ),
+        None if rotation.previous().iter().any(|it| it.has_foreign_credential()) => {
+            "Nobody in this cluster holds an earlier value. Coffer has revoked nothing, because that credential may be \
+             from a backup or a clone; revoke it only if its original is not in use."
+                .to_owned()
+        }
         None => {
             "Nobody holds an earlier value. Coffer has revoked nothing; you can revoke what was replaced."
                 .to_owned()

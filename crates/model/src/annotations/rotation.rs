@@ -222,6 +222,12 @@ impl Generation {
         serde_json::from_str(text).ok()
     }
 
+    /// Whether it has a credential that is not revoked, and whose GeneratorState is missing or from a backup or a clone.
+    pub fn has_foreign_credential(&self) -> bool {
+        let named = self.credentials().unwrap_or_default();
+        self.fate != Fate::Revoked && named.states().any(|name| !self.states.iter().any(|own| own == name))
+    }
+
     /// Whether an undo may put it back.
     pub fn is_restorable(&self, now: Timestamp) -> bool {
         self.fate == Fate::Kept && !self.failed && self.expires.is_none_or(|expires| now < expires)

@@ -109,12 +109,8 @@ impl Plan {
                 let message = "the GeneratorState of the present credential is missing or was restored, so Coffer cannot revoke it";
                 return Err(Failure::problem(message).next(AT_THE_SOURCE));
             }
-            let is_foreign = |it: &&Generation| {
-                let named = it.credentials().unwrap_or_default();
-                it.fate != Fate::Revoked
-                    && named.states().any(|name| !it.states.iter().any(|own| own == name))
-            };
-            let generations = record.iter().flat_map(|it| it.previous()).filter(is_foreign);
+            let generations =
+                record.iter().flat_map(|it| it.previous()).filter(|it| it.has_foreign_credential());
             unrevocable.extend(generations.map(|it| format!("generation {}", it.number)));
             let is_own = |it: &Object| {
                 it.metadata.owner_references.iter().flatten().any(|owner| owner.uid == object.uid)

@@ -46,7 +46,7 @@ impl Remainder {
             before.data.get(*key).is_some_and(|old| {
                 old == *new
                     || has_same_credentials(old, new)
-                    || only_reads && !has_new_version && is_salted(spec, key)
+                    || only_reads && !has_new_version && is_salted(spec, key, new)
             })
         };
         let unchanged_keys = Vec::from_iter(after.iter().filter(is_unchanged).map(|(key, _)| key.clone()));
@@ -56,7 +56,7 @@ impl Remainder {
             .filter(|(key, _)| after.contains_key(*key))
             .partition(|(key, _)| unchanged_keys.contains(key));
         let is_credential = |(key, value): &(&String, &SecretBytes)| {
-            names_credential(key) || has_same_credentials(value, value) || is_salted(spec, key)
+            names_credential(key) || has_same_credentials(value, value) || is_salted(spec, key, value)
         };
         let table = ReferenceTable::built_in();
         let is_doubtful = only_reads
@@ -68,11 +68,18 @@ impl Remainder {
 }
 
 /// Whether the template of `key` gives another hash of the same password at each refresh.
-fn is_salted(spec: &Spec, key: &str) -> bool {
-    let text = spec.target.template.as_ref().and_then(|it| it.data.get(key));
-    text.is_some_and(|text| {
-        ["bcrypt", "htpasswd"].iter().any(|name| text.contains(name)) && !text.contains("\"sha\"")
-    })
+fn is_salted(spec: &Spec, key: &str, value: &SecretBytes) -> bool {
+    let Some(template) = &spec.target.template else { return false };
+    match template.data.get(key) {
+        Some(text) => {
+            ["bcrypt", "htpasswd"].iter().any(|name| text.contains(name)) && !text.contains("\"sha\"")
+        }
+        // Only the value shows what a text of `templateFrom` has done.
+        None => {
+            !template.template_from.is_empty()
+                && value.expose().windows(4).any(|it| matches!(it, b"$2a$" | b"$2b$" | b"$2y$"))
+        }
+    }
 }
 
 /// The sources that issue a value at each refresh, and whose values Coffer cannot revoke.
@@ -112,6 +119,20 @@ mod tests {
             let remainder = Remainder::new(&object, &Credentials::default(), &before, &data(new)).unwrap();
             assert_eq!(remainder.is_doubtful, is_doubtful, "{new} {version}");
         }
+    }
+
+    #[test]
+    fn another_salt_from_template_from_is_no_new_password() {
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}],
+            "target": {"template": {"templateFrom": [{"literal": "auth: {{ htpasswd .user .password }}"}]}}});
+        let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+        let data = |value: &str| SecretMap::from([("auth".to_owned(), value.as_bytes().to_vec().into())]);
+        let before = Before { data: data("app:$2a$one"), versions: None };
+        assert!(
+            Remainder::new(&object, &Credentials::default(), &before, &data("app:$2a$two"))
+                .unwrap()
+                .is_doubtful
+        );
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(super) struct Standing {
     pub(super) hold: Option<String>,
     /// The values that were undone, and that no periodic refresh delivers again.
     pub(super) undone: Option<Undone>,
+    /// The GeneratorStates that pods may hold because a rotation has halted, even if the annotation is gone.
+    pub(super) halted: BTreeSet<String>,
     /// Whether the companion cannot be written.
     is_blocked: bool,
     /// Why the annotations allow no refresh.
@@ -144,6 +146,7 @@ impl Controller {
         };
         let Step { credentials, terms, record, urgency, hold, is_blocked } = step;
         standing.urgency = urgency;
+        standing.halted = record.as_ref().map(rotation::halted_states).unwrap_or_default();
         // A target that has lost the restored values needs any.
         let intact = record.as_ref().filter(|it| Stage::Delivering < it.stage);
         standing.undone = intact.and_then(|it| it.previous().last()?.undone.clone());

@@ -236,6 +236,12 @@ pub(super) fn awaits_undo(record: &Rotation, now: Timestamp) -> bool {
         && record.undoable(now).is_some()
 }
 
+/// The GeneratorStates of the last value that has failed and of those before it, unless one has been proven since.
+pub(crate) fn halted_states(record: &Rotation) -> BTreeSet<String> {
+    let open = record.generations.iter().rev().filter(|it| record.verified <= it.number);
+    open.skip_while(|it| !it.failed).flat_map(|it| it.states.clone()).collect()
+}
+
 /// Whether one more credential would exceed [`MAX_LIVE`].
 pub(super) fn is_full(record: &Rotation) -> bool {
     let live = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));

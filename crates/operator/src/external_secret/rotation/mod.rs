@@ -27,6 +27,7 @@ use serde::de::IgnoredAny;
 use self::companion::{Companion, Delivered};
 pub(super) use self::companion::{key as companion_key, request_digest};
 use self::machine::Facts;
+pub(super) use self::machine::halted_states;
 use self::states::{States, terms};
 pub(super) use self::visit::Visit;
 use self::visit::{Report, Visitor};

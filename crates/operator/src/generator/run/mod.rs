@@ -89,6 +89,8 @@ pub(crate) struct Run {
     kept_credentials: BTreeMap<String, Credential>,
     /// Whether a rotation retires the older credentials, and leases are recorded.
     is_traced: bool,
+    /// The GeneratorStates that no delivery retires.
+    pub(crate) reserved: BTreeSet<String>,
     /// The keys whose values are credentials that get revoked.
     revocable: BTreeSet<String>,
     /// The keys whose older credentials a complete delivery retires.
@@ -113,6 +115,7 @@ impl Run {
             kept: BTreeMap::new(),
             kept_credentials: BTreeMap::new(),
             is_traced: false,
+            reserved: BTreeSet::new(),
             former_places: Vec::new(),
             revocable: BTreeSet::new(),
             superseded: Vec::new(),

@@ -119,17 +119,17 @@ impl Run {
             let is_own = state.owner_key == owner_key
                 && (self.holder != Holder::Stores
                     || state.owner.as_ref().is_some_and(|(_, uid)| *uid == self.owner.uid));
-            ((is_own || is_inherited) && Some(key.name.as_str()) != own).then(|| key.clone())
+            ((is_own || is_inherited) && Some(key.name.as_str()) != own && !self.reserved.contains(&key.name))
+                .then(|| key.clone())
         });
         let earlier =
             keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
         let mut earlier: Vec<_> = earlier.map(|((version, state), name)| (state, name, version)).collect();
         earlier.retain(|(state, ..)| {
-            // Only a rotation retires a lease, or a credential that was issued for one.
+            // Only a rotation retires a lease.
             state.deadline.is_none()
                 && !state.left
                 && state.term.is_none()
-                && !state.is_traced
                 && state.holder.as_ref().is_none_or(is_replaced)
         });
         // Creating the owner again is no request for a new credential, so its pods may have any of the inherited ones.

@@ -395,15 +395,30 @@ async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
 
 #[tokio::test]
 async fn removing_the_annotation_in_a_halt_revokes_no_token() {
+    for object in [leased("10m"), rotated(leased("10m"))] {
+        let mut site = Site::new(object, (360_000, 360_000), 0, None);
+        site.outside().issues_tokens = true;
+        site.start().await;
+        site.deploy(2);
+        site.outside().issues_bad_ones = true;
+        site.annotate(RETIRE, "when-unused".into());
+        site.rotate_and_pass(20).await;
+        site.annotate(RETIRE, Json::Null);
+        site.pass(2000).await;
+        assert_eq!((site.live()[0], site.outside().holder(&value(1))), (1, Some("a pod")));
+    }
+}
+
+#[tokio::test]
+async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation() {
     let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
     site.outside().issues_tokens = true;
     site.start().await;
-    site.deploy(2);
-    site.outside().issues_bad_ones = true;
-    site.rotate_and_pass(20).await;
+    site.pass(20).await;
     site.annotate(RETIRE, Json::Null);
     site.pass(2000).await;
-    assert_eq!((site.live()[0], site.outside().holder(&value(1))), (1, Some("a pod")));
+    assert!(1 < site.live()[0], "{:?}", site.live());
+    assert_eq!(site.world.secret(COMPANION), None);
 }
 
 #[tokio::test]

@@ -304,7 +304,7 @@ impl Controller {
         if standing.is_traced {
             run.trace();
         }
-        run.reserved.clone_from(&standing.halted);
+        run.reserved.clone_from(&standing.reserved);
         let earlier = self.remember(object, |memory| memory.undelivered.take());
         run.resume(
             earlier.map(|earlier| *earlier).unwrap_or_default(),

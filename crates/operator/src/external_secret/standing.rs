@@ -14,7 +14,7 @@ use coffer_types::time::Timestamp;
 use super::controller::Controller;
 use super::rotation::{self, Step};
 use crate::expiry::{self, Share};
-use crate::generator::Run;
+use crate::generator::{Reserved, Run};
 
 /// The time until a companion that could not be written is tried again.
 const BLOCKED_RETRY: Duration = Duration::from_secs(60);
@@ -35,8 +35,8 @@ pub(super) struct Standing {
     pub(super) hold: Option<String>,
     /// The values that were undone, and that no periodic refresh delivers again.
     pub(super) undone: Option<Undone>,
-    /// The GeneratorStates that pods may hold because a rotation has halted, even if the annotation is gone.
-    pub(super) halted: BTreeSet<String>,
+    /// What its refresh must not retire.
+    pub(super) reserved: Reserved,
     /// Whether the companion cannot be written.
     is_blocked: bool,
     /// Why the annotations allow no refresh.
@@ -144,9 +144,8 @@ impl Controller {
             true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
             false => self.without_rotation(object, target).await?,
         };
-        let Step { credentials, terms, record, urgency, hold, is_blocked } = step;
-        standing.urgency = urgency;
-        standing.halted = record.as_ref().map(rotation::halted_states).unwrap_or_default();
+        let Step { credentials, terms, record, urgency, hold, is_blocked, reserved } = step;
+        (standing.urgency, standing.reserved) = (urgency, reserved);
         // A target that has lost the restored values needs any.
         let intact = record.as_ref().filter(|it| Stage::Delivering < it.stage);
         standing.undone = intact.and_then(|it| it.previous().last()?.undone.clone());

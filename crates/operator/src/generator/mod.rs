@@ -21,7 +21,7 @@ use crate::generator_state::{self, Holder, Note, UNCONFIRMED};
 use crate::view::View;
 
 pub(crate) use self::entries::{Issuer, resolve_all};
-pub(crate) use self::run::{Delivery, Run, Undelivered};
+pub(crate) use self::run::{Delivery, Reserved, Run, Undelivered};
 
 pub(crate) const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");

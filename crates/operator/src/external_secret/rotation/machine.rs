@@ -236,10 +236,14 @@ pub(super) fn awaits_undo(record: &Rotation, now: Timestamp) -> bool {
         && record.undoable(now).is_some()
 }
 
-/// The GeneratorStates of the last value that has failed and of those before it, unless one has been proven since.
-pub(crate) fn halted_states(record: &Rotation) -> BTreeSet<String> {
+/// The GeneratorStates up to the last value that has failed or whose rotation has begun, unless one has been proven since.
+pub(super) fn unsettled(record: &Rotation, states: &BTreeMap<String, Recorded>) -> BTreeSet<String> {
+    let has_begun = |it: &Generation| {
+        record.verified.max(1) < it.number
+            && it.states.iter().any(|name| states.get(name).is_some_and(|state| state.needs_values))
+    };
     let open = record.generations.iter().rev().filter(|it| record.verified <= it.number);
-    open.skip_while(|it| !it.failed).flat_map(|it| it.states.clone()).collect()
+    open.skip_while(|it| !(it.failed || has_begun(it))).flat_map(|it| it.states.clone()).collect()
 }
 
 /// Whether one more credential would exceed [`MAX_LIVE`].

@@ -27,13 +27,13 @@ use serde::de::IgnoredAny;
 use self::companion::{Companion, Delivered};
 pub(super) use self::companion::{key as companion_key, request_digest};
 use self::machine::Facts;
-pub(super) use self::machine::halted_states;
 use self::states::{States, terms};
 pub(super) use self::visit::Visit;
 use self::visit::{Report, Visitor};
 use super::controller::Controller;
 use super::provenance::{self, Provenance};
 use super::target;
+use crate::generator::Reserved;
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
 
@@ -53,6 +53,8 @@ pub(super) struct Step {
     pub(super) hold: Option<String>,
     /// Whether the companion cannot be written. No event tells when it can.
     pub(super) is_blocked: bool,
+    /// What pods may hold because a rotation is unfinished, even if the annotation is gone.
+    pub(super) reserved: Reserved,
 }
 
 impl Controller {
@@ -102,6 +104,7 @@ impl Controller {
                 Ok(Step {
                     hold: Some(hold),
                     is_blocked: true,
+                    reserved: Reserved::All,
                     ..self.without_rotation(object, target).await?
                 })
             }
@@ -201,6 +204,7 @@ impl Case<'_> {
             credentials: credentials.unwrap_or_default(),
             terms: terms(&states),
             urgency: machine::urgency(&companion.record),
+            reserved: Reserved::States(machine::unsettled(&companion.record, &states)),
             record: Some(companion.record),
             hold,
             is_blocked: false,

@@ -23,6 +23,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::retire::Reserved;
 use super::Resolved;
 use crate::expiry::{self, Share};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
@@ -89,8 +90,7 @@ pub(crate) struct Run {
     kept_credentials: BTreeMap<String, Credential>,
     /// Whether a rotation retires the older credentials, and leases are recorded.
     is_traced: bool,
-    /// The GeneratorStates that no delivery retires.
-    pub(crate) reserved: BTreeSet<String>,
+    pub(crate) reserved: Reserved,
     /// The keys whose values are credentials that get revoked.
     revocable: BTreeSet<String>,
     /// The keys whose older credentials a complete delivery retires.
@@ -115,7 +115,7 @@ impl Run {
             kept: BTreeMap::new(),
             kept_credentials: BTreeMap::new(),
             is_traced: false,
-            reserved: BTreeSet::new(),
+            reserved: Reserved::default(),
             former_places: Vec::new(),
             revocable: BTreeSet::new(),
             superseded: Vec::new(),

@@ -14,6 +14,26 @@ use crate::generator::readers::{Lag, Place, Readers};
 use crate::generator_state::{self, Holder, READERS, State, WITHDRAWN};
 use crate::push_secret::Copies;
 
+/// The GeneratorStates that no delivery retires.
+#[derive(Clone, Default)]
+pub(crate) enum Reserved {
+    #[default]
+    None,
+    States(BTreeSet<String>),
+    /// The record that would name them cannot be read or written.
+    All,
+}
+
+impl Reserved {
+    fn contains(&self, name: &str) -> bool {
+        match self {
+            Self::None => false,
+            Self::States(names) => names.contains(name),
+            Self::All => true,
+        }
+    }
+}
+
 /// A live credential of the owner, other than the one that was just delivered.
 struct Earlier {
     state: Arc<State>,

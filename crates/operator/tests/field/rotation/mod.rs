@@ -410,6 +410,25 @@ async fn removing_the_annotation_in_a_halt_revokes_no_token() {
 }
 
 #[tokio::test]
+async fn removing_the_annotation_in_an_unfinished_rotation_revokes_no_token() {
+    for loses_record in [false, true] {
+        let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
+        site.outside().issues_tokens = true;
+        site.start().await;
+        site.deploy(2);
+        site.pass(60).await;
+        site.pin(true);
+        site.rotate_and_pass(20).await;
+        if loses_record {
+            site.world.api.edit(SECRETS, "ns", COMPANION, |it| it["metadata"]["annotations"] = json!({}));
+        }
+        site.annotate(RETIRE, Json::Null);
+        site.pass(2000).await;
+        assert_eq!(site.live()[..2], [1, 2]);
+    }
+}
+
+#[tokio::test]
 async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation() {
     let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
     site.outside().issues_tokens = true;

@@ -258,6 +258,8 @@ def unrecorded(case: Case) -> None:
     until("the second user", lambda: case.current() != old)
     errors = case.run("--emergency", "--wait", code=1).stderr
     case.check("the command names the holder", "Deployment/variable may have had an older lease" in errors, True)
+    errors = case.run("--status", "--wait", code=1).stderr
+    case.check("so does the status", "Deployment/variable may have had an older lease" in errors, True)
     case.check("remaining users", sorted(case.users()), sorted([str(old), str(case.current())]))
 
 

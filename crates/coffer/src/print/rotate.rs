@@ -137,7 +137,7 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
     }
     let mut text = match (rotation.stage, remainder) {
         (Stage::Finished, None) => return columns(&rows, ""),
-        (Stage::Finished, Some(remainder)) => result(rotation, &remainder.not_revoked),
+        (Stage::Finished, Some(remainder)) => result(rotation, remainder),
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
     };
     if let Some(keys) = remainder.map(|it| &it.unchanged_keys).filter(|it| !it.is_empty()) {
@@ -147,25 +147,27 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
     format!("{}\n{text}\n", columns(&rows, ""))
 }
 
-fn result(rotation: &Rotation, not_revoked: &[String]) -> String {
-    match revoked(rotation) {
+fn result(rotation: &Rotation, remainder: &Remainder) -> String {
+    let (not_revoked, is_foreign) = (&remainder.not_revoked, remainder.has_foreign_credential);
+    let found = if is_foreign {
+        "Nobody in this cluster holds an earlier value"
+    } else {
+        "Nobody holds an earlier value"
+    };
+    let text = match revoked(rotation) {
         Some(revoked) if not_revoked.is_empty() => {
-            format!("Nobody holds an earlier value, and the leases and tokens of {revoked} are revoked.")
+            format!("{found}, and the leases and tokens of {revoked} are revoked.")
         }
         Some(revoked) => format!(
-            "Nobody holds an earlier value. Coffer has revoked what it can of {revoked}, but nothing from: {}.",
+            "{found}. Coffer has revoked what it can of {revoked}, but nothing from: {}.",
             printable(&not_revoked.join(", "))
         ),
-        None if rotation.previous().iter().any(|it| it.has_foreign_credential()) => {
-            "Nobody in this cluster holds an earlier value. Coffer has revoked nothing, because that credential may be \
-             from a backup or a clone; revoke it only if its original is not in use."
-                .to_owned()
-        }
-        None => {
-            "Nobody holds an earlier value. Coffer has revoked nothing; you can revoke what was replaced."
-                .to_owned()
-        }
-    }
+        None if is_foreign => format!("{found}. Coffer has revoked nothing."),
+        None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),
+    };
+    let caution = " An earlier credential is still valid, because it may be from a backup or a clone; \
+                   revoke it only if its original is not in use.";
+    text + if is_foreign { caution } else { "" }
 }
 
 fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {

@@ -20,6 +20,7 @@ pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 /// On an ExternalSecret, with the value "true": every program reads its mounted files again.
 pub const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
+/// An item that begins with `?` names a holder or a credential that the request could not cover. The operator ignores it.
 pub const REVOKE: &str = "coffer.dev/revoke";
 /// On an ExternalSecret: a request for a rotation, whose value is that of [`REVOKE`] or "". The operator removes it.
 /// If it accepts the request, the same write sets [`RETIRE`], [`REVOKE`] and [`FORCE_SYNC`].

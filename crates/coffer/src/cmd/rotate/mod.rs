@@ -1,5 +1,6 @@
 //! `coffer rotate`. It only requests and watches; the operator does the work.
 
+mod emergency;
 mod plan;
 mod progress;
 pub(super) mod refresh;
@@ -9,6 +10,7 @@ mod subject;
 use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 
+use self::emergency::Emergency;
 pub(crate) use self::plan::Plan;
 use self::progress::{Ending, Progress, Request, Watcher};
 use self::remainder::Before;
@@ -95,8 +97,9 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             return Ok(Some(Request::Undo(number)));
         }
         print::notices(&plan).iter().for_each(|line| say(line));
-        let revoked = Vec::from_iter(plan.revokes.into_iter().filter(|_| flags.emergency));
-        subject.request_rotation(&revoked).await?;
+        let asked = Emergency { states: Vec::from_iter(plan.revokes), unrevocable: plan.unrevocable };
+        let asked = if flags.emergency { asked } else { Emergency::default() };
+        subject.request_rotation(&asked).await?;
         // The operator takes the present values as the first generation.
         let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);
         let unrecorded = if flags.emergency { plan.unrecorded } else { Vec::new() };
@@ -104,9 +107,9 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             synced: subject.object.status.synced.clone(),
             forced: progress::forced(&subject.object).cloned(),
             replaced,
-            revoked,
+            revoked: asked.states,
             unrecorded,
-            unrevocable: plan.unrevocable,
+            unrevocable: asked.unrevocable,
             left_valid: if flags.emergency { plan.not_revoked } else { Vec::new() },
             before: Before { data: plan.values, versions: subject.object.source_versions.clone() },
         }));
@@ -212,7 +215,7 @@ fn conclude(
         }
         Ending::Partial(holders) => Err(Failure::problem(format!(
             "{} may have had an older lease, which is not revoked, because it is from before the annotation or from a backup",
-            holders.join(", ")
+            printable(&holders.join(", "))
         ))
         .next("list the leases of that role at the server, and revoke the old ones there")),
         Ending::LeftValid(sources) => Err(Failure::problem(printable(&format!(

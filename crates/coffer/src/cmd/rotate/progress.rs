@@ -1,10 +1,11 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
-use coffer_model::annotations::rotation::{FORCE_SYNC, ROTATE, Rotation, Stage};
+use coffer_model::annotations::rotation::{FORCE_SYNC, Generation, ROTATE, Rotation, Stage};
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
-use super::remainder::{Before, Remainder};
+use super::emergency::Emergency;
+use super::remainder::{self, Before, Remainder};
 use super::subject::{self, Companion, Pending};
 
 /// The report of `rotate`.
@@ -119,6 +120,7 @@ impl Watcher {
             before.data.clone_from(&companion.replaced);
         }
         let remainder = companion.as_ref().and_then(|it| self.remainder(object, it)).unwrap_or_default();
+        let shortfall = companion.as_ref().and_then(|it| self.shortfall(object, &it.record));
         let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
         let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());
         let ending = match &pending {
@@ -127,21 +129,10 @@ impl Watcher {
                     (pending.stage(), pending.to_string(), false);
                 (matches!(self.request, Request::Status(_)) && !self.waits).then_some(Ending::Unfinished)
             }
-            None => match (self.ending(&rotation), &self.request) {
-                (Some(Ending::Finished | Ending::Delivered), Request::Rotation { unrevocable, .. })
-                    if !unrevocable.is_empty() =>
-                {
-                    Some(Ending::Partial(unrevocable.clone()))
-                }
-                (Some(Ending::Finished | Ending::Delivered), Request::Rotation { left_valid, .. })
-                    if !left_valid.is_empty() =>
-                {
-                    Some(Ending::LeftValid(left_valid.clone()))
-                }
-                (Some(Ending::Finished | Ending::Delivered), _) if remainder.is_doubtful => {
-                    Some(Ending::Doubtful)
-                }
-                (ending, _) => ending,
+            None => match self.ending(&rotation) {
+                Some(Ending::Finished | Ending::Delivered) if shortfall.is_some() => shortfall,
+                Some(Ending::Finished | Ending::Delivered) if remainder.is_doubtful => Some(Ending::Doubtful),
+                ending => ending,
             },
         };
         (
@@ -156,13 +147,41 @@ impl Watcher {
         )
     }
 
+    /// What an emergency has left valid.
+    fn shortfall(&self, object: &ExternalSecret, record: &Rotation) -> Option<Ending> {
+        let (unrevocable, left_valid) = match &self.request {
+            Request::Rotation { unrevocable, left_valid, .. } => (unrevocable.clone(), left_valid.clone()),
+            Request::Status(_) => {
+                let mut unrevocable = Emergency::of(object)?.unrevocable;
+                let foreign = record.previous().iter().filter(|it| it.has_foreign_credential());
+                unrevocable.extend(Vec::from_iter(
+                    foreign
+                        .map(|it| format!("generation {}", it.number))
+                        .filter(|it| !unrevocable.contains(it)),
+                ));
+                let credentials = record.current()?.credentials().unwrap_or_default();
+                (unrevocable, remainder::issuers(object.spec.as_deref().ok()?, &credentials))
+            }
+            Request::Undo(_) => return None,
+        };
+        match unrevocable.is_empty() {
+            false => Some(Ending::Partial(unrevocable)),
+            true => (!left_valid.is_empty()).then_some(Ending::LeftValid(left_valid)),
+        }
+    }
+
     fn remainder(&self, object: &ExternalSecret, companion: &Companion) -> Option<Remainder> {
         let credentials = companion.record.current()?.credentials().unwrap_or_default();
         let before = match &self.request {
             Request::Rotation { before, .. } | Request::Status(before) => before,
             Request::Undo(_) => &Before::default(),
         };
-        Remainder::new(object, &credentials, before, &companion.values)
+        let has_foreign_credential =
+            companion.record.previous().iter().any(Generation::has_foreign_credential);
+        Some(Remainder {
+            has_foreign_credential,
+            ..Remainder::new(object, &credentials, before, &companion.values)?
+        })
     }
 
     /// Why the record does not reflect the request yet.
@@ -309,6 +328,26 @@ mod tests {
     }
 
     #[test]
+    fn a_status_repeats_what_an_emergency_could_not_revoke() {
+        let holders = vec!["Deployment/web".to_owned()];
+        for (unrevocable, expected) in
+            [(holders.clone(), Ending::Partial(holders)), (Vec::new(), Ending::Finished)]
+        {
+            let (mut object, asked) =
+                (object(false, "True"), Emergency { states: vec!["old".to_owned()], unrevocable });
+            object
+                .annotations
+                .insert(coffer_model::annotations::rotation::REVOKE.to_owned(), asked.to_string());
+            object.status.synced = object.current();
+            assert_eq!(Emergency::of(&object), Some(asked));
+            let mut companion = companion("finished", json!([{"number": 1}, {"number": 2}]));
+            companion.iter_mut().for_each(|it| it.record.synced = object.current());
+            let seen = Watcher::new(Request::Status(Before::default()), true).look(&object, companion);
+            assert_eq!(seen.1, Some(expected));
+        }
+    }
+
+    #[test]
     fn a_status_is_no_success_after_an_undo_or_without_an_earlier_value() {
         for (generations, expected) in [
             (json!([{"number": 1}, {"number": 2}]), Ending::Finished),
@@ -318,6 +357,22 @@ mod tests {
             let seen = Watcher::new(Request::Status(Before::default()), true)
                 .look(&object(true, "True"), companion("finished", generations));
             assert_eq!(seen.1, Some(expected));
+        }
+    }
+
+    #[test]
+    fn the_report_advises_no_revocation_of_a_restored_lease() {
+        let credentials = json!({"entries": {"0": {"since": "2026-01-01T00:00:00Z", "state": "restored"}}});
+        let annotations =
+            json!({coffer_model::annotations::credentials::annotation("db"): credentials.to_string()});
+        for fate in ["unused", "revoked"] {
+            let generations = json!([{"number": 1, "fate": "unused", "annotations": annotations},
+                {"number": 2, "fate": fate}, {"number": 3}]);
+            let (progress, _) = Watcher::new(rotation(&[]), true)
+                .look(&object(true, "True"), companion("finished", generations));
+            let now = coffer_types::time::Timestamp::UNIX_EPOCH;
+            let text = crate::print::rotate::report(&progress.rotation, Some(&progress.remainder), now);
+            assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");
         }
     }
 

@@ -17,6 +17,9 @@ pub(crate) struct Remainder {
     /// Whether the Secret may have changed without a new credential.
     #[serde(skip)]
     pub(super) is_doubtful: bool,
+    /// Whether an earlier credential is valid that may be from a backup or a clone.
+    #[serde(skip)]
+    pub(crate) has_foreign_credential: bool,
 }
 
 /// The state before a request.
@@ -63,7 +66,7 @@ impl Remainder {
             && !replaced.iter().any(is_credential)
             && (before.data.iter().any(|it| is_credential(&it))
                 || !kept.is_empty() && replaced.iter().all(|it| table.is_public(it.0)));
-        Some(Self { not_revoked, unchanged_keys, is_doubtful })
+        Some(Self { not_revoked, unchanged_keys, is_doubtful, has_foreign_credential: false })
     }
 }
 

@@ -21,6 +21,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::emergency::Emergency;
 use crate::cli::Global;
 use crate::client::{self, Server};
 use crate::cmd::{restart, trace};
@@ -155,9 +156,8 @@ impl Subject {
         self.annotate(json!({FORCE_SYNC: rfc3339_micro(self.clock.now()), ROTATE: null, REVOKE: null})).await
     }
 
-    /// `revoked` are the GeneratorStates of an emergency.
-    pub(super) async fn request_rotation(&self, revoked: &[String]) -> Result<(), Failure> {
-        self.annotate(json!({ROTATE: revoked.join(",")})).await
+    pub(super) async fn request_rotation(&self, emergency: &Emergency) -> Result<(), Failure> {
+        self.annotate(json!({ROTATE: emergency.to_string()})).await
     }
 
     async fn annotate(&self, annotations: Json) -> Result<(), Failure> {

@@ -1,0 +1,36 @@
+//! What an emergency asks for, and what it leaves valid. The request has both, so that it outlasts the command. Pure.
+
+use std::fmt;
+
+use coffer_model::annotations::rotation::REVOKE;
+use coffer_resolver::spec::ExternalSecret;
+
+/// The holders that a request names.
+const MAX_UNREVOCABLE: usize = 20;
+
+/// An ordinary rotation has the default.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Emergency {
+    /// The GeneratorStates to revoke.
+    pub(super) states: Vec<String>,
+    /// The holders that may have a lease which nothing records, and the restored credentials.
+    pub(super) unrevocable: Vec<String>,
+}
+
+impl Emergency {
+    /// The one that the operator has accepted last, unless a later request has withdrawn it.
+    pub(super) fn of(object: &ExternalSecret) -> Option<Self> {
+        let items = || object.annotations.get(REVOKE).into_iter().flat_map(|it| it.split(',')).map(str::trim);
+        let states = Vec::from_iter(items().filter(|it| !it.starts_with('?')).map(str::to_owned));
+        let unrevocable = items().filter_map(|it| it.strip_prefix('?')).map(str::to_owned).collect();
+        (!states.is_empty()).then_some(Self { states, unrevocable })
+    }
+}
+
+impl fmt::Display for Emergency {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let doubts =
+            self.unrevocable.iter().take(MAX_UNREVOCABLE).map(|it| format!("?{}", it.replace(',', " ")));
+        formatter.write_str(&Vec::from_iter(self.states.iter().cloned().chain(doubts)).join(","))
+    }
+}

@@ -250,8 +250,11 @@ impl Follower<'_> {
             let otherwise = if changed < synced { Verdict::Unknown } else { Verdict::Stale };
             Link { keys: keys(key), otherwise, ..Link::new(kind, reader.target.clone(), through) }
         };
-        let mut note =
-            |copy: OtherCopy| drop(found.insert(copy.object.clone(), Followed { copy, subject: None }));
+        let mut note = |copy: OtherCopy, replaces: bool| {
+            if replaces || !found.contains_key(&copy.object) {
+                found.insert(copy.object.clone(), Followed { copy, subject: None });
+            }
+        };
         let mut links = Vec::new();
         let table = &self.options.reference_table;
         let unstated = table.mirrors_of(secret).next().map(|_| ObjectKey::new("", &source.key.name));
@@ -264,10 +267,8 @@ impl Follower<'_> {
         for controller in table.mirrors_of(secret).filter(|_| !self.scan.has_all_secrets()) {
             let message =
                 format!("it may copy {}, and the Secrets of other namespaces were not read", source.key);
-            note(OtherCopy {
-                message,
-                ..OtherCopy::new(CopyKind::Mirror, ObjectRef::new(CONTROLLER, "", controller))
-            });
+            let copy = OtherCopy::new(CopyKind::Mirror, ObjectRef::new(CONTROLLER, "", controller));
+            note(OtherCopy { message, ..copy }, true);
         }
         for reader in remote::through_api(self.inventory, &source.key) {
             let through =
@@ -277,18 +278,14 @@ impl Follower<'_> {
         for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
             let (verdict, message) = match referrer.is_former {
-                // It may be pushing the traced Secret now.
-                true if !is_root => continue,
                 true => {
                     (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
                 }
                 false => pushed(push, changed),
             };
-            note(OtherCopy {
-                verdict,
-                message: message.to_owned(),
-                ..OtherCopy::new(CopyKind::Pushed, referrer.object.clone())
-            });
+            let copy = OtherCopy::new(CopyKind::Pushed, referrer.object.clone());
+            // One that has left a copy may be pushing the traced Secret now.
+            note(OtherCopy { verdict, message: message.to_owned(), ..copy }, is_root || !referrer.is_former);
             // Those of a former source may belong to another by now.
             for destination in push.destinations.iter().filter(|_| !referrer.is_former) {
                 let through = format!("{} pushes {}", referrer.object, source.key);

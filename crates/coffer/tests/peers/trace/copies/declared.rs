@@ -120,6 +120,18 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
     waiting.passes();
 
+    // So can a copy.
+    write(hub, "copied", "2", json!({}));
+    write(hub, "unselected", "2", json!({format!("{REPLICATOR}/replicate-from"): "copied"}));
+    let records =
+        json!({"coffer.dev/left": [{"receipt": receipt("unselected")}, {"receipt": receipt("source")}]});
+    let entries = json!({"ClusterSecretStore/outside": {"team/db/a": {"metadata": records}}});
+    hub.status("pushsecret/push", json!({"syncedPushSecrets": entries}));
+    assert_eq!(
+        copies(hub, "copied"),
+        ["hub PushSecret/push pushed unknown", "hub Secret/unselected mirror current"]
+    );
+
     hub.kubectl(r#"patch pushsecret push --type=merge -p {"spec":{"selector":{"secret":{"name":"shared","selector":null}}}}"#);
     assert_eq!(copies(hub, "source")[0], "hub PushSecret/push pushed unknown");
     hub.kubectl("delete pushsecret push");

@@ -14,8 +14,8 @@ use crate::cluster::object::{Object, filled};
 pub(super) struct Partition {
     /// The first ordinal that gets the release.
     end: i64,
-    /// The revision of the pods that are created below it.
-    revision: String,
+    /// The revision of the pods that are created below it, if its controller has reported that.
+    revision: Option<String>,
 }
 
 impl Partition {
@@ -23,14 +23,15 @@ impl Partition {
         let size =
             workload.spec["updateStrategy"]["rollingUpdate"]["partition"].as_i64().filter(|it| 0 < *it)?;
         let start = workload.spec["ordinals"]["start"].as_i64().unwrap_or_default();
-        let revision = filled(&workload.status["currentRevision"])?.to_owned();
+        let revision = filled(&workload.status["currentRevision"]).map(str::to_owned);
         Some(Self { end: start.saturating_add(size), revision })
     }
 
     fn would_revert(&self, pod: &Object) -> bool {
         let ordinal = pod.metadata.name.rsplit_once('-').and_then(|(_, it)| it.parse::<i64>().ok());
         ordinal.is_some_and(|it| it < self.end)
-            && filled(&pod.metadata.labels["controller-revision-hash"]).is_some_and(|it| it != self.revision)
+            && filled(&pod.metadata.labels["controller-revision-hash"])
+                .is_some_and(|it| Some(it) != self.revision.as_deref())
     }
 }
 
@@ -45,6 +46,10 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
     };
     match pods.iter().filter(is_due).find(|pod| partition.would_revert(pod)) {
         None => Ok(()),
+        Some(pod) if partition.revision.is_none() => Err((
+            Hindrance::Unknown,
+            format!("its status does not show the revision in which pod {} would return", pod.metadata.name),
+        )),
         Some(pod) => Err((
             Hindrance::Blocked,
             format!(

@@ -73,7 +73,7 @@ pub(super) fn of(member: &Member<'_>, by: &Member<'_>, halt: &Halt) -> BTreeMap<
 }
 
 /// The failures of the `earlier` hold that precede the one that has `started`.
-fn before(earlier: Option<&Hold>, started: i64) -> Vec<Time> {
+pub(super) fn before(earlier: Option<&Hold>, started: i64) -> Vec<Time> {
     let all =
         earlier.into_iter().flat_map(|it| [Time(it.started)].into_iter().chain(it.before.iter().copied()));
     all.filter(|it| it.0 < started).take(MAX_BEFORE).collect()
@@ -82,8 +82,7 @@ fn before(earlier: Option<&Hold>, started: i64) -> Vec<Time> {
 /// The holds in the record of `holder` and the halts of its own namespace, each with the workload that has failed.
 pub(super) fn recorded(holder: &Controller) -> impl Iterator<Item = (&Input, Hold, ObjectRef)> {
     let holds = holder.record.holds.iter().map(|(input, it)| (input, it.clone()));
-    let halts = holder.record.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?)));
-    let halts = halts.filter(|(_, it)| !it.is_inherited()).map(|(input, it)| (input, Hold::from(it)));
+    let halts = holder.record.pending.iter().filter_map(|(input, it)| Some((input, it.hold()?)));
     holds.chain(halts).map(|(input, hold)| {
         let cause = hold.cause(&holder.object);
         (input, hold, cause)
@@ -110,10 +109,9 @@ pub(super) fn standing(
     let by = by.filter(|it| it.named.contains(input) || it.has_use_of(input));
     let is_ailing = by.is_some_and(|it| it.ailing(input).next().is_some());
     let doubt = |key: &String| match times.filter(|it| it.present.contains(key)) {
-        Some(times) if !is_ailing && hold.started <= *times.presumed.get(key)? => None,
-        Some(times) => times.last.get(key).copied(),
-        // Any pod may lack the value. The absence of a key is no correction, and may be what has failed.
-        None => Some(i64::MAX),
+        Some(times) if !is_ailing && Some(&hold.started) <= times.presumed.get(key) => None,
+        // Any pod may lack a value without a time. The absence of a key is no correction, and may be what has failed.
+        times => Some(times.and_then(|it| it.last.get(key).copied()).unwrap_or(i64::MAX)),
     };
     let doubted = BTreeMap::from_iter(hold.keys.iter().filter_map(|key| Some((key.clone(), doubt(key)?))));
     let is_outdated = doubted.is_empty() && !is_ailing;

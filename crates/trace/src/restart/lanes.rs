@@ -9,7 +9,7 @@ use super::member::Member;
 use super::progress::Progress;
 use super::record::{self, Attempt, Halt, Pending, Record};
 use super::stage::{Hindrance, Rules, Stage};
-use super::{plan, progress};
+use super::{holds, plan, progress};
 use crate::Input;
 
 /// Where one member stands.
@@ -156,7 +156,7 @@ fn in_changes<'s>(
     open: &BTreeSet<&'s Input>,
 ) {
     if let Some((input, by)) = &member.suspect {
-        seat.is_held = block(seat, member, input, by, "");
+        seat.is_held = block(seat, member, input, by, &member.remedy);
     }
     let used = BTreeSet::from_iter(member.uses().filter_map(|it| open.get(&it.input()).copied()));
     let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();
@@ -206,12 +206,18 @@ pub(super) fn record(
             member.changes.contains_key(input)
                 && halts.is_none_or(|it| it.is_empty() && member.suspect.is_none())
         };
-        pending.iter_mut().filter(|(input, _)| resumes(input)).for_each(|(_, it)| it.halt = None);
+        pending
+            .iter_mut()
+            .filter(|(input, _)| resumes(input))
+            .for_each(|(_, it)| (it.halt, it.before) = Default::default());
     } else {
         let entry = |(input, change): (&Input, &record::KeyChange)| {
             let halt = halts.and_then(|halts| halts.get(&Lane::Input(input))).cloned();
             let delivered = attempt.is_none() && !member.stale.contains(input);
-            (input.clone(), Pending { change: change.clone(), halt, delivered })
+            let earlier = member.controller.record.pending.get(input).and_then(Pending::hold);
+            let before =
+                halt.as_ref().map(|it| holds::before(earlier.as_ref(), it.started)).unwrap_or_default();
+            (input.clone(), Pending { change: change.clone(), halt, before, delivered })
         };
         pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
         let latent = member.latent.iter().filter_map(|input| Some(entry((input, member.change(input)?))));

@@ -33,6 +33,8 @@ pub(super) struct Member<'a> {
     pub(super) latent: BTreeSet<Input>,
     /// Another input that it uses, and the workload that has not worked with that.
     pub(super) suspect: Option<(Input, String)>,
+    /// For the controller, what ends the wait for the `suspect` if nothing does by itself.
+    pub(super) remedy: String,
     /// Those of its record, without the ones that a command has found void.
     pub(super) holds: BTreeMap<Input, Hold>,
     /// The inputs whose predecessor its pods may have, without the ones that a command has verified.
@@ -98,6 +100,7 @@ impl<'a> Member<'a> {
             incidental: BTreeMap::new(),
             latent: BTreeSet::new(),
             suspect: None,
+            remedy: String::new(),
             holds: controller.record.holds.clone(),
             unverified: controller.unverified.clone(),
             blamed: None,

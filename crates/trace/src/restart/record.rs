@@ -72,6 +72,9 @@ pub(super) struct Pending {
     pub(super) change: KeyChange,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) halt: Option<Halt>,
+    /// The starts of the halts that this one has followed, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) before: Vec<Time>,
     /// Whether all pods have got it without a restart, so that an earlier restart is no attempt to deliver it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) delivered: bool,
@@ -189,18 +192,21 @@ impl Hold {
     }
 }
 
-impl From<&Halt> for Hold {
-    fn from(Halt { by, started, keys, implied, .. }: &Halt) -> Self {
-        Self {
-            by: by.clone(),
+impl Pending {
+    /// Its halt as a command sees it, unless that comes from a copy.
+    pub(super) fn hold(&self) -> Option<Hold> {
+        let Halt { by, started, keys, implied, .. } = self.halt.clone().filter(|it| !it.is_inherited())?;
+        let before = self.before.clone();
+        Some(Hold {
+            by,
             namespace: None,
-            started: *started,
+            started,
             version: None,
-            before: Vec::new(),
+            before,
             twins: BTreeMap::new(),
-            keys: keys.clone(),
-            implied: implied.clone(),
-        }
+            keys,
+            implied,
+        })
     }
 }
 

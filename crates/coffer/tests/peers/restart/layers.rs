@@ -98,6 +98,7 @@ pub(super) fn a_bad_value_that_is_removed_and_added_again_stays_halted(ns: &Name
 }
 
 pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>) {
+    let _history = ns.cluster.history.read_recursive();
     let operator = halt_and_park(ns, || {
         ns.rotate(BAD);
         until("the first halt", || ns.event("b", "RestartHalted"));
@@ -111,6 +112,8 @@ pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>)
         until("the second halt", || halt().filter(|it| it["started"] != first["started"]));
     });
     ns.rotate(BAD);
+    let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --timeout=1m", ns.name));
+    assert!(output.stdout.contains("with which Deployment/a has not worked"), "{output:?}");
     assert_halted_until_corrected(ns, &operator);
 }
 

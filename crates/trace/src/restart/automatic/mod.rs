@@ -15,6 +15,7 @@ mod survey;
 mod tests;
 mod trial;
 mod watches;
+mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
@@ -292,6 +293,7 @@ impl Restarter {
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
         layers::fill(self.api.client(), namespace, &mut members).await?;
         shared::hold(self.api.client(), namespace, &mut members, &records).await?;
+        withheld::hold(self.api.client(), &self.options, namespace, &mut members).await?;
         let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
         self.copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
+use kube::{Client, Error};
 
-use super::{Command, Evidence};
-use crate::Input;
+use super::{Command, Evidence, Request, Scope, complete};
 use crate::restart::holds::{self, Standing};
 use crate::restart::member::Member;
 use crate::restart::record::{Hold, Time};
 use crate::restart::suspects::{self, Witness};
-use crate::restart::tried::{Comparisons, Tried};
+use crate::restart::tried::{Comparisons, Times, Tried};
 use crate::restart::twins;
+use crate::{Input, Options};
 
 /// What the recorded failures mean in one round.
 #[derive(Default)]
@@ -24,8 +25,69 @@ pub(super) struct Failures {
     pub(super) released: BTreeMap<(ObjectRef, Input), BTreeSet<String>>,
     /// The workloads that go first.
     pub(super) blamed: BTreeSet<(ObjectRef, Input)>,
-    /// The workloads that would get a value with which another has not worked, each with both.
-    pub(super) blocked: BTreeMap<ObjectRef, (Input, String)>,
+    /// The workloads that would get a value with which another has not worked.
+    pub(super) blocked: BTreeMap<ObjectRef, Vec<Block>>,
+}
+
+/// The keys of an object that a restart must not deliver.
+#[derive(Clone)]
+pub(in crate::restart) struct Block {
+    pub(in crate::restart) input: Input,
+    pub(in crate::restart) keys: BTreeSet<String>,
+    /// The workload that has failed, as `--exclude` takes it.
+    pub(in crate::restart) by: String,
+    /// As in its [`Hold`].
+    pub(in crate::restart) started: i64,
+}
+
+/// One failure in the records of a namespace.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Recorded<'e> {
+    input: &'e Input,
+    cause: ObjectRef,
+    hold: Hold,
+}
+
+/// What would block each workload of the namespace in a command for other objects. `None` if a list has failed.
+pub(in crate::restart) async fn blocks(
+    client: &Client,
+    request: &Request,
+    options: &Options,
+) -> Result<Option<BTreeMap<ObjectRef, Vec<Block>>>, Error> {
+    let command = Command { client, request, options };
+    let all = command.gather(&Scope::from([(request.namespace.clone(), BTreeSet::new())])).await?;
+    if all.iter().any(|it| complete(&it.inventory).is_err()) {
+        return Ok(None);
+    }
+    Ok(Some(command.failures(&all, &mut Comparisons::default()).await.blocked))
+}
+
+impl Failures {
+    /// Notes what has become of a hold in the records of `holders`. Each of its `parts` has its standing.
+    fn settle(&mut self, input: &Input, holders: &[&ObjectRef], parts: &[(Hold, Standing)], is_whole: bool) {
+        let places = || holders.iter().map(|it| ((*it).clone(), input.clone()));
+        for (part, _) in parts.iter().filter(|it| matches!(it.1, Standing::Void)) {
+            places().for_each(|it| self.released.entry(it).or_default().extend(part.twins.keys().cloned()));
+        }
+        if is_whole && parts.iter().all(|it| matches!(it.1, Standing::Void | Standing::Dormant)) {
+            let is_dormant = parts.iter().any(|it| matches!(it.1, Standing::Dormant));
+            if is_dormant { &mut self.dormant } else { &mut self.void }.extend(places());
+        }
+    }
+
+    fn block<'m>(
+        &mut self,
+        users: impl Iterator<Item = &'m Member<'m>>,
+        (input, hold): (&Input, &Hold),
+        keys: &BTreeMap<String, i64>,
+    ) {
+        let by = hold.namespace.clone().map(|it| it + ":").unwrap_or_default() + &hold.by;
+        let block =
+            Block { input: input.clone(), keys: keys.keys().cloned().collect(), by, started: hold.started };
+        for user in users.filter(|it| it.has_use_of(input) && suspects::would_get(it, input, keys)) {
+            self.blocked.entry(user.controller.object.clone()).or_default().push(block.clone());
+        }
+    }
 }
 
 impl Command<'_> {
@@ -33,84 +95,69 @@ impl Command<'_> {
     pub(super) async fn failures(&self, all: &[Evidence], compared: &mut Comparisons) -> Failures {
         let members = all.iter().flat_map(|it| self.members(it));
         let (members, mut failures) = (BTreeMap::from_iter(members), Failures::default());
-        for evidence in all {
-            let mut recorded = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
-            for (holder, controller) in &evidence.inventory.controllers {
-                for (input, hold, cause) in holds::recorded(controller) {
-                    if !self.excludes(&cause) {
-                        let own = (controller.record.holds.get(input) == Some(&hold)).then_some(holder);
-                        recorded.entry(input).or_default().entry((cause, hold)).or_default().extend(own);
-                    }
-                }
+        let recorded =
+            all.iter().flat_map(|evidence| self.recorded(evidence).into_iter().map(move |it| (evidence, it)));
+        for (evidence, (Recorded { input, cause, hold }, holders)) in Vec::from_iter(recorded) {
+            let by = members.get(&cause);
+            let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
+            let mut parts = Vec::from_iter(twins::split(&hold, (&evidence.subjects, input), by));
+            // In another namespace, the same name may have had other values.
+            let is_whole =
+                hold.keys.is_empty() || hold.namespace.is_none() || self.request.namespace.is_empty();
+            if is_whole && !hold.keys.is_empty() {
+                let own = Hold { twins: BTreeMap::new(), ..hold.clone() };
+                parts.push((own, input, holds::retrier(&hold, input, by)));
             }
-            for (input, holds) in recorded {
-                for ((cause, hold), holders) in holds {
-                    let (by, mut is_void, mut is_dormant) = (members.get(&cause), true, false);
-                    let mut parts = Vec::from_iter(twins::split(&hold, (&evidence.subjects, input), by));
-                    // In another namespace, the same name may have had other values.
-                    if !hold.keys.is_empty()
-                        && (hold.namespace.is_none() || self.request.namespace.is_empty())
-                    {
-                        parts.push((
-                            Hold { twins: BTreeMap::new(), ..hold.clone() },
-                            input,
-                            holds::retrier(&hold, input, by),
-                        ));
-                    } else {
-                        is_void = hold.keys.is_empty();
+            let mut standings = Vec::new();
+            for (part, used, by) in parts {
+                let times = self.times(evidence, input, &part, compared).await;
+                let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
+                let standing = holds::standing(&part, used, times.as_ref(), by, is_selected);
+                match &standing {
+                    Standing::Retried => drop(failures.blamed.insert((cause.clone(), used.clone()))),
+                    Standing::Blocks(keys) => {
+                        let users = evidence.inventory.controllers.keys().map(|it| &members[it]);
+                        failures.block(users, (input, &part), keys);
                     }
-                    for (part, used, by) in parts {
-                        let tried = Some(Tried { started: part.started, version: part.version.clone() });
-                        let times = compared.times(self.client, evidence.named(), input, tried).await;
-                        // A deletion is no newer value, because the object can come back as it was.
-                        let mut times = times.filter(|it| !it.last.is_empty());
-                        for &Time(started) in &part.before {
-                            let tried = Some(Tried { started, version: None });
-                            let then = compared.times(self.client, evidence.named(), input, tried).await;
-                            if let Some((times, then)) = times.as_mut().zip(then) {
-                                times.presumed.extend(then.presumed.into_iter().filter(|it| it.1 < started));
-                            }
-                        }
-                        let home = all.iter().find(|it| Some(&it.namespace) == cause.namespace.as_ref());
-                        let is_selected = by.zip(home).is_some_and(|(by, home)| self.repairs(home, by, used));
-                        match holds::standing(&part, used, times.as_ref(), by, is_selected) {
-                            Standing::Void => {
-                                for holder in &holders {
-                                    let place = ((*holder).clone(), input.clone());
-                                    failures
-                                        .released
-                                        .entry(place)
-                                        .or_default()
-                                        .extend(part.twins.keys().cloned());
-                                }
-                                continue;
-                            }
-                            Standing::Dormant => {
-                                is_dormant = true;
-                                continue;
-                            }
-                            Standing::Retried => drop(failures.blamed.insert((cause.clone(), used.clone()))),
-                            Standing::Blocks(keys) => {
-                                let users = evidence.inventory.controllers.keys().filter(|it| {
-                                    members[*it].has_use_of(input)
-                                        && suspects::would_get(&members[*it], input, &keys)
-                                });
-                                let name = part.namespace.map(|it| it + ":").unwrap_or_default() + &part.by;
-                                failures
-                                    .blocked
-                                    .extend(users.map(|it| (it.clone(), (input.clone(), name.clone()))));
-                            }
-                        }
-                        is_void = false;
-                    }
-                    if is_void {
-                        let all = if is_dormant { &mut failures.dormant } else { &mut failures.void };
-                        all.extend(holders.into_iter().map(|it| (it.clone(), input.clone())));
-                    }
+                    Standing::Void | Standing::Dormant => {}
                 }
+                standings.push((part, standing));
             }
+            failures.settle(input, &holders, &standings, is_whole);
         }
         failures
+    }
+
+    /// The failures that are not excluded, each with the workloads that have it as a hold.
+    fn recorded<'e>(&self, evidence: &'e Evidence) -> BTreeMap<Recorded<'e>, Vec<&'e ObjectRef>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (holder, controller) in &evidence.inventory.controllers {
+            for (input, hold, cause) in holds::recorded(controller).filter(|it| !self.excludes(&it.2)) {
+                let own = (controller.record.holds.get(input) == Some(&hold)).then_some(holder);
+                all.entry(Recorded { input, cause, hold }).or_default().extend(own);
+            }
+        }
+        all
+    }
+
+    /// The times of the keys of `input`, compared with each value that `hold` has seen fail.
+    async fn times(
+        &self,
+        evidence: &Evidence,
+        input: &Input,
+        hold: &Hold,
+        compared: &mut Comparisons,
+    ) -> Option<Times> {
+        let tried = Some(Tried { started: hold.started, version: hold.version.clone() });
+        let times = compared.times(self.client, evidence.named(), input, tried).await;
+        // A deletion is no newer value, because the object can come back as it was.
+        let mut times = times.filter(|it| !it.last.is_empty())?;
+        for &Time(started) in &hold.before {
+            let tried = Some(Tried { started, version: None });
+            let then = compared.times(self.client, evidence.named(), input, tried).await;
+            times.presumed.extend(then.into_iter().flat_map(|it| it.presumed).filter(|it| it.1 < started));
+        }
+        Some(times)
     }
 
     /// The workloads that a restart would give a value with which another has not worked, each with both.

@@ -15,6 +15,7 @@ use kube::{Client, Error};
 use serde::Serialize;
 
 use self::failures::Failures;
+pub(super) use self::failures::{Block, blocks};
 use super::engine::{Engine, Status};
 use super::layers::{Keys, Layers};
 use super::member::{self, Member};
@@ -450,7 +451,8 @@ impl Command<'_> {
             let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
             let found = found.map(|(input, by)| (input.clone(), *by)).or_else(|| doubted.remove(workload));
             let found = found.map(|(input, by)| (input, by.to_string()));
-            member.suspect = found.or_else(|| failures.blocked.get(*workload).cloned());
+            let block = failures.blocked.get(*workload).and_then(|it| it.last());
+            member.suspect = found.or_else(|| block.map(|it| (it.input.clone(), it.by.clone())));
             member.holds.retain(|input, hold| {
                 let place = ((*workload).clone(), input.clone());
                 hold.twins.retain(|key, _| failures.released.get(&place).is_none_or(|it| !it.contains(key)));

@@ -1,0 +1,32 @@
+//! Failures that a command and the controller learn from each other.
+
+use coffer_sim::peers::until;
+use serde_json::json;
+
+use super::kubelet::BAD;
+use super::namespace::{NEW, Namespace, OLD};
+use super::programs::auto;
+
+pub(super) fn the_controller_delivers_no_value_that_a_command_has_withheld(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ["secrets/api", "configmaps/shared"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["configmaps/shared/a"], json!({}));
+    let mut recreated = auto();
+    recreated["spec"]["strategy"]["type"] = "Recreate".into();
+    ns.workload("deployments/b", &["secrets/api/a", "configmaps/shared/a"], recreated);
+    let start = ns.settle();
+    ns.change("configmaps/shared", &[("a", BAD)]);
+    ns.restart("configmap/shared --wait", 1);
+    assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/a", ns.name)).code, 0);
+    until("the rollback", || ns.holds("a", OLD).then_some(()));
+    let _operator = ns.operator("");
+    ns.change("secrets/api", &[("a", NEW)]);
+    until("a decision", || ns.event("b", "RestartSkipped").or_else(|| ns.event("b", "Restarted")));
+    let why = ns.event("b", "RestartSkipped").unwrap_or_default();
+    assert!(why.contains("configmap/shared, with which Deployment/a has not worked"), "{why}");
+    assert_eq!(ns.fewest_ready("b", start), 1);
+    // A pod of the failed workload shows the correction, although its workload has no record.
+    ns.change("configmaps/shared", &[("a", NEW)]);
+    ns.delete("pods?labelSelector=app=a");
+    ns.wait_for(&["a", "b"], NEW);
+}

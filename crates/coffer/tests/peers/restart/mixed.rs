@@ -24,9 +24,30 @@ pub(super) fn the_controller_delivers_no_value_that_a_command_has_withheld(ns: &
     until("a decision", || ns.event("b", "RestartSkipped").or_else(|| ns.event("b", "Restarted")));
     let why = ns.event("b", "RestartSkipped").unwrap_or_default();
     assert!(why.contains("configmap/shared, with which Deployment/a has not worked"), "{why}");
+    assert!(why.contains("coffer restart -n withheld configmap/shared --files-read-once"), "{why}");
     assert_eq!(ns.fewest_ready("b", start), 1);
     // A pod of the failed workload shows the correction, although its workload has no record.
     ns.change("configmaps/shared", &[("a", NEW)]);
     ns.delete("pods?labelSelector=app=a");
     ns.wait_for(&["a", "b"], NEW);
+}
+
+pub(super) fn the_controller_delivers_no_withheld_value_that_returns(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    ["deployments/a", "deployments/b"]
+        .into_iter()
+        .for_each(|it| drop(ns.workload(it, &["secrets/db/a"], auto())));
+    ns.settle();
+    let _history = ns.cluster.history.read_recursive();
+    ns.rotate(BAD);
+    ns.restart("secret/db --wait", 1);
+    ns.remove("a");
+    ns.rotate(OLD);
+    let _operator = ns.operator("");
+    ns.rotate(BAD);
+    until("a decision", || ns.event("b", "RestartSkipped").or_else(|| ns.event("b", "Restarted")));
+    assert_eq!(ns.restarted(), [""; 0]);
+    ns.rotate(NEW);
+    ns.wait_for(&["b"], NEW);
 }

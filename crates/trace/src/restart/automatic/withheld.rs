@@ -7,8 +7,9 @@ use coffer_runtime::api::ApiError;
 use kube::Client;
 
 use crate::Options;
-use crate::restart::command::{self, Block, Request};
+use crate::restart::command::{self, Request};
 use crate::restart::member::Member;
+use crate::restart::plan;
 
 /// Blocks the members that would get such a value. It sends no request unless a stale one uses a withheld object.
 pub(super) async fn hold(
@@ -18,30 +19,28 @@ pub(super) async fn hold(
     members: &mut [Member<'_>],
 ) -> Result<(), ApiError> {
     let withheld = BTreeSet::from_iter(members.iter().flat_map(|it| it.holds.keys().cloned()));
-    let is_concerned = |it: &&mut Member<'_>| {
-        !it.stale.is_empty() && it.suspect.is_none() && withheld.iter().any(|input| it.has_use_of(input))
+    let is_concerned =
+        |it: &Member<'_>| !it.stale.is_empty() && withheld.iter().any(|input| it.has_use_of(input));
+    let Some(probation) = members.iter().find(|it| is_concerned(it)).map(|it| it.probation) else {
+        return Ok(());
     };
-    let concerned = Vec::from_iter(members.iter_mut().filter(is_concerned));
-    let Some(probation) = concerned.first().map(|it| it.probation) else { return Ok(()) };
     let request = Request { namespace: namespace.to_owned(), probation, ..Request::default() };
-    let blocks = command::blocks(client, &request, options).await?;
-    let blocks =
-        blocks.ok_or_else(|| ApiError::unreachable("cannot list the workloads that a failure concerns"))?;
-    for member in concerned {
-        let mut own = blocks.get(&member.controller.object).into_iter().flatten();
-        if let Some(Block { input, by, .. }) =
-            own.find(|it| withheld.contains(&it.input) && applies(it, member))
-        {
-            member.remedy = format!("; correct it and run coffer restart {input}, or add --exclude {by}");
+    let failures = command::failures(client, &request, options).await?;
+    let failures =
+        failures.ok_or_else(|| ApiError::unreachable("cannot list the workloads that a failure concerns"))?;
+    let options = Options { files_read_once: true, ..options.clone() };
+    for member in members {
+        let controller = member.controller;
+        // The history that has shown a correction is soon gone.
+        member.holds.retain(|input, _| !failures.void.contains(&(controller.object.clone(), input.clone())));
+        // The workload that has failed may try again.
+        let mut own = failures.blocked.get(&controller.object).into_iter().flatten();
+        let block = own.find(|(input, by)| withheld.contains(input) && *by != controller.name(false));
+        if let Some((input, by)) = block.filter(|_| member.suspect.is_none()) {
+            let command = plan::command(&options, namespace, &[input.clone()].into(), &[]);
+            member.remedy = format!("; correct the value, or add --exclude {by}, and run: {command}");
             member.suspect = Some((input.clone(), by.clone()));
         }
     }
     Ok(())
-}
-
-/// The workload that has failed may try again, and a later change that the controller has seen takes its own course.
-fn applies(block: &Block, member: &Member<'_>) -> bool {
-    let change = member.changes.get(&block.input);
-    block.by != member.controller.name(false)
-        && !change.is_some_and(|it| block.started <= it.changed && block.keys.is_subset(&it.keys))
 }

@@ -16,28 +16,17 @@ use crate::{Input, Options};
 
 /// What the recorded failures mean in one round.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(in crate::restart) struct Failures {
     /// The holds that no longer count, by the workload that has them.
-    pub(super) void: BTreeSet<(ObjectRef, Input)>,
+    pub(in crate::restart) void: BTreeSet<(ObjectRef, Input)>,
     /// Those that stay only while their workload is stale.
     pub(super) dormant: BTreeSet<(ObjectRef, Input)>,
     /// The twin keys that no longer count, of the holds that remain.
     pub(super) released: BTreeMap<(ObjectRef, Input), BTreeSet<String>>,
     /// The workloads that go first.
     pub(super) blamed: BTreeSet<(ObjectRef, Input)>,
-    /// The workloads that would get a value with which another has not worked.
-    pub(super) blocked: BTreeMap<ObjectRef, Vec<Block>>,
-}
-
-/// The keys of an object that a restart must not deliver.
-#[derive(Clone)]
-pub(in crate::restart) struct Block {
-    pub(in crate::restart) input: Input,
-    pub(in crate::restart) keys: BTreeSet<String>,
-    /// The workload that has failed, as `--exclude` takes it.
-    pub(in crate::restart) by: String,
-    /// As in its [`Hold`].
-    pub(in crate::restart) started: i64,
+    /// The workloads that would get a value with which another has not worked, each with those objects and workloads.
+    pub(in crate::restart) blocked: BTreeMap<ObjectRef, Vec<(Input, String)>>,
 }
 
 /// One failure in the records of a namespace.
@@ -48,18 +37,18 @@ struct Recorded<'e> {
     hold: Hold,
 }
 
-/// What would block each workload of the namespace in a command for other objects. `None` if a list has failed.
-pub(in crate::restart) async fn blocks(
+/// What a command for other objects would make of the failures in the namespace. `None` if a list has failed.
+pub(in crate::restart) async fn failures(
     client: &Client,
     request: &Request,
     options: &Options,
-) -> Result<Option<BTreeMap<ObjectRef, Vec<Block>>>, Error> {
+) -> Result<Option<Failures>, Error> {
     let command = Command { client, request, options };
     let all = command.gather(&Scope::from([(request.namespace.clone(), BTreeSet::new())])).await?;
     if all.iter().any(|it| complete(&it.inventory).is_err()) {
         return Ok(None);
     }
-    Ok(Some(command.failures(&all, &mut Comparisons::default()).await.blocked))
+    Ok(Some(command.failures(&all, &mut Comparisons::default()).await))
 }
 
 impl Failures {
@@ -82,10 +71,8 @@ impl Failures {
         keys: &BTreeMap<String, i64>,
     ) {
         let by = hold.namespace.clone().map(|it| it + ":").unwrap_or_default() + &hold.by;
-        let block =
-            Block { input: input.clone(), keys: keys.keys().cloned().collect(), by, started: hold.started };
         for user in users.filter(|it| it.has_use_of(input) && suspects::would_get(it, input, keys)) {
-            self.blocked.entry(user.controller.object.clone()).or_default().push(block.clone());
+            self.blocked.entry(user.controller.object.clone()).or_default().push((input.clone(), by.clone()));
         }
     }
 }

@@ -15,7 +15,7 @@ use kube::{Client, Error};
 use serde::Serialize;
 
 use self::failures::Failures;
-pub(super) use self::failures::{Block, blocks};
+pub(super) use self::failures::failures;
 use super::engine::{Engine, Status};
 use super::layers::{Keys, Layers};
 use super::member::{self, Member};
@@ -452,7 +452,7 @@ impl Command<'_> {
             let found = found.map(|(input, by)| (input.clone(), *by)).or_else(|| doubted.remove(workload));
             let found = found.map(|(input, by)| (input, by.to_string()));
             let block = failures.blocked.get(*workload).and_then(|it| it.last());
-            member.suspect = found.or_else(|| block.map(|it| (it.input.clone(), it.by.clone())));
+            member.suspect = found.or_else(|| block.cloned());
             member.holds.retain(|input, hold| {
                 let place = ((*workload).clone(), input.clone());
                 hold.twins.retain(|key, _| failures.released.get(&place).is_none_or(|it| !it.contains(key)));

@@ -263,6 +263,20 @@ def unrecorded(case: Case) -> None:
     case.check("remaining users", sorted(case.users()), sorted([str(old), str(case.current())]))
 
 
+def withheld(case: Case) -> None:
+    """Another rotation does not withdraw an emergency that is still waiting for its new credential."""
+    case.begin(RETIRE, HOUR)
+    case.add_bare_pod()
+    old = str(case.current())
+    patch = ["patch", "vaultdynamicsecret/db", "--type=merge", "-p"]
+    case.kubectl(*patch, json.dumps({"spec": {"path": "database/creds/missing"}}))
+    case.run("--emergency", code=124, timeout=10)
+    case.run(code=124, timeout=5)
+    case.kubectl(*patch, json.dumps({"spec": {"path": "database/creds/app"}}))
+    case.run()
+    case.check("the old user exists", old in case.users(), False)
+
+
 def inherited(case: Case) -> None:
     """An emergency also revokes the lease of a predecessor."""
     case.begin(RETIRE, HOUR)

@@ -29,7 +29,7 @@ PARTS: dict[str, list[Scenario]] = {
         *(faults.killed, faults.held, faults.undo, faults.sealed, faults.emergency),
         *(faults.recreated, faults.untried, faults.revoked, faults.copied),
         *(faults.broken, faults.abandoned, faults.unrecorded, faults.inherited, faults.borrowed),
-        *(faults.adopted, faults.reread, faults.deleted, faults.kept, faults.orphaned),
+        *(faults.adopted, faults.reread, faults.deleted, faults.kept, faults.orphaned, faults.withheld),
     ],
 }
 # More cases at once starve the pods on two cores.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coffer_model::annotations::rotation::REVOKE;
+use coffer_model::annotations::rotation::{REVOKE, ROTATE};
 use coffer_resolver::spec::ExternalSecret;
 
 /// The holders that a request names.
@@ -18,9 +18,12 @@ pub(super) struct Emergency {
 }
 
 impl Emergency {
-    /// The one that the operator has accepted last, unless a later request has withdrawn it.
+    /// The one that waits for the operator or was accepted last, unless a later request has removed it.
     pub(super) fn of(object: &ExternalSecret) -> Option<Self> {
-        let items = || object.annotations.get(REVOKE).into_iter().flat_map(|it| it.split(',')).map(str::trim);
+        let text = [ROTATE, REVOKE]
+            .into_iter()
+            .find_map(|name| object.annotations.get(name).filter(|it| !it.is_empty()))?;
+        let items = || text.split(',').map(str::trim);
         let states = Vec::from_iter(items().filter(|it| !it.starts_with('?')).map(str::to_owned));
         let unrevocable = items().filter_map(|it| it.strip_prefix('?')).map(str::to_owned).collect();
         (!states.is_empty()).then_some(Self { states, unrevocable })

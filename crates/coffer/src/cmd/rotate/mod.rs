@@ -97,8 +97,10 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             return Ok(Some(Request::Undo(number)));
         }
         print::notices(&plan).iter().for_each(|line| say(line));
-        let asked = Emergency { states: Vec::from_iter(plan.revokes), unrevocable: plan.unrevocable };
-        let asked = if flags.emergency { asked } else { Emergency::default() };
+        let asked = match flags.emergency {
+            true => Emergency { states: Vec::from_iter(plan.revokes), unrevocable: plan.unrevocable },
+            false => subject.open_emergency().await?.unwrap_or_default(),
+        };
         subject.request_rotation(&asked).await?;
         // The operator takes the present values as the first generation.
         let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);

@@ -26,6 +26,7 @@ use crate::cli::Global;
 use crate::client::{self, Server};
 use crate::cmd::{restart, trace};
 use crate::exit::Failure;
+use crate::say;
 
 /// The time between two looks at the cluster.
 pub(super) const POLL: Duration = Duration::from_millis(500);
@@ -151,9 +152,29 @@ impl Subject {
         restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
     }
 
-    /// Causes a refresh, and withdraws an emergency in the same write.
+    /// The emergency that has a credential left to revoke, and that another request must therefore not remove.
+    pub(super) async fn open_emergency(&self) -> Result<Option<Emergency>, Failure> {
+        let Some(emergency) = Emergency::of(&self.object) else { return Ok(None) };
+        let is_named =
+            |it: &Object| it.metadata.name.as_ref().is_some_and(|name| emergency.states.contains(name));
+        let is_open =
+            self.object.annotations.contains_key(ROTATE) || self.states().await?.iter().any(is_named);
+        if is_open {
+            say(&format!(
+                "coffer: an emergency is unfinished, and still revokes what it names; to withdraw it, remove the \
+                 annotations {ROTATE} and {REVOKE}"
+            ));
+        }
+        Ok(is_open.then_some(emergency))
+    }
+
+    /// Causes a refresh, and removes a finished emergency in the same write.
     pub(super) async fn request_refresh(&self) -> Result<(), Failure> {
-        self.annotate(json!({FORCE_SYNC: rfc3339_micro(self.clock.now()), ROTATE: null, REVOKE: null})).await
+        let now = rfc3339_micro(self.clock.now());
+        match self.open_emergency().await? {
+            Some(_) => self.annotate(json!({FORCE_SYNC: now})).await,
+            None => self.annotate(json!({FORCE_SYNC: now, ROTATE: null, REVOKE: null})).await,
+        }
     }
 
     pub(super) async fn request_rotation(&self, emergency: &Emergency) -> Result<(), Failure> {

@@ -263,6 +263,8 @@ pub struct Rotation {
     pub clear: bool,
     /// The last generation that was proven to be the only one in use, or 0.
     pub verified: u64,
+    /// The last generation that was current under [`RETIRE`], or 0.
+    pub begun: u64,
     /// The oldest comes first, and the current one last.
     pub generations: Vec<Generation>,
 }

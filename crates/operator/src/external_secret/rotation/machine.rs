@@ -230,20 +230,11 @@ pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
     times?.into_iter().max()
 }
 
-/// Whether a value has failed, none has been proven since, and an undo could restore one.
-pub(super) fn awaits_undo(record: &Rotation, now: Timestamp) -> bool {
-    record.generations.iter().any(|it| it.failed && record.verified <= it.number)
-        && record.undoable(now).is_some()
-}
-
-/// The GeneratorStates up to the last value that has failed or whose rotation has begun, unless one has been proven since.
-pub(super) fn unsettled(record: &Rotation, states: &BTreeMap<String, Recorded>) -> BTreeSet<String> {
-    let has_begun = |it: &Generation| {
-        record.verified.max(1) < it.number
-            && it.states.iter().any(|name| states.get(name).is_some_and(|state| state.needs_values))
-    };
-    let open = record.generations.iter().rev().filter(|it| record.verified <= it.number);
-    open.skip_while(|it| !(it.failed || has_begun(it))).flat_map(|it| it.states.clone()).collect()
+/// The generations that pods may need because a rotation has begun and is unfinished. The first one is no rotation.
+pub(super) fn unsettled(record: &Rotation) -> impl Iterator<Item = &Generation> {
+    let is_unfinished = record.verified.max(1) < record.begun;
+    let open = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+    open.filter(move |it| is_unfinished && it.number <= record.begun)
 }
 
 /// Whether one more credential would exceed [`MAX_LIVE`].

@@ -168,8 +168,12 @@ impl Case<'_> {
         self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;
         // A mistyped value is no request to forget the earlier values.
         let is_wanted = object.annotations.contains_key(RETIRE);
+        if let Some(number) = companion.record.current().filter(|_| is_wanted).map(|it| it.number) {
+            companion.record.begun = number;
+        }
+        let now = controller.shared.clock.now();
         let is_needed = states.values().any(|state| state.needs_values || state.term.is_some())
-            || machine::awaits_undo(&companion.record, controller.shared.clock.now());
+            || machine::unsettled(&companion.record).any(|it| it.expires.is_none_or(|end| now < end));
         if !is_wanted && !is_needed {
             return self.end(credentials.unwrap_or_default()).await;
         }
@@ -204,7 +208,9 @@ impl Case<'_> {
             credentials: credentials.unwrap_or_default(),
             terms: terms(&states),
             urgency: machine::urgency(&companion.record),
-            reserved: Reserved::States(machine::unsettled(&companion.record, &states)),
+            reserved: Reserved::States(
+                machine::unsettled(&companion.record).flat_map(|it| it.states.clone()).collect(),
+            ),
             record: Some(companion.record),
             hold,
             is_blocked: false,

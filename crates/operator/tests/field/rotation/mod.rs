@@ -296,10 +296,12 @@ async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
 
 #[tokio::test]
 async fn the_annotation_adopts_the_lease_that_the_target_has() {
-    let site = Site::running(leased("24h"), LONG).await;
+    let mut site = Site::running(leased("24h"), (600, 36_000)).await;
     site.pass(60).await;
     site.annotate(RETIRE, "when-unused".into());
-    site.pass(120).await;
+    site.pass(3000).await;
+    assert_eq!(site.state(), (1, vec![1], Stage::Finished), "it is renewed, and not replaced");
+    site.rotate_and_pass(120).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
 }
 
@@ -425,6 +427,34 @@ async fn removing_the_annotation_in_an_unfinished_rotation_revokes_no_token() {
         site.annotate(RETIRE, Json::Null);
         site.pass(2000).await;
         assert_eq!(site.live()[..2], [1, 2]);
+    }
+}
+
+#[tokio::test]
+async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
+    for is_undone in [false, true] {
+        let mut site = Site::new(crate::world::generated("Password", "p", "1h"), LONG, 0, None);
+        site.start().await;
+        let password =
+            |site: &Site| site.world.api.get(SECRETS, "ns", NAME).unwrap()["data"]["password"].clone();
+        let first = password(&site);
+        site.annotate(RETIRE, "when-unused".into());
+        site.pass(60).await;
+        assert!(first.is_string() && password(&site) == first, "adding it has replaced the password");
+        site.weather().outage = Some(SEARCH);
+        site.rotate_and_pass(20).await;
+        if is_undone {
+            site.undo(1);
+            site.pass(5).await;
+        }
+        let last = password(&site);
+        assert_eq!(last == first, is_undone);
+        site.annotate(RETIRE, Json::Null);
+        site.pass(100).await;
+        assert!(password(&site) == last, "removing it has replaced the password");
+        site.pass(8000).await;
+        let kept = site.world.api.get(SECRETS, "ns", COMPANION).unwrap_or_default()["data"].to_string();
+        assert!(kept.contains(&first.to_string()) && kept.contains(&last.to_string()));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use coffer_runtime::api::Api;
 use coffer_runtime::site::Site;
+use coffer_trace::InputKind;
 use coffer_trace::restart::{self, Request};
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
@@ -46,8 +47,12 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     let mut progress = |line: &str| say(&format!("coffer: {}", printable(line)));
     let reports = restart::roll(client, &request, &options, &mut progress).await;
     let reports = reports.map_err(|error| trace::failed(&server, &error))?;
+    let kind = request.inputs.iter().flatten().next().map_or(InputKind::Secret, |it| it.kind);
+    let kind = if kind == InputKind::ConfigMap { "ConfigMap" } else { "Secret" };
     put(&match (global.output, reports.items.as_slice()) {
-        (Output::Table, all) => print::restart::table(all, flags.all_namespaces, Paint::new(global.color)),
+        (Output::Table, all) => {
+            print::restart::table(all, flags.all_namespaces, kind, Paint::new(global.color))
+        }
         (Output::Name, all) => print::restart::names(all, flags.all_namespaces),
         (format, [report]) if !flags.all_namespaces => print::document(report, format)?,
         (format, _) => print::document(&reports, format)?,

@@ -11,8 +11,8 @@ fn steps(reports: &[Report]) -> impl Iterator<Item = (&str, &Step)> {
     reports.iter().flat_map(|report| report.workloads.iter().map(|step| (report.namespace.as_str(), step)))
 }
 
-/// One row for each workload, and the commands for those that were left stale.
-pub(crate) fn table(reports: &[Report], with_namespace: bool, paint: Paint) -> String {
+/// One row for each workload, and the commands for those that were left stale. `kind` is that of the named objects.
+pub(crate) fn table(reports: &[Report], with_namespace: bool, kind: &str, paint: Paint) -> String {
     let row =
         |cells: [&str; 4]| cells[usize::from(!with_namespace)..].iter().map(|it| printable(it)).collect();
     let mut rows: Vec<Vec<String>> = steps(reports)
@@ -28,7 +28,7 @@ pub(crate) fn table(reports: &[Report], with_namespace: bool, paint: Paint) -> S
     for line in fixes.iter().chain(reports.iter().flat_map(|it| &it.problems)) {
         text += &format!("{} {}\n", paint.red("✗"), printable(line));
     }
-    if text.is_empty() { "No pod uses the Secret.\n".to_owned() } else { text }
+    if text.is_empty() { format!("No pod uses the {kind}.\n") } else { text }
 }
 
 /// The workloads that were restarted, or would be.

@@ -34,7 +34,7 @@ const AFTERMATH: i64 = 300;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Status {
     Idle,
-    /// With whether Coffer has to evict its pods. In a dry run, it would have been started.
+    /// With whether its pods may need evictions. In a dry run, it would have been started.
     Started(bool, Skipped),
     /// With a description, and whether Coffer has stale pods left to replace, by evictions or another restart.
     Rolling(String, bool),
@@ -314,7 +314,8 @@ impl Engine {
                 } else if self.rules.asked_at.is_none() {
                     carried.extend(attempt.carried);
                 }
-                started.map(|()| Status::Started(method == Method::Eviction, proof.skipped))
+                let has_work = method == Method::Eviction || progress::is_obstructed(member, member.now);
+                started.map(|()| Status::Started(has_work, proof.skipped))
             }
             Stage::Rolling(ref state, Some(pod)) => {
                 let proof = check(Method::Eviction).await?;
@@ -482,6 +483,7 @@ fn status(member: &Member<'_>, stage: &Stage<'_>, order: Order, attempt: Option<
                 let is_newer =
                     |it: &Input| member.changes.get(it).is_some_and(|it| attempt.started <= it.changed);
                 member.stale.iter().any(|it| attempt.method == Method::Eviction || is_newer(it))
+                    || progress::is_obstructed(member, attempt.started)
             });
             Status::Rolling(state.clone(), has_work)
         }

@@ -120,6 +120,12 @@ pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
     })
 }
 
+/// Whether a StatefulSet's controller may be waiting for an old pod, so that the restart has not really begun.
+pub(super) fn is_obstructed(member: &Member<'_>, started: i64) -> bool {
+    member.controller.resource == STATEFUL_SETS
+        && member.live().any(|pod| pod.created < started && pod.health.is_down())
+}
+
 /// Whether `pod` fails, or is down and no longer new.
 pub(super) fn is_suffering(pod: &Pod, now: i64) -> bool {
     pod.health.trouble(now, Duration::ZERO).is_some_and(|(verdict, _)| verdict == Verdict::Stale)

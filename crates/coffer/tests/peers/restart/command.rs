@@ -467,8 +467,10 @@ pub(super) fn a_repair_that_needs_an_eviction_fails_instead_of_being_in_progress
         (is_running && ns.pods("a").values().any(hung)).then_some(())
     });
     ns.rotate(NEW);
-    let report = ns.restart("secret/db --wait", 1);
-    assert!(text(&report["workloads"][0]["message"]).ends_with("with --evict"), "{report}");
+    for arguments in ["secret/db", "secret/db --wait"] {
+        let report = ns.restart(arguments, 1);
+        assert!(text(&report["workloads"][0]["message"]).ends_with("with --evict"), "{report}");
+    }
     ns.restart("secret/db --wait --evict", 0);
     ns.wait_for(&["a"], NEW);
 }

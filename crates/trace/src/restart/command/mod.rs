@@ -219,7 +219,10 @@ impl Command<'_> {
             return Err(format!("the excluded workload {absent} does not exist, so nothing was restarted"));
         }
         if selector.is_some() && !workloads().any(|it| self.selects(&inventory, it)) {
-            return Err("the selector matches no workload".to_owned());
+            return Err(
+                "the selector matches no workload; it applies to a workload's own labels, not its pods'"
+                    .to_owned(),
+            );
         }
         let mut scope = Scope::new();
         for pod in

@@ -4,7 +4,7 @@ use coffer_sim::peers::until;
 use serde_json::json;
 
 use super::kubelet::BAD;
-use super::namespace::{NEW, Namespace, OLD};
+use super::namespace::{NEW, Namespace, OLD, next_second};
 use super::programs::auto;
 
 pub(super) fn the_controller_delivers_no_value_that_a_command_has_withheld(ns: &Namespace<'_>) {
@@ -35,6 +35,8 @@ pub(super) fn the_controller_delivers_no_value_that_a_command_has_withheld(ns: &
 pub(super) fn the_controller_delivers_no_withheld_value_that_returns(ns: &Namespace<'_>) {
     ns.sentinel();
     ns.input("secrets/db");
+    // Otherwise the history cannot show that the pods have the first value.
+    (0..3).for_each(|_| next_second());
     ["deployments/a", "deployments/b"]
         .into_iter()
         .for_each(|it| drop(ns.workload(it, &["secrets/db/a"], auto())));

@@ -134,6 +134,14 @@ impl Ledger {
         self.seen.get(key).map(|it| it.seen.clone()).unwrap_or_default()
     }
 
+    /// Whether the key `name` has a value, and is known to have had another just before `time`.
+    pub(super) fn has_replaced(&self, key: &Key, name: &str, time: i64) -> bool {
+        let values =
+            self.seen.get(key).filter(|_| !self.deleted.contains_key(key)).and_then(|it| it.values.get(name));
+        let Some(values @ [(_, Some(present)), ..]) = values.map(Vec::as_slice) else { return false };
+        values.iter().find(|(start, _)| *start < time).is_some_and(|(_, then)| *then != Some(*present))
+    }
+
     /// The inputs of a namespace that have changed.
     pub(super) fn inputs<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Input> {
         let first = (namespace.to_owned(), Input::new(InputKind::Secret, ""));
@@ -253,6 +261,23 @@ mod tests {
         };
         let returned = Some(vec![(4, true), (3, false), (1 - ROUNDING, true)]);
         assert_eq!([1, 2, 3, 4].map(&mut write), [(0, None), (1, None), (1, returned), (1, None)]);
+    }
+
+    #[test]
+    fn a_value_is_replaced_only_if_it_was_seen_and_differs() {
+        let (mut ledger, key) = (Ledger::default(), (String::new(), Input::new(InputKind::Secret, "db")));
+        let versions = [
+            (10, json!({"a": "bad"})),
+            (20, json!({"a": "good"})),
+            (30, json!({})),
+            (40, json!({"a": "bad"})),
+        ]
+        .map(|(time, data)| version(time, &data));
+        let mut write = |at: usize| {
+            ledger.write(key.clone(), Some(versions[at - 1].clone()), &versions[at], 50);
+            [5, 15].map(|time| ledger.has_replaced(&key, "a", time))
+        };
+        assert_eq!([1, 2, 3].map(&mut write), [[false, true], [false; 2], [false; 2]]);
     }
 
     #[test]

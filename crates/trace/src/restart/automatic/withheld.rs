@@ -6,19 +6,33 @@ use std::collections::BTreeSet;
 use coffer_runtime::api::ApiError;
 use kube::Client;
 
-use crate::Options;
+use super::ledger::Ledger;
 use crate::restart::command::{self, Request};
 use crate::restart::member::Member;
 use crate::restart::plan;
+use crate::restart::record::Hold;
+use crate::{Input, Options};
 
-/// Blocks the members that would get such a value. It sends no request unless a stale one uses a withheld object.
+/// The objects with a hold, unless the watch has seen the correction. It remembers for longer than the history.
+pub(super) fn inputs(ledger: &Ledger, namespace: &str, members: &[Member<'_>]) -> BTreeSet<Input> {
+    let is_corrected = |input: &Input, hold: &Hold| {
+        let key = (namespace.to_owned(), input.clone());
+        let mut failures = hold.before.iter().map(|it| it.0).chain([hold.started]);
+        failures.all(|time| {
+            hold.keys.iter().chain(hold.twins.keys()).all(|name| ledger.has_replaced(&key, name, time))
+        })
+    };
+    let holds = members.iter().flat_map(|it| &it.holds);
+    holds.filter(|(input, hold)| !is_corrected(input, hold)).map(|(input, _)| input.clone()).collect()
+}
+
+/// Blocks the members that would get such a value. It sends no request unless a stale one uses a `withheld` object.
 pub(super) async fn hold(
     client: &Client,
     options: &Options,
-    namespace: &str,
+    (namespace, withheld): (&str, &BTreeSet<Input>),
     members: &mut [Member<'_>],
 ) -> Result<(), ApiError> {
-    let withheld = BTreeSet::from_iter(members.iter().flat_map(|it| it.holds.keys().cloned()));
     let is_concerned =
         |it: &Member<'_>| !it.stale.is_empty() && withheld.iter().any(|input| it.has_use_of(input));
     let Some(probation) = members.iter().find(|it| is_concerned(it)).map(|it| it.probation) else {

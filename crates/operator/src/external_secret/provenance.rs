@@ -8,6 +8,7 @@ use std::ops::Deref;
 
 use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::annotations::refresh::{Generated, Record};
+use coffer_model::annotations::rotation::RETIRE;
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
@@ -550,7 +551,10 @@ fn rotates(spec: &Spec) -> bool {
 fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     let digest = spec.values_digest.as_deref()?;
     let mut annotations = owner.annotations.clone();
-    annotations.retain(|name, _| !is_no_request(name));
+    // Only a credential that is issued under this annotation is sure to be renewed and searched for.
+    let is_local = |kind: &str| ["Fake", "MFA", "Password", "SSHKey", "UUID"].contains(&kind);
+    let issues = spec.generators().any(|(_, it)| !is_local(&it.kind));
+    annotations.retain(|name, _| !is_no_request(name) || (issues && name == RETIRE));
     Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
 }
 

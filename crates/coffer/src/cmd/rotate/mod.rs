@@ -105,6 +105,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
         // The operator takes the present values as the first generation.
         let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);
         let unrecorded = if flags.emergency { plan.unrecorded } else { Vec::new() };
+        let left_valid = if asked.states.is_empty() { Vec::new() } else { plan.not_revoked };
         return Ok(Some(Request::Rotation {
             synced: subject.object.status.synced.clone(),
             forced: progress::forced(&subject.object).cloned(),
@@ -112,7 +113,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             revoked: asked.states,
             unrecorded,
             unrevocable: asked.unrevocable,
-            left_valid: if flags.emergency { plan.not_revoked } else { Vec::new() },
+            left_valid,
             before: Before { data: plan.values, versions: subject.object.source_versions.clone() },
         }));
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coffer_model::Object;
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::rotation::{
     self, COMPANION_TYPE, FORCE_SYNC, REVOKE, ROTATE, Rotation, Stage,
 };
@@ -155,10 +156,14 @@ impl Subject {
     /// The emergency that has a credential left to revoke, and that another request must therefore not remove.
     pub(super) async fn open_emergency(&self) -> Result<Option<Emergency>, Failure> {
         let Some(emergency) = Emergency::of(&self.object) else { return Ok(None) };
-        let is_named =
-            |it: &Object| it.metadata.name.as_ref().is_some_and(|name| emergency.states.contains(name));
-        let is_open =
-            self.object.annotations.contains_key(ROTATE) || self.states().await?.iter().any(is_named);
+        // A lease from before the annotation may have no GeneratorState yet.
+        let target = self.secret(&self.object.target()).await?;
+        let present =
+            target.and_then(|it| Credentials::of(&it.metadata, &self.object.key.name)).unwrap_or_default();
+        let recorded = self.states().await?;
+        let mut valid = present.states().chain(recorded.iter().filter_map(|it| it.metadata.name.as_deref()));
+        let is_open = self.object.annotations.contains_key(ROTATE)
+            || valid.any(|name| emergency.states.iter().any(|it| it == name));
         if is_open {
             say(&format!(
                 "coffer: an emergency is unfinished, and still revokes what it names; to withdraw it, remove the \

@@ -230,11 +230,15 @@ pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
     times?.into_iter().max()
 }
 
-/// The generations that pods may need because a rotation has begun and is unfinished. The first one is no rotation.
-pub(super) fn unsettled(record: &Rotation) -> impl Iterator<Item = &Generation> {
-    let is_unfinished = record.verified.max(1) < record.begun;
-    let open = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
-    open.filter(move |it| is_unfinished && it.number <= record.begun)
+/// Whether a rotation has begun and has no proof yet. The first generation is no rotation.
+pub(super) fn is_unfinished(record: &Rotation) -> bool {
+    record.verified.max(1) < record.begun
+}
+
+/// The GeneratorStates that pods may need because of such a rotation.
+pub(super) fn unsettled(record: &Rotation) -> BTreeSet<String> {
+    let open = record.generations.iter().filter(|it| is_unfinished(record) && it.number <= record.begun);
+    open.flat_map(|it| it.states.clone()).collect()
 }
 
 /// Whether one more credential would exceed [`MAX_LIVE`].

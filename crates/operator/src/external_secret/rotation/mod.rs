@@ -171,9 +171,8 @@ impl Case<'_> {
         if let Some(number) = companion.record.current().filter(|_| is_wanted).map(|it| it.number) {
             companion.record.begun = number;
         }
-        let now = controller.shared.clock.now();
         let is_needed = states.values().any(|state| state.needs_values || state.term.is_some())
-            || machine::unsettled(&companion.record).any(|it| it.expires.is_none_or(|end| now < end));
+            || machine::is_unfinished(&companion.record);
         if !is_wanted && !is_needed {
             return self.end(credentials.unwrap_or_default()).await;
         }
@@ -208,9 +207,7 @@ impl Case<'_> {
             credentials: credentials.unwrap_or_default(),
             terms: terms(&states),
             urgency: machine::urgency(&companion.record),
-            reserved: Reserved::States(
-                machine::unsettled(&companion.record).flat_map(|it| it.states.clone()).collect(),
-            ),
+            reserved: Reserved::States(machine::unsettled(&companion.record)),
             record: Some(companion.record),
             hold,
             is_blocked: false,

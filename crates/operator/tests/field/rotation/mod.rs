@@ -296,12 +296,10 @@ async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
 
 #[tokio::test]
 async fn the_annotation_adopts_the_lease_that_the_target_has() {
-    let mut site = Site::running(leased("24h"), (600, 36_000)).await;
+    let site = Site::running(leased("24h"), LONG).await;
     site.pass(60).await;
     site.annotate(RETIRE, "when-unused".into());
-    site.pass(3000).await;
-    assert_eq!(site.state(), (1, vec![1], Stage::Finished), "it is renewed, and not replaced");
-    site.rotate_and_pass(120).await;
+    site.pass(120).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
 }
 

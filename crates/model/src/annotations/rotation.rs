@@ -191,6 +191,9 @@ pub struct Generation {
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
+    /// For the current one, whether each key of its predecessor has another value. That outlasts the earlier values.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaces: BTreeMap<String, bool>,
     /// What an undo has taken back of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone: Option<Undone>,
@@ -279,7 +282,7 @@ impl Rotation {
     #[must_use]
     pub fn without_digests(mut self) -> Self {
         for generation in &mut self.generations {
-            (generation.annotations, generation.undone) = Default::default();
+            (generation.annotations, generation.undone, generation.replaces) = Default::default();
         }
         self
     }

@@ -326,7 +326,8 @@ impl Controller {
                 let credentials = standing.credentials(&run, fetched.expires, self.shared.clock.now());
                 let undone = standing.undone.as_ref().filter(|it| {
                     matches!(why, Why::Due | Why::Expiring)
-                        || why == Why::Changed && it.request == super::rotation::request_digest(object)
+                        || matches!(why, Why::Changed | Why::Drifted)
+                            && it.request == super::rotation::request_digest(object)
                 });
                 let deliver = self.deliver(object, spec, fetched, (&run, credentials, undone)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
-use coffer_model::annotations::rotation::{RETIRE, Stage, Undone, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{RETIRE, Undone, WHEN_UNUSED};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
@@ -144,11 +144,8 @@ impl Controller {
             true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
             false => self.without_rotation(object, target).await?,
         };
-        let Step { credentials, terms, record, urgency, hold, is_blocked, reserved } = step;
-        (standing.urgency, standing.reserved) = (urgency, reserved);
-        // A target that has lost the restored values needs any.
-        let intact = record.as_ref().filter(|it| Stage::Delivering < it.stage);
-        standing.undone = intact.and_then(|it| it.previous().last()?.undone.clone());
+        let Step { credentials, terms, record, undone, urgency, hold, is_blocked, reserved } = step;
+        (standing.urgency, standing.undone, standing.reserved) = (urgency, undone, reserved);
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         standing.hold = hold.filter(|_| standing.is_traced);
         standing.is_blocked = is_blocked && standing.is_traced;

@@ -43,7 +43,7 @@ pub(crate) struct Own {
 }
 
 impl Own {
-    fn of(secret: &Secret, keys: Box<[String]>) -> Self {
+    pub(super) fn of(secret: &Secret, keys: Box<[String]>) -> Self {
         Self {
             values: Self::fingerprint(secret, &keys),
             hash: hash::digest(&secret.annotation(HASH_ANNOTATION)),

@@ -114,7 +114,11 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             unrecorded,
             unrevocable: asked.unrevocable,
             left_valid,
-            before: Before { data: plan.values, versions: subject.object.source_versions.clone() },
+            before: Before {
+                data: plan.values,
+                versions: subject.object.source_versions.clone(),
+                ..Before::default()
+            },
         }));
     }
 }

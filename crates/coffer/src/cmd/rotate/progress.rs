@@ -114,10 +114,8 @@ impl Watcher {
         companion: Option<Companion>,
     ) -> (Progress, Option<Ending>) {
         let has_request = companion.as_ref().is_some_and(|it| it.has_request);
-        if let (Request::Status(before), Some(companion)) = (&mut self.request, &companion)
-            && !companion.replaced.is_empty()
-        {
-            before.data.clone_from(&companion.replaced);
+        if let (Request::Status(before), Some(companion)) = (&mut self.request, &companion) {
+            before.recall(companion);
         }
         let remainder = companion.as_ref().and_then(|it| self.remainder(object, it)).unwrap_or_default();
         let shortfall = companion.as_ref().and_then(|it| self.shortfall(object, &it.record));
@@ -325,6 +323,23 @@ mod tests {
         let seen = Watcher::new(request, true)
             .look(&object(true, "True"), companion("finished", json!([{"number": 2}])));
         assert_eq!(seen.1, Some(Ending::Partial(holders)));
+    }
+
+    #[test]
+    fn a_status_knows_after_the_end_that_no_credential_was_replaced() {
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
+        let mut synced = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
+        synced.status = object(true, "True").status;
+        synced.status.synced = synced.current();
+        for (is_replaced, expected) in [(false, Ending::Doubtful), (true, Ending::Finished)] {
+            let replaces = json!({"host": true, "password": is_replaced});
+            let mut companion =
+                companion("finished", json!([{"number": 1}, {"number": 2, "replaces": replaces}])).unwrap();
+            companion.values =
+                ["host", "password"].map(|key| (key.to_owned(), b"new".to_vec().into())).into();
+            let seen = Watcher::new(Request::Status(Before::default()), true).look(&synced, Some(companion));
+            assert_eq!(seen.1, Some(expected));
+        }
     }
 
     #[test]

@@ -1,11 +1,15 @@
 //! What a rotation has not replaced or revoked, although the Secret has changed. Pure.
 
+use std::collections::BTreeSet;
+
 use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_trace::{ReferenceTable, has_same_credentials, names_credential};
 use coffer_types::SecretBytes;
 use serde::Serialize;
+
+use super::subject::Companion;
 
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,6 +32,21 @@ pub(super) struct Before {
     pub(super) data: SecretMap,
     /// The versions of the remote secrets, if their stores have any.
     pub(super) versions: Option<String>,
+    /// The keys whose earlier values are gone, and are only known to have differed. `data` has the present ones.
+    pub(super) replaced: BTreeSet<String>,
+}
+
+impl Before {
+    /// Takes what the companion has left of the values that its current generation replaces.
+    pub(super) fn recall(&mut self, companion: &Companion) {
+        if !companion.replaced.is_empty() {
+            (self.data, self.replaced) = (companion.replaced.clone(), BTreeSet::new());
+        } else if let Some(current) = companion.record.current().filter(|_| self.data.is_empty()) {
+            self.data.clone_from(&companion.values);
+            self.data.retain(|key, _| current.replaces.contains_key(key));
+            self.replaced = current.replaces.iter().filter(|it| *it.1).map(|it| it.0.clone()).collect();
+        }
+    }
 }
 
 impl Remainder {
@@ -46,7 +65,7 @@ impl Remainder {
         }
         let has_new_version = object.source_versions.is_some() && object.source_versions != before.versions;
         let is_unchanged = |(key, new): &(&String, &SecretBytes)| {
-            before.data.get(*key).is_some_and(|old| {
+            before.data.get(*key).filter(|_| !before.replaced.contains(*key)).is_some_and(|old| {
                 old == *new
                     || has_same_credentials(old, new)
                     || only_reads && !has_new_version && is_salted(spec, key, new)
@@ -118,7 +137,7 @@ mod tests {
             let data = |value: &str| {
                 SecretMap::from(["k", "host"].map(|key| (key.to_owned(), value.as_bytes().to_vec().into())))
             };
-            let before = Before { data: data(old), versions: Some("1".to_owned()) };
+            let before = Before { data: data(old), versions: Some("1".to_owned()), ..Before::default() };
             let remainder = Remainder::new(&object, &Credentials::default(), &before, &data(new)).unwrap();
             assert_eq!(remainder.is_doubtful, is_doubtful, "{new} {version}");
         }
@@ -130,7 +149,7 @@ mod tests {
             "target": {"template": {"templateFrom": [{"literal": "auth: {{ htpasswd .user .password }}"}]}}});
         let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
         let data = |value: &str| SecretMap::from([("auth".to_owned(), value.as_bytes().to_vec().into())]);
-        let before = Before { data: data("app:$2a$one"), versions: None };
+        let before = Before { data: data("app:$2a$one"), versions: None, ..Before::default() };
         assert!(
             Remainder::new(&object, &Credentials::default(), &before, &data("app:$2a$two"))
                 .unwrap()
@@ -146,7 +165,8 @@ mod tests {
             ["password", "note", "token"].map(|key| (key.to_owned(), b"old".to_vec().into())),
         );
         for (key, is_doubtful) in [("pasword", true), ("note", true), ("password", false)] {
-            let (before, mut new) = (Before { data: old.clone(), versions: None }, old.clone());
+            let (before, mut new) =
+                (Before { data: old.clone(), versions: None, ..Before::default() }, old.clone());
             new.insert(key.to_owned(), b"new".to_vec().into());
             new.remove("token");
             let remainder = Remainder::new(&object, &Credentials::default(), &before, &new).unwrap();

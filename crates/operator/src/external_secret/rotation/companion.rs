@@ -23,6 +23,8 @@ use crate::object::is_no_request;
 const MAX_BYTES: usize = 1 << 20;
 /// Beyond this, the oldest generations without a credential to revoke are forgotten.
 const MAX_GENERATIONS: usize = 8;
+/// For more keys, the record does not say which were replaced.
+const MAX_COMPARED: usize = 64;
 
 pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
     ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
@@ -67,6 +69,10 @@ impl Companion {
         self.values.get(&generation.number)
     }
 
+    pub(super) fn current_values(&self) -> Option<&SecretMap> {
+        self.values(self.record.current()?)
+    }
+
     /// Makes what the target has the current generation.
     pub(super) fn follow(&mut self, Delivered { values, states, annotations }: Delivered, now: Timestamp) {
         let (verified, Self { record, values: all }) = (self.record.verified, self);
@@ -81,6 +87,11 @@ impl Companion {
         let was_rolling =
             record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
         if let Some(replaced) = record.generations.last_mut() {
+            replaced.replaces.clear();
+            let earlier =
+                all.get(&replaced.number).filter(|it| it.len() <= MAX_COMPARED).into_iter().flatten();
+            new.replaces =
+                earlier.filter_map(|(key, old)| Some((key.clone(), values.get(key)? != old))).collect();
             replaced.interrupted = was_rolling;
             replaced.fate = Fate::Kept;
             replaced.failed |= new.restores.is_some();

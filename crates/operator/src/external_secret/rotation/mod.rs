@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::{self, Credentials, Term};
 use coffer_model::annotations::key_changes;
-use coffer_model::annotations::rotation::{self, RETIRE, REVOKE, Rotation, Stage, UNDO};
+use coffer_model::annotations::rotation::{self, RETIRE, REVOKE, Rotation, Stage, UNDO, Undone};
 use coffer_model::secret::{Secret, SecretMap};
-use coffer_resolver::managed;
+use coffer_resolver::managed::{self, Owned};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, Preconditions, SECRETS};
 use coffer_runtime::events::Severity;
@@ -47,6 +47,8 @@ pub(super) struct Step {
     /// By the name of the GeneratorState.
     pub(super) terms: BTreeMap<String, Term>,
     pub(super) record: Option<Rotation>,
+    /// The values that were undone, and that only a request delivers again.
+    pub(super) undone: Option<Undone>,
     /// When its restarts become urgent.
     pub(super) urgency: Option<Timestamp>,
     /// Why the values must not be replaced now.
@@ -163,6 +165,12 @@ impl Case<'_> {
         if let Some(request) = self.existing.and_then(|it| it.annotation(UNDO)) {
             companion.note_undo(object, request);
         }
+        // A target that has lost the restored values needs any.
+        let has_values = companion.current_values().zip(target.as_ref()).is_some_and(|(values, target)| {
+            values.iter().all(|(key, value)| target.data.get(key) == Some(value))
+        });
+        let undone =
+            companion.record.previous().last().and_then(|it| it.undone.clone()).filter(|_| has_values);
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
         let mut states = self.states(&companion.record, credentials.as_ref()).await?;
         self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;
@@ -172,7 +180,8 @@ impl Case<'_> {
             companion.record.begun = number;
         }
         let is_needed = states.values().any(|state| state.needs_values || state.term.is_some())
-            || machine::is_unfinished(&companion.record);
+            || machine::is_unfinished(&companion.record)
+            || undone.is_some();
         if !is_wanted && !is_needed {
             return self.end(credentials.unwrap_or_default()).await;
         }
@@ -209,6 +218,7 @@ impl Case<'_> {
             urgency: machine::urgency(&companion.record),
             reserved: Reserved::States(machine::unsettled(&companion.record)),
             record: Some(companion.record),
+            undone,
             hold,
             is_blocked: false,
         })
@@ -224,7 +234,7 @@ impl Case<'_> {
         let (shared, name) = (&self.controller.shared, &self.object.key.name);
         let provenance = Provenance::of(target, self.object).filter(|it| it.is_in(target));
         let keys = provenance.map(|it| it.keys().iter().cloned().collect());
-        let keys = keys.unwrap_or_else(|| managed::own_keys(self.object, self.spec, target));
+        let keys = keys.unwrap_or_else(|| self.written_keys(companion, target));
         let values = target.data.iter().filter(|(key, _)| keys.contains(*key));
         let values: SecretMap = values.map(|(key, value)| (key.clone(), value.clone())).collect();
         let current = companion.record.current().filter(|it| companion.values(it) == Some(&values));
@@ -256,6 +266,16 @@ impl Case<'_> {
         let annotations = annotations.map(|(text, name)| (name, text)).collect();
         companion.follow(Delivered { values, states, annotations }, shared.clock.now());
         Ok(())
+    }
+
+    /// The keys of a target without a provenance. One that a person has added is no new value.
+    fn written_keys(&self, companion: &Companion, target: &Secret) -> BTreeSet<String> {
+        let mut keys = managed::own_keys(self.object, self.spec, target);
+        let written = Owned::of(self.object, target).data;
+        if let Some(known) = companion.current_values().filter(|_| !written.is_empty()) {
+            keys.retain(|key| written.contains(key) || known.contains_key(key));
+        }
+        keys
     }
 
     fn rotations(&self) -> Result<&Rotations, String> {

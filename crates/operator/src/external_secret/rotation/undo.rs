@@ -13,6 +13,7 @@ use coffer_runtime::events::Severity;
 use super::companion::Companion;
 use crate::external_secret::controller::Controller;
 use crate::external_secret::provenance::{self, Provenance};
+use crate::external_secret::target::Own;
 use crate::generator;
 use crate::generator_state::{GENERATOR_STATES, State};
 
@@ -102,6 +103,8 @@ impl Controller {
         self.remember(object, |memory| (memory.own, memory.secret) = (None, None));
         let manager = managed::field_manager(object, Some(target));
         let stored = self.shared.api.update(&SECRETS, &object.target(), &wanted, &manager).await?;
+        let own = Own::of(&stored, values.keys().cloned().collect());
+        self.remember(object, |memory| memory.own = Some(own));
         let text = format!("the values of generation {} were restored", generation.number);
         self.event(object, Severity::Normal, "RotationUndone", text);
         Ok(stored)

@@ -504,6 +504,44 @@ async fn only_a_request_delivers_a_value_again_that_was_undone() {
 }
 
 #[tokio::test]
+async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
+    for (policy, event) in ["Owner", "Merge"]
+        .into_iter()
+        .flat_map(|it| ["key", "unseen key", "removal"].map(|event| (it, event)))
+    {
+        let mut object = rotated(external_secret("store", "5m", &["token=key"]));
+        object["spec"]["target"]["creationPolicy"] = policy.into();
+        let mut site = Site::new(object, LONG, 0, None);
+        if policy == "Merge" {
+            site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"mine": encode("one")}}));
+        }
+        site.world.store("store", json!({}));
+        site.world.remote.set("key", "old");
+        site.start().await;
+        site.pass(20).await;
+        site.deploy(2);
+        site.world.remote.set("key", WRONG);
+        site.rotate_and_pass(20).await;
+        site.undo(1);
+        site.pass(100).await;
+        match event {
+            "removal" => site.annotate(RETIRE, Json::Null),
+            _ => site.world.api.edit(SECRETS, "ns", NAME, |it| it["data"]["mine"] = encode("two").into()),
+        }
+        if event == "unseen key" {
+            site.start().await;
+        }
+        site.pass(700).await;
+        assert_eq!(site.services.delivered().as_deref(), Some("old"), "{policy}, {event}");
+        assert_eq!(site.record().current().map(|it| it.number), Some(3), "{policy}, {event}");
+        site.world.remote.set("key", "new");
+        site.pass(700).await;
+        assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some("new"), READY));
+        assert_eq!(site.world.secret(COMPANION).is_none(), event == "removal");
+    }
+}
+
+#[tokio::test]
 async fn an_undo_passes_over_a_generation_whose_rollout_was_interrupted() {
     for (is_pinned, expected) in [(true, 1), (false, 2)] {
         let mut site = Site::running(rotated(leased("24h")), LONG).await;

@@ -3,7 +3,7 @@
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
-use crate::cluster::Inventory;
+use crate::cluster::{Inventory, kinds};
 use crate::copies::lag::Lag;
 use crate::secret::Outline;
 use crate::{ListedSecret, Options, Verdict, judge, row};
@@ -57,12 +57,18 @@ impl Status {
     fn new(listed: ListedSecret, inventory: &Inventory, options: &Options, secret: Option<&Outline>) -> Self {
         let ListedSecret { row, missing, failing_pods: failing, unready_pods: unready, .. } = listed;
         let expiry = secret.and_then(|secret| secret.certificate_expiry);
+        let is_orphaned = row.sync.is_empty()
+            && 0 < row.pods
+            && secret.is_some_and(|it| it.edited.is_some())
+            && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
         Self {
             verdict: row.verdict,
             metadata_only: secret.is_some_and(|secret| secret.timeline.metadata_only),
             consumers: [row.stale_pods - failing, failing, unready, row.unknown_pods - unready],
             missing,
-            sync_problem: Some(row.sync).filter(|sync| !matches!(*sync, "" | "synced")),
+            sync_problem: Some(row.sync)
+                .filter(|sync| !matches!(*sync, "" | "synced"))
+                .or(is_orphaned.then_some("orphaned")),
             changed: secret.and_then(|secret| secret.timeline.last_change()),
             expiring: expiry.filter(|expiry| judge::certificate(*expiry, inventory, options).is_some()),
         }

@@ -552,6 +552,17 @@ fn a_label_does_not_bring_a_mirror_up_to_date() {
 }
 
 #[test]
+fn a_secret_in_use_that_has_lost_its_external_secret_is_a_sync_problem() {
+    let (mut cluster, mut orphan) = (Cluster::new(Settings::default()), secret(0));
+    orphan["metadata"]["labels"][coffer_model::annotations::MANAGED_LABEL] = "true".into();
+    orphan["metadata"]["annotations"][coffer_model::annotations::HASH_ANNOTATION] = "0".repeat(56).into();
+    cluster.put_secret("ns", "db", orphan);
+    assert_eq!(cluster.series(NOW, "secret_sync_problem"), [""; 0]);
+    cluster.put(&PODS, "p", with_variable("db", "a"));
+    assert_eq!(cluster.series(NOW, "secret_sync_problem"), ["ns db orphaned=1"]);
+}
+
+#[test]
 fn a_failed_push_is_a_sync_problem_of_its_source() {
     let mut cluster = Cluster::new(Settings::default());
     cluster.put_secret("ns", "db", secret(0));

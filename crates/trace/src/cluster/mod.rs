@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use self::list::Discovery;
 use self::object::Object;
 use self::reduced::{Reduced, Role};
-use self::references::{Mention, Referrer};
+use self::references::{Mention, Push, Referrer, Usage};
 use crate::consumers::pod::Pod;
 use crate::restart::{Controller, Revisions};
 use crate::secret::Timeline;
@@ -265,6 +265,14 @@ impl Inventory {
         let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
         let referrers = all.filter(|mention| mention.kind == kind).map(|mention| mention.referrer(secret));
         referrers.map(|it| (Reference::from(&it), it)).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// What the PushSecrets write, with repetitions.
+    pub(crate) fn pushes(&self) -> impl Iterator<Item = &Push> {
+        self.mentions.values().flatten().filter_map(|it| match it.referrer(None).usage {
+            Usage::Pushed(push) => Some::<&Push>(push),
+            _ => None,
+        })
     }
 
     /// The Secrets that something requires or should write.

@@ -23,91 +23,115 @@ const NEVER: i64 = i64::MAX;
 /// later push moves the time in the status, and would make the restarted pods suspect again.
 pub(crate) type Pushes = BTreeMap<(ObjectKey, i64, ObjectRef, String), i64>;
 
-/// Receives the SecretProviderClasses and then the pods, on behalf of one Secret.
+/// Receives the SecretProviderClasses and then the pods. It notes the readers of every remote key, because the copies
+/// of a Secret are known only afterwards. The default looks for none.
 #[derive(Default)]
 pub(crate) struct Readers {
-    /// Each spelling of the paths that the Secret comes from or is pushed to, with the latest time at which the
-    /// store can have changed there, in Unix seconds.
-    paths: BTreeMap<String, i64>,
-    /// The classes that name one of the paths, with that path.
-    classes: HashMap<ObjectKey, String>,
-    pub(crate) found: BTreeSet<Match>,
+    /// Each spelling of the paths that a Secret comes from or is pushed to, with the workloads that name it and the
+    /// creation of their oldest such pod, in Unix seconds.
+    paths: HashMap<String, BTreeMap<ObjectRef, i64>>,
+    /// The classes that name some of the paths, with those paths.
+    classes: HashMap<ObjectKey, Vec<String>>,
 }
 
 impl Readers {
-    pub(crate) fn new(
-        inventory: &Inventory,
-        Subject { key, timeline, .. }: &Subject,
-        pushes: &mut Pushes,
-    ) -> Self {
-        let changed = timeline.as_ref().and_then(Timeline::last_change).unwrap_or(NEVER);
-        let entries = inventory.writers(key).iter().flat_map(|it| &it.source.entries);
-        let mut remote =
-            Vec::from_iter(entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path, changed))));
-        for referrer in inventory.references(key, timeline.as_ref()).iter().filter(|it| !it.is_former) {
-            let Usage::Pushed(push) = referrer.usage else { continue };
-            let pushed = push.refreshed.filter(|it| push.ready && push.replaces && changed <= *it);
-            for Destination { store, key: path, .. } in &push.destinations {
-                let first = pushes
-                    .entry((key.clone(), changed, referrer.object.clone(), path.clone()))
-                    .or_insert(NEVER);
-                *first = pushed.unwrap_or(NEVER).min(*first);
-                remote.push((store, path, *first));
-            }
-        }
-        let mut readers = Self::default();
-        for (store, key, time) in remote {
-            let paths = inventory.stores.get(store).map_or_else(|| vec![key.clone()], |it| it.paths(key));
-            for path in paths.iter().map(|it| it.trim_matches('/')).filter(|it| it.contains('/')) {
-                let latest = readers.paths.entry(path.to_owned()).or_insert(time);
-                *latest = time.max(*latest);
-            }
-        }
-        readers
+    pub(crate) fn new(inventory: &Inventory) -> Self {
+        let entries = inventory.externals.values().flatten().flat_map(|it| &it.source.entries);
+        let read = entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path)));
+        let pushed = inventory.pushes().flat_map(|it| &it.destinations).map(|it| (&it.store, &it.key));
+        let paths = read.chain(pushed).flat_map(|(store, key)| spellings(inventory, store, key));
+        Self { paths: paths.map(|it| (it, BTreeMap::new())).collect(), ..Self::default() }
     }
 
     /// Lists all namespaces, or `namespace` if that is forbidden.
-    pub(super) async fn read_classes(client: &Client, namespace: &str, all: &mut [Self]) -> Vec<Search> {
-        if all.iter().all(|it| it.paths.is_empty()) {
+    pub(super) async fn read_classes(&mut self, client: &Client, namespace: &str) -> Vec<Search> {
+        if self.paths.is_empty() {
             return Vec::new();
         }
         let mut add = |Object { metadata, spec, .. }| {
-            let text = literals::text(&spec["parameters"]);
-            for readers in all.iter_mut() {
-                let key = ObjectKey::new(&metadata.namespace, &metadata.name);
-                let path = readers.path_in(text.expose()).cloned();
-                readers.classes.extend(path.map(|it| (key, it)));
-            }
+            let paths = self.paths_in(literals::text(&spec["parameters"]).expose());
+            self.classes.insert(ObjectKey::new(&metadata.namespace, &metadata.name), paths);
         };
         list::everywhere(client, csi::CLASSES.plural, &csi::CLASSES, namespace, "", &mut add).await
     }
 
     pub(super) fn add_pod(&mut self, pod: &Pod, object: &Object) {
-        if self.paths.values().all(|changed| *changed < pod.created) {
+        if self.paths.is_empty() {
             return;
         }
         let classes = items(&object.spec["volumes"]).iter().filter_map(csi::class);
         let mounted = classes.filter_map(|name| self.classes.get(&ObjectKey::new(&pod.namespace, name)));
         let texts = scan::literals(&object.spec, &object.metadata.annotations);
-        let mut paths = mounted.chain(texts.values().filter_map(|it| self.path_in(it.expose())));
-        let Some(path) = paths.find(|it| pod.created <= self.paths[*it]) else {
-            return;
-        };
-        self.found.insert(Match {
-            object: pod.workload.clone(),
-            usage: format!("it may have read {path} from the store before the change; restart it"),
-            confidence: Confidence::Possible,
-            holds: Holds::Possibly,
-        });
+        let named = texts.values().flat_map(|it| self.paths_in(it.expose()));
+        for path in Vec::from_iter(mounted.flatten().cloned().chain(named)) {
+            let oldest = self.paths.entry(path).or_default().entry(pod.workload.clone()).or_insert(NEVER);
+            *oldest = pod.created.min(*oldest);
+        }
     }
 
-    /// The path that changed last. A path also counts in a URL of Vault's API.
-    fn path_in(&self, text: &[u8]) -> Option<&String> {
-        let known = |path: &str| self.paths.get_key_value(path);
-        let found = words::paths(str::from_utf8(text).ok()?)
-            .filter_map(|it| known(it).or_else(|| known(it.split_once("/v1/")?.1)));
-        found.max_by_key(|(_, changed)| **changed).map(|(path, _)| path)
+    /// The workloads that may have read a remote key of `subjects` before its change. The first that has a key dates it.
+    pub(crate) fn behind<'s>(
+        &self,
+        inventory: &Inventory,
+        subjects: impl IntoIterator<Item = &'s Subject>,
+        pushes: &mut Pushes,
+    ) -> Vec<Match> {
+        let (mut seen, mut found) = (BTreeSet::new(), BTreeMap::new());
+        let subjects = subjects.into_iter().filter(|_| !self.paths.is_empty());
+        let changes = subjects.flat_map(|it| changes(inventory, it, pushes));
+        for (path, changed) in changes.filter(|it| seen.insert(it.0.clone())) {
+            for (workload, _) in self.paths.get(&path).into_iter().flatten().filter(|it| *it.1 <= changed) {
+                found.entry(workload).or_insert_with(|| Match {
+                    object: workload.clone(),
+                    usage: format!("it may have read {path} from the store before the change; restart it"),
+                    confidence: Confidence::Possible,
+                    holds: Holds::Possibly,
+                });
+            }
+        }
+        found.into_values().collect()
     }
+
+    /// A path also counts in a URL of Vault's API.
+    fn paths_in(&self, text: &[u8]) -> Vec<String> {
+        let known = |path: &str| self.paths.get_key_value(path).map(|it| it.0.clone());
+        let words = str::from_utf8(text).into_iter().flat_map(words::paths);
+        words.filter_map(|it| known(it).or_else(|| known(it.split_once("/v1/")?.1))).collect()
+    }
+}
+
+/// The paths that `subject` comes from or is pushed to, each with the latest time at which the store can have changed there.
+fn changes(
+    inventory: &Inventory,
+    Subject { key, timeline, .. }: &Subject,
+    pushes: &mut Pushes,
+) -> BTreeMap<String, i64> {
+    let changed = timeline.as_ref().and_then(Timeline::last_change).unwrap_or(NEVER);
+    let entries = inventory.writers(key).iter().flat_map(|it| &it.source.entries);
+    let mut remote = Vec::from_iter(entries.filter_map(|it| Some((it.origin.as_ref()?, &it.path, changed))));
+    for referrer in inventory.references(key, timeline.as_ref()).iter().filter(|it| !it.is_former) {
+        let Usage::Pushed(push) = referrer.usage else { continue };
+        let pushed = push.refreshed.filter(|it| push.ready && push.replaces && changed <= *it);
+        for Destination { store, key: path, .. } in &push.destinations {
+            let first =
+                pushes.entry((key.clone(), changed, referrer.object.clone(), path.clone())).or_insert(NEVER);
+            *first = pushed.unwrap_or(NEVER).min(*first);
+            remote.push((store, path, *first));
+        }
+    }
+    let mut paths = BTreeMap::new();
+    for (store, key, time) in remote {
+        for path in spellings(inventory, store, key) {
+            let latest = paths.entry(path).or_insert(time);
+            *latest = time.max(*latest);
+        }
+    }
+    paths
+}
+
+fn spellings(inventory: &Inventory, store: &ObjectRef, key: &str) -> Vec<String> {
+    let paths = inventory.stores.get(store).map_or_else(|| vec![key.to_owned()], |it| it.paths(key));
+    paths.iter().map(|it| it.trim_matches('/')).filter(|it| it.contains('/')).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -139,12 +163,12 @@ mod tests {
                     "syncedPushSecrets": {"SecretStore/vault": {"team/db": entry}}}});
             let mut inventory = Inventory::default();
             inventory.add(&resource, &from_value(push).unwrap());
-            let mut readers = Readers::new(&inventory, &subject, &mut pushes);
+            let mut readers = Readers::new(&inventory);
             let metadata =
                 json!({"name": "agent", "creationTimestamp": time(created), "annotations": {"a": "team/db"}});
             let pod = from_value(json!({"metadata": metadata})).unwrap();
             readers.add_pod(&Pod::new(&pod, &[]), &pod);
-            assert_eq!(readers.found.len(), expected, "{pushed}");
+            assert_eq!(readers.behind(&inventory, [&subject], &mut pushes).len(), expected, "{pushed}");
         }
     }
 }

@@ -169,8 +169,8 @@ pub(crate) struct Scan {
     pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
     /// The objects with an old value in a record, each with the index of the [`Needles`] that found it.
     records: BTreeSet<(usize, Match)>,
-    /// The other readers of the store, for each of the [`Needles`].
-    pub(crate) readers: Vec<Readers>,
+    /// The other readers of the store.
+    pub(crate) readers: Readers,
     /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
     /// The objects whose gzipped values are too large to search in full.
@@ -202,9 +202,9 @@ impl Scan {
         namespace: &str,
         options: &Options,
         needles: &[Needles],
-        mut readers: Vec<Readers>,
+        mut readers: Readers,
     ) -> Self {
-        let classes = Readers::read_classes(client, namespace, &mut readers).await;
+        let classes = readers.read_classes(client, namespace).await;
         let (table, drift) = (&*options.reference_table, Mutex::new(Drift::default()));
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
@@ -259,7 +259,7 @@ impl Scan {
             if options.follow_copies {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
-                readers.iter_mut().for_each(|it| it.add_pod(&pod, object));
+                readers.add_pod(&pod, object);
                 drift.lock().add_variables(&pod, object);
                 drift.lock().add_pod(pod, object.metadata.written());
             }

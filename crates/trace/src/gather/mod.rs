@@ -126,11 +126,8 @@ pub fn report<'a>(
                     needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
                 }
                 let revokes = options.follow_copies && search.has_given_value();
-                let readers = subjects
-                    .iter()
-                    .filter(|_| revokes)
-                    .map(|it| Readers::new(&inventory, it, &mut options.copies.pushes.lock()));
-                let scan = Scan::read(client, namespace, options, &needles, readers.collect()).await;
+                let readers = if revokes { Readers::new(&inventory) } else { Readers::default() };
+                let scan = Scan::read(client, namespace, options, &needles, readers).await;
                 (needles, scan)
             }
             None => Default::default(),
@@ -399,11 +396,17 @@ impl Tracer<'_> {
         facts.origin = self.origin(subject, &mut facts.not_checked).await;
         facts.matches = self.matches_of(subject);
         facts.acknowledged = Acknowledged::new(options, &key.namespace, secret);
+        let followed = copies.iter().filter(|it| !facts.acknowledged.ignores(&it.copy.object));
+        let followed =
+            Vec::from_iter(followed.filter_map(|it| it.subject.as_ref()).filter(|it| !it.is_absent()));
+        let subjects = [subject].into_iter().chain(followed.iter().copied());
+        let readers = scan.readers.behind(inventory, subjects, &mut options.copies.pushes.lock());
+        let has_stored_copy = followed.iter().any(|it| !inventory.writers(&it.key).is_empty());
         let mut holders: Vec<Match> = unchecked::among(&facts.referrers)
             .chain(facts.matches.clone())
             .chain(scan.unsearched())
             .chain(scan.releases(index))
-            .chain(scan.readers.get(index).into_iter().flat_map(|it| it.found.clone()))
+            .chain(readers)
             .collect();
         holders.extend(
             copies
@@ -446,7 +449,8 @@ impl Tracer<'_> {
             .not_checked
             .extend((!options.ignored_copies.is_empty()).then(|| "ignored copies and their pods".to_owned()));
         let mut entries = facts.sources.iter().flat_map(|(_, source)| &source.entries);
-        let has_store = entries.any(|it| !it.generated)
+        let has_store = has_stored_copy
+            || entries.any(|it| !it.generated)
             || facts.referrers.iter().any(|it| matches!(it.usage, Usage::Pushed(_) | Usage::CsiTarget));
         facts.not_checked.extend(has_store.then(|| "other readers of its store".to_owned()));
         // The Secret's own annotation is among its copies.

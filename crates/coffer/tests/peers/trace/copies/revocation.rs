@@ -157,6 +157,12 @@ fn other_readers_of_the_store(ns: &Namespace<'_>) {
     let report = revoke(ns, "--skip-source --acknowledge Pod/*");
     assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["Pod/agent", "Pod/bank", "Pod/csi"]);
     assert!(report["summary"].to_string().contains("other readers of its store"), "{report}");
+
+    // Another team has the same password under its own key.
+    ns.pod(json!({"name": "theirs"}), &reading("vault:secret/data/theirs#password"));
+    synced(ns, "copy", "vault", "theirs", "remote-003");
+    let report = revoke(ns, "--skip-source --acknowledge Pod/* --acknowledge ExternalSecret/*");
+    assert!(rows(&report["uncheckedHolders"], &["object"]).contains(&"Pod/theirs".to_owned()), "{report}");
 }
 
 fn references_in_an_unknown_syntax(ns: &Namespace<'_>) {

@@ -35,12 +35,12 @@ pub(super) fn the_controller_delivers_no_value_that_a_command_has_withheld(ns: &
 pub(super) fn the_controller_delivers_no_withheld_value_that_returns(ns: &Namespace<'_>) {
     ns.sentinel();
     ns.input("secrets/db");
-    // Otherwise the history cannot show that the pods have the first value.
-    (0..3).for_each(|_| next_second());
     ["deployments/a", "deployments/b"]
         .into_iter()
         .for_each(|it| drop(ns.workload(it, &["secrets/db/a"], auto())));
     ns.settle();
+    // Otherwise the history cannot show that the pods have the first value.
+    (0..3).for_each(|_| next_second());
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);

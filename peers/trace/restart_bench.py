@@ -20,7 +20,9 @@ from restarters import Restarter, coffer, install_crds, reloader
 from workloads import Workload, administrator, content, pod_spec
 
 PER_NAMESPACE, OBJECTS_PER_WORKLOAD = 100, 5
-UNUSED_CHANGES, USED_CHANGES = 100, 20
+# Coffer needs so little for one that idle work would outweigh a hundred. Reloader's client limits its rate.
+UNUSED_CHANGES = {"coffer": 2000, "reloader": 100}
+USED_CHANGES = 20
 # Seconds without a request after which a program has finished its work.
 QUIET = 5
 # Seconds after which Coffer has examined a restarted workload for the last time.
@@ -124,10 +126,10 @@ def measure(program: str, workloads: list[Workload]) -> dict[str, float]:
     with coffer() if program == "coffer" else reloader() as restarter:
         note("start-up", 1)
         figures[RESTARTS] = count_restarts(workloads)
-        send = administrator()
-        for turn in range(UNUSED_CHANGES):
-            change(send, workloads[turn * len(workloads) // UNUSED_CHANGES].namespace, "app-1", turn)
-        note("unused change", UNUSED_CHANGES)
+        send, unused = administrator(), UNUSED_CHANGES[program]
+        for turn in range(unused):
+            change(send, workloads[turn * len(workloads) // unused].namespace, "app-1", turn)
+        note("unused change", unused)
         for turn in range(USED_CHANGES):
             restart(in_pairs(workloads, turn), turn)
         time.sleep(AFTERMATH if program == "coffer" else 0)

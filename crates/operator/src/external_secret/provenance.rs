@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::annotations::refresh::{Generated, Record};
-use coffer_model::annotations::rotation::RETIRE;
+use coffer_model::annotations::rotation::{RETIRE, WHEN_UNUSED};
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
@@ -85,7 +85,7 @@ impl Provenance {
         record.uid.clone_from(&owner.uid);
         record.spec = spec.digest.as_deref().unwrap_or_default().to_owned();
         record.version = owner.current();
-        record.inputs = inputs(owner, spec);
+        record.inputs = inputs(owner.annotations.clone(), spec);
         record.time = refresh.time.to_string();
         record.keys = data.keys().cloned().collect();
         record.hash = hash::data_hash(data);
@@ -340,7 +340,7 @@ impl Provenance {
         // An edit of the spec that has not been synced stays due.
         let is_synced = Self::of(replaced, owner).is_some_and(|it| it.has_spec(spec));
         record.version = if is_synced { owner.current() } else { owner.status.synced.clone() };
-        record.inputs = inputs(owner, spec).filter(|_| is_synced);
+        record.inputs = inputs(owner.annotations.clone(), spec).filter(|_| is_synced);
         // A record from before the last refresh counts as superseded, and a clock can go back.
         let time = time.max(owner.status.refresh_time.unwrap_or(time));
         (record.uid, record.time) = (owner.uid.clone(), time.to_string());
@@ -440,24 +440,27 @@ impl Provenance {
         self.is_by(owner)
             && !is_override
             && (self.version != owner.current() || is_undone)
-            && self.inputs.is_some()
-            && self.inputs == inputs(owner, spec)
+            && self.has_inputs(owner, spec) == Some(true)
+    }
+
+    /// Whether no edit since has asked for other values. Removing `coffer.dev/retire` does not. `None` if unknown.
+    fn has_inputs(&self, owner: &ExternalSecret, spec: &Spec) -> Option<bool> {
+        let mut earlier = owner.annotations.clone();
+        earlier.insert(RETIRE.to_owned(), WHEN_UNUSED.to_owned());
+        self.inputs.as_ref()?;
+        Some([owner.annotations.clone(), earlier].into_iter().any(|it| self.inputs == inputs(it, spec)))
     }
 
     /// Whether `owner` wrote it and was edited since in a way that would replace its values under an unchanged name.
     pub(super) fn precedes_request(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
         let follows_edits = !never_refreshes(spec) && !spec.target.immutable;
         let has_same_policy = self.once.is_empty() && self.rotates == rotates(spec);
-        self.is_by(owner)
-            && follows_edits
-            && has_same_policy
-            && self.inputs.is_some()
-            && self.inputs != inputs(owner, spec)
+        self.is_by(owner) && follows_edits && has_same_policy && self.has_inputs(owner, spec) == Some(false)
     }
 
     /// Whether an edit that caused no refresh may need values of a token that [`super::early::narrow`] left out.
     pub(super) fn may_lack_values(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
-        self.rotates && !spec.is_periodic() && self.inputs.is_some() && self.inputs != inputs(owner, spec)
+        self.rotates && !spec.is_periodic() && self.has_inputs(owner, spec) == Some(false)
     }
 
     /// Whether an ExternalSecret with the same spec wrote it, as after a restore from a backup.
@@ -547,10 +550,9 @@ fn rotates(spec: &Spec) -> bool {
     spec.is_periodic() && !spec.target.immutable
 }
 
-/// A hash of everything in `owner` whose edit replaces generated values.
-fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
+/// A hash of everything in an ExternalSecret whose edit replaces generated values.
+fn inputs(mut annotations: BTreeMap<String, String>, spec: &Spec) -> Option<String> {
     let digest = spec.values_digest.as_deref()?;
-    let mut annotations = owner.annotations.clone();
     // Only a credential that is issued under this annotation is sure to be renewed and searched for.
     let is_local = |kind: &str| ["Fake", "MFA", "Password", "SSHKey", "UUID"].contains(&kind);
     let issues = spec.generators().any(|(_, it)| !is_local(&it.kind));

@@ -73,6 +73,13 @@ impl Companion {
         self.values(self.record.current()?)
     }
 
+    /// The undo that is in force. A target that has lost the restored values needs any.
+    pub(super) fn undone(&self, target: &Secret) -> Option<&Undone> {
+        let has_values =
+            self.current_values()?.iter().all(|(key, value)| target.data.get(key) == Some(value));
+        self.record.previous().last()?.undone.as_ref().filter(|_| has_values)
+    }
+
     /// Makes what the target has the current generation.
     pub(super) fn follow(&mut self, Delivered { values, states, annotations }: Delivered, now: Timestamp) {
         let (verified, Self { record, values: all }) = (self.record.verified, self);

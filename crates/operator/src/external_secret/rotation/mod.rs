@@ -144,7 +144,10 @@ impl Case<'_> {
         let before = companion.record.clone();
         let own = controller.remember(object, |memory| memory.own.clone());
         let is_delivered = object.is_bound()
-            && target.as_ref().is_some_and(|it| target::is_intact(object, spec, it, own.as_ref()));
+            && target.as_ref().is_some_and(|it| {
+                // No refresh renews the hash while an undo is in force.
+                target::is_intact(object, spec, it, own.as_ref()) || companion.undone(it).is_some()
+            });
         let mut request = self.existing.and_then(|it| it.annotation(UNDO));
         // The values of a predecessor or from a backup are about to be replaced, and pods may have them.
         let is_generated =
@@ -165,12 +168,7 @@ impl Case<'_> {
         if let Some(request) = self.existing.and_then(|it| it.annotation(UNDO)) {
             companion.note_undo(object, request);
         }
-        // A target that has lost the restored values needs any.
-        let has_values = companion.current_values().zip(target.as_ref()).is_some_and(|(values, target)| {
-            values.iter().all(|(key, value)| target.data.get(key) == Some(value))
-        });
-        let undone =
-            companion.record.previous().last().and_then(|it| it.undone.clone()).filter(|_| has_values);
+        let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &object.key.name));
         let mut states = self.states(&companion.record, credentials.as_ref()).await?;
         self.confirm(credentials.as_ref(), is_followed, &mut states).await.map_err(Failure::Passing)?;

@@ -457,6 +457,17 @@ async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
 }
 
 #[tokio::test]
+async fn removing_the_annotation_replaces_no_value_beside_a_lease() {
+    let site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
+    site.pass(60).await;
+    let before = site.world.secret(NAME);
+    site.annotate(RETIRE, Json::Null);
+    site.pass(100).await;
+    assert!(before.is_some() && site.world.secret(NAME) == before);
+    assert_eq!((site.live(), site.ready().as_str()), (vec![1], READY));
+}
+
+#[tokio::test]
 async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation() {
     let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
     site.outside().issues_tokens = true;
@@ -533,7 +544,12 @@ async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
         }
         site.pass(700).await;
         assert_eq!(site.services.delivered().as_deref(), Some("old"), "{policy}, {event}");
-        assert_eq!(site.record().current().map(|it| it.number), Some(3), "{policy}, {event}");
+        let record = site.record();
+        assert_eq!(
+            (record.current().map(|it| it.number), record.stage),
+            (Some(3), Stage::Finished),
+            "{policy}, {event}"
+        );
         site.world.remote.set("key", "new");
         site.pass(700).await;
         assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some("new"), READY));

@@ -47,6 +47,8 @@ pub(super) struct Comparisons {
     /// Those that the next round has to ask again.
     postponed: BTreeSet<Question>,
     is_interrupted: bool,
+    /// The objects and restarts whose values a watch has seen replaced, so that they need no comparison.
+    corrected: BTreeSet<(Input, i64)>,
 }
 
 /// The latest time at which each key can have changed.
@@ -55,6 +57,11 @@ pub(super) fn last_changes(subject: &Subject) -> BTreeMap<String, i64> {
 }
 
 impl Comparisons {
+    /// For one namespace.
+    pub(super) fn knowing(corrected: BTreeSet<(Input, i64)>) -> Self {
+        Self { corrected, ..Self::default() }
+    }
+
     /// Returns whether a request of this round has failed that may succeed in the next.
     pub(super) fn end_round(&mut self) -> bool {
         self.unnamed.clear();
@@ -84,6 +91,7 @@ impl Comparisons {
         let last = last_changes(subject);
         let keys = subject.secret.iter().flat_map(|it| it.data.keys().cloned());
         let mut times = Times { presumed: last.clone(), last, present: keys.collect() };
+        let tried = tried.filter(|it| !self.corrected.contains(&(input.clone(), it.started)));
         let Some((present, tried)) = subject.secret.as_ref().zip(tried) else { return Some(times) };
         let started = tried.started;
         let is_later = |key: &&String| Some(&started) <= times.last.get(*key);

@@ -293,8 +293,8 @@ impl Restarter {
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
         layers::fill(self.api.client(), namespace, &mut members).await?;
         shared::hold(self.api.client(), namespace, &mut members, &records).await?;
-        let withheld = withheld::inputs(&self.state.lock().ledger, namespace, &members);
-        withheld::hold(self.api.client(), &self.options, (namespace, &withheld), &mut members).await?;
+        let corrected = withheld::corrected(&self.state.lock().ledger, namespace, &members);
+        withheld::hold(self.api.client(), &self.options, namespace, corrected, &mut members).await?;
         let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
         self.copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;

@@ -13,33 +13,38 @@ use crate::restart::plan;
 use crate::restart::record::Hold;
 use crate::{Input, Options};
 
-/// The objects with a hold, unless the watch has seen the correction. It remembers for longer than the history.
-pub(super) fn inputs(ledger: &Ledger, namespace: &str, members: &[Member<'_>]) -> BTreeSet<Input> {
-    let is_corrected = |input: &Input, hold: &Hold| {
+/// The failures, by object and time, whose values the watch has seen replaced. It remembers for longer than the history.
+pub(super) fn corrected(ledger: &Ledger, namespace: &str, members: &[Member<'_>]) -> BTreeSet<(Input, i64)> {
+    let is_corrected = |input: &Input, hold: &Hold, time: i64| {
         let key = (namespace.to_owned(), input.clone());
-        let mut failures = hold.before.iter().map(|it| it.0).chain([hold.started]);
-        failures.all(|time| {
-            hold.keys.iter().chain(hold.twins.keys()).all(|name| ledger.has_replaced(&key, name, time))
-        })
+        hold.keys.iter().chain(hold.twins.keys()).all(|name| ledger.has_replaced(&key, name, time))
     };
-    let holds = members.iter().flat_map(|it| &it.holds);
-    holds.filter(|(input, hold)| !is_corrected(input, hold)).map(|(input, _)| input.clone()).collect()
+    let (mut corrected, mut doubted) = (BTreeSet::new(), BTreeSet::new());
+    for (input, hold) in members.iter().flat_map(|it| &it.holds) {
+        for time in hold.before.iter().map(|it| it.0).chain([hold.started]) {
+            if is_corrected(input, hold, time) { &mut corrected } else { &mut doubted }
+                .insert((input.clone(), time));
+        }
+    }
+    &corrected - &doubted
 }
 
-/// Blocks the members that would get such a value. It sends no request unless a stale one uses a `withheld` object.
+/// Blocks the members that would get such a value. It sends no request unless a stale one uses a withheld object.
 pub(super) async fn hold(
     client: &Client,
     options: &Options,
-    (namespace, withheld): (&str, &BTreeSet<Input>),
+    namespace: &str,
+    corrected: BTreeSet<(Input, i64)>,
     members: &mut [Member<'_>],
 ) -> Result<(), ApiError> {
+    let withheld = BTreeSet::from_iter(members.iter().flat_map(|it| it.holds.keys().cloned()));
     let is_concerned =
         |it: &Member<'_>| !it.stale.is_empty() && withheld.iter().any(|input| it.has_use_of(input));
     let Some(probation) = members.iter().find(|it| is_concerned(it)).map(|it| it.probation) else {
         return Ok(());
     };
     let request = Request { namespace: namespace.to_owned(), probation, ..Request::default() };
-    let failures = command::failures(client, &request, options).await?;
+    let failures = command::failures(client, &request, options, corrected).await?;
     let failures =
         failures.ok_or_else(|| ApiError::unreachable("cannot list the workloads that a failure concerns"))?;
     let options = Options { files_read_once: true, ..options.clone() };

@@ -42,13 +42,14 @@ pub(in crate::restart) async fn failures(
     client: &Client,
     request: &Request,
     options: &Options,
+    corrected: BTreeSet<(Input, i64)>,
 ) -> Result<Option<Failures>, Error> {
     let command = Command { client, request, options };
     let all = command.gather(&Scope::from([(request.namespace.clone(), BTreeSet::new())])).await?;
     if all.iter().any(|it| complete(&it.inventory).is_err()) {
         return Ok(None);
     }
-    Ok(Some(command.failures(&all, &mut Comparisons::default()).await))
+    Ok(Some(command.failures(&all, &mut Comparisons::knowing(corrected)).await))
 }
 
 impl Failures {

@@ -82,6 +82,8 @@ pub(crate) struct Outline {
     pub(crate) deleting: bool,
     /// See [`compare::is_edited`].
     pub(crate) edited: Option<bool>,
+    /// Whether an ExternalSecret has written it. A pushed copy can have the same annotations.
+    pub(crate) was_synced: bool,
     pub(crate) certificate_expiry: Option<i64>,
     pub(crate) credential_expiry: Option<i64>,
     /// `KIND/NAME`, or "".
@@ -312,7 +314,10 @@ impl Secret {
     }
 
     pub(crate) fn outline(&self) -> Outline {
+        let prefix = coffer_model::hash::field_manager("");
+        let mut managers = self.metadata.managed_fields.iter().flatten().filter_map(|it| it.manager.as_ref());
         Outline {
+            was_synced: managers.any(|it| it.starts_with(&prefix)),
             timeline: Timeline::new(self, &[]),
             secret_type: self.secret_type.clone(),
             deleting: self.metadata.deletion_timestamp.is_some(),

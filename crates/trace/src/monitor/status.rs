@@ -59,7 +59,7 @@ impl Status {
         let expiry = secret.and_then(|secret| secret.certificate_expiry);
         let is_orphaned = row.sync.is_empty()
             && 0 < row.pods
-            && secret.is_some_and(|it| it.edited.is_some())
+            && secret.is_some_and(|it| it.was_synced && it.edited.is_some())
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
         Self {
             verdict: row.verdict,

@@ -112,6 +112,9 @@ pub(crate) fn row(
             _ if referrer.is_former => continue,
             Usage::Pushed(push) if push.failed => (SyncState::Failed, "failed to push it"),
             Usage::Pushed(push) if push.is_overdue(inventory.now) => (SyncState::Overdue, "is overdue"),
+            Usage::Pushed(push) if push.is_left_behind(timeline.and_then(|it| it.last_change())) => {
+                (SyncState::Outdated, "has no interval, and has not pushed since the Secret was last written")
+            }
             _ => continue,
         };
         row.sync = if row.sync == SyncState::Failed.name() { row.sync } else { state.name() };

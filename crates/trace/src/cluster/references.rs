@@ -134,6 +134,11 @@ impl Push {
         }
     }
 
+    /// Whether it is to replace values, but only a request makes it push what was written at `changed`.
+    pub(crate) fn is_left_behind(&self, changed: Option<i64>) -> bool {
+        self.interval.is_zero() && self.replaces && self.refreshed.is_some_and(|last| Some(last) < changed)
+    }
+
     pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
         let last = self.refreshed.and_then(|it| Timestamp::from_second(it).ok());
         last.is_some_and(|last| compare::is_late(last, self.interval, now))

@@ -601,6 +601,20 @@ fn a_failed_push_is_a_sync_problem_of_the_secrets_with_its_label() {
 }
 
 #[test]
+fn a_push_without_an_interval_is_outdated_after_a_change() {
+    for (interval, changed, expected) in
+        [("0s", 20, &["ns db outdated=1"][..]), ("0s", 10, &[]), ("24h", 20, &[])]
+    {
+        let mut cluster = Cluster::new(Settings::default());
+        cluster.put_secret("ns", "db", secret(changed));
+        let push = json!({"spec": {"refreshInterval": interval, "selector": {"secret": {"name": "db"}}},
+            "status": {"refreshTime": time(10), "conditions": [{"type": "Ready", "status": "True"}]}});
+        cluster.put(&kinds::PUSH_SECRETS, "p", push);
+        assert_eq!(cluster.series(NOW, "secret_sync_problem"), expected);
+    }
+}
+
+#[test]
 fn a_push_that_stays_away_is_overdue() {
     for (interval, expected) in [("1m", &["ns db overdue=1"][..]), ("1h", &[]), ("0s", &[])] {
         let mut cluster = Cluster::new(Settings::default());

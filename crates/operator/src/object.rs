@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{FILES_REREAD, REFRESH_AT, RETIRE};
+use coffer_model::annotations::rotation::{FILES_REREAD, REFRESH_AT, RETIRE, REVOKE};
 use coffer_model::{Labels, Object};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
@@ -22,7 +22,7 @@ pub(crate) const ADOPT: &str = "coffer.dev/adopt";
 
 /// Whether the annotation `name` of an ExternalSecret asks for no new value.
 pub(crate) fn is_no_request(name: &str) -> bool {
-    is_bookkeeping(name) || [ADOPT, FILES_REREAD, REFRESH_AT, RETIRE].contains(&name)
+    is_bookkeeping(name) || [ADOPT, FILES_REREAD, REFRESH_AT, RETIRE, REVOKE].contains(&name)
 }
 
 /// Whether a deployment or backup tool sets the annotation `name` for itself, so that it asks for no new value.

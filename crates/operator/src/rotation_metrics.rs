@@ -34,7 +34,7 @@ impl Gauges {
             stuck: gauge("coffer_rotation_stuck", "1 while a rotation cannot end until a person acts."),
             deadline: gauge(
                 "coffer_rotation_deadline_timestamp_seconds",
-                "When a replaced credential that somebody may still hold reaches its maximum lifetime.",
+                "When a replaced credential that somebody may still hold reaches its maximum lifetime, or expires if its renewals fail.",
             ),
         }
     }
@@ -44,7 +44,10 @@ impl Gauges {
         let labels = [key.name.as_str(), &key.namespace];
         let open = record.filter(|it| it.stage != Stage::Finished);
         let held = open.filter(|it| !it.is_verified() && !it.clear).into_iter().flat_map(Rotation::previous);
-        let deadline = held.filter(|it| it.fate == Fate::Kept).filter_map(|it| it.limit.or(it.expires)).min();
+        let deadline = held
+            .filter(|it| it.fate == Fate::Kept)
+            .filter_map(|it| it.limit.filter(|_| it.lapsing.is_none()).or(it.expires))
+            .min();
         let seconds = |time: Timestamp| time.as_duration().as_secs_f64();
         for (family, value) in [
             (&self.expiry, expires.map(seconds)),

@@ -88,6 +88,9 @@ pub struct Term {
     /// The time of the last renewal.
     #[serde(default, with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub renewed: Option<Timestamp>,
+    /// Whether an attempt to renew it has failed since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
 }
 
 impl Credentials {
@@ -137,6 +140,7 @@ impl Term {
     /// Its times are rounded down to seconds.
     pub fn new(expires: Timestamp, limit: Option<Timestamp>, renewed: Option<Timestamp>) -> Self {
         Self {
+            failing: false,
             expires: time::whole(expires),
             limit: limit.map(time::whole),
             renewed: renewed.map(time::whole),

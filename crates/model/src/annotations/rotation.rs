@@ -179,6 +179,9 @@ pub struct Generation {
     /// The latest expiry that renewals can reach.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub limit: Option<Timestamp>,
+    /// If renewals fail, the time from which one of its leases has little left.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub lapsing: Option<Timestamp>,
     /// The GeneratorStates of its credentials.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub states: Vec<String>,

@@ -18,6 +18,7 @@ pub(crate) mod placeholder;
 pub(crate) mod provenance;
 mod refresh;
 mod release;
+mod requests;
 pub(crate) mod restored;
 mod resume;
 mod rotation;

@@ -19,7 +19,7 @@ use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::takeover;
+use super::{requests, takeover};
 use crate::object::{ADOPT, is_no_request};
 
 /// A longer record is left out. All annotations of an object share 256 KiB.
@@ -447,8 +447,8 @@ impl Provenance {
     fn has_inputs(&self, owner: &ExternalSecret, spec: &Spec) -> Option<bool> {
         let mut earlier = owner.annotations.clone();
         earlier.insert(RETIRE.to_owned(), WHEN_UNUSED.to_owned());
-        self.inputs.as_ref()?;
-        Some([owner.annotations.clone(), earlier].into_iter().any(|it| self.inputs == inputs(it, spec)))
+        let (recorded, all) = (self.inputs.as_ref()?, [owner.annotations.clone(), earlier]);
+        Some(all.into_iter().filter_map(|it| inputs(it, spec)).any(|it| requests::is_covered(&it, recorded)))
     }
 
     /// Whether `owner` wrote it and was edited since in a way that would replace its values under an unchanged name.
@@ -557,7 +557,9 @@ fn inputs(mut annotations: BTreeMap<String, String>, spec: &Spec) -> Option<Stri
     let is_local = |kind: &str| ["Fake", "MFA", "Password", "SSHKey", "UUID"].contains(&kind);
     let issues = spec.generators().any(|(_, it)| !is_local(&it.kind));
     annotations.retain(|name, _| !is_no_request(name) || (issues && name == RETIRE));
-    Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
+    Some(requests::stamp(annotations, |it| {
+        hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), it)))
+    }))
 }
 
 /// The name of the annotation of `owner`.

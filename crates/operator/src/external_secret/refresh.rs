@@ -327,7 +327,10 @@ impl Controller {
                 let undone = standing.undone.as_ref().filter(|it| {
                     matches!(why, Why::Due | Why::Expiring)
                         || matches!(why, Why::Changed | Why::Drifted)
-                            && it.request == super::rotation::request_digest(object)
+                            && super::requests::is_covered(
+                                &super::rotation::request_digest(object),
+                                &it.request,
+                            )
                 });
                 let deliver = self.deliver(object, spec, fetched, (&run, credentials, undone)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;

@@ -138,7 +138,13 @@ impl Case<'_> {
             // A replica that lags does not know a new lease either, so nothing is revoked, and it is asked twice.
             Ok(None) if now < term.expires => ended(now),
             Ok(None) => return self.forget().await.map(|()| Renewal::Written),
-            Err(_) => return Ok(Renewal::Wait(Some(expiry::retry(term, now)))),
+            Err(_) if term.failing => return Ok(Renewal::Wait(Some(expiry::retry(term, now)))),
+            Err(error) => {
+                self.warn("RenewalFailed", &error.to_string());
+                let mut failing = term;
+                failing.failing = true;
+                failing
+            }
         };
         self.patch(generator_state::with_term(json!({}), new)).await.map(|()| Renewal::Written)
     }
@@ -355,9 +361,7 @@ impl Case<'_> {
         Ok(outcome)
     }
 
-    async fn failed(&self, why: &str) -> Result<Outcome, ApiError> {
-        tracing::warn!(state = %self.key, why, "reconciling a GeneratorState failed");
-        // The cause may differ at each attempt, and each change of the object would cause another attempt.
+    fn warn(&self, reason: &'static str, why: &str) {
         let about = Reference {
             api_version: GENERATOR_STATES.api_version(),
             kind: GENERATOR_STATES.kind.to_owned(),
@@ -366,7 +370,13 @@ impl Case<'_> {
             uid: self.object.metadata.uid.clone().unwrap_or_default(),
             resource_version: self.object.metadata.resource_version.clone().unwrap_or_default(),
         };
-        self.shared.recorder.record(&about, Severity::Warning, "RevocationFailed", why);
+        self.shared.recorder.record(&about, Severity::Warning, reason, why);
+    }
+
+    async fn failed(&self, why: &str) -> Result<Outcome, ApiError> {
+        tracing::warn!(state = %self.key, why, "reconciling a GeneratorState failed");
+        // The cause may differ at each attempt, and each change of the object would cause another attempt.
+        self.warn("RevocationFailed", why);
         let message = "The credential could not be revoked; the event RevocationFailed and the operator's log have the cause. \
                        If you revoke it by hand, remove the finalizer.";
         self.report("Error", message).await.map(|()| Outcome::Retry)

@@ -16,6 +16,7 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use super::machine;
+use crate::external_secret::requests;
 use crate::external_secret::target::controller_reference;
 use crate::object::is_no_request;
 
@@ -34,7 +35,7 @@ pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
 pub(crate) fn request_digest(owner: &ExternalSecret) -> String {
     let mut annotations = owner.annotations.clone();
     annotations.retain(|name, _| !is_no_request(name) && name != NOTIFIED);
-    hash::synced_version(owner.generation, &BTreeMap::new(), &annotations)
+    requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
 }
 
 /// What the target has now.

@@ -211,6 +211,11 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded
     let terms = terms.filter_map(|it| expiry::term(it, states.get(&it.state).and_then(|state| state.term)));
     let terms = Vec::from_iter(terms);
     generation.expires = terms.iter().map(|term| term.expires).min();
+    let failing = terms.iter().filter(|term| term.failing).filter_map(|term| {
+        let granted = expiry::span(term.renewed.unwrap_or(generation.delivered), term.expires);
+        term.expires.checked_sub(LAST_CALL.min(granted / 3)).ok()
+    });
+    generation.lapsing = failing.min();
     generation.limit = terms.iter().filter_map(|term| term.limit).min();
 }
 
@@ -224,7 +229,8 @@ pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
         .partition(|it| it.failed || it.interrupted);
     let time = |it: &Generation| {
         let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
-        end.checked_sub(LAST_CALL.min(expiry::span(delivered, end) / 2)).ok()
+        let call = end.checked_sub(LAST_CALL.min(expiry::span(delivered, end) / 2)).ok()?;
+        Some(it.lapsing.map_or(call, |lapsing| lapsing.min(call)))
     };
     let times: Option<Vec<_>> = if good.is_empty() { doubtful } else { good }.into_iter().map(time).collect();
     times?.into_iter().max()

@@ -113,6 +113,20 @@ async fn the_lease_in_a_restored_secret_is_neither_revoked_nor_reported_as_revok
 }
 
 #[tokio::test]
+async fn a_halt_ends_before_a_lease_that_cannot_be_renewed() {
+    let mut site = Site::running(rotated(leased("24h")), (3000, 360_000)).await;
+    site.pass(60).await;
+    site.outside().workloads[0].is_broken = true;
+    site.rotate_and_pass(1200).await;
+    site.weather().outage = Some(SERVER);
+    site.pass(1200).await;
+    assert_eq!(site.outside().workloads[1].running, Some(value(1)), "one failure ends no halt");
+    site.pass(1200).await;
+    assert_eq!(site.outside().workloads[1].running, Some(value(2)));
+    assert_eq!(site.live()[0], 1);
+}
+
+#[tokio::test]
 async fn a_halt_does_not_let_the_credential_of_the_other_workloads_end() {
     let site = Site::running(rotated(leased("24h")), (36_000, 36_000)).await;
     site.outside().workloads[0].is_broken = true;
@@ -447,7 +461,7 @@ async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
         }
         let last = password(&site);
         assert_eq!(last == first, is_undone);
-        site.annotate(RETIRE, Json::Null);
+        site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
         site.pass(100).await;
         assert!(password(&site) == last, "removing it has replaced the password");
         site.pass(8000).await;
@@ -457,14 +471,14 @@ async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
 }
 
 #[tokio::test]
-async fn removing_the_annotation_replaces_no_value_beside_a_lease() {
-    let site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
-    site.pass(60).await;
+async fn removing_what_a_rotation_has_annotated_replaces_no_value() {
+    let mut site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
+    site.rotate_and_pass(200).await;
     let before = site.world.secret(NAME);
-    site.annotate(RETIRE, Json::Null);
+    site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
     site.pass(100).await;
     assert!(before.is_some() && site.world.secret(NAME) == before);
-    assert_eq!((site.live(), site.ready().as_str()), (vec![1], READY));
+    assert_eq!((site.live(), site.ready().as_str()), (vec![2], READY));
 }
 
 #[tokio::test]
@@ -536,7 +550,7 @@ async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
         site.undo(1);
         site.pass(100).await;
         match event {
-            "removal" => site.annotate(RETIRE, Json::Null),
+            "removal" => site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({})),
             _ => site.world.api.edit(SECRETS, "ns", NAME, |it| it["data"]["mine"] = encode("two").into()),
         }
         if event == "unseen key" {

@@ -112,8 +112,17 @@ pub(crate) fn row(
             _ if referrer.is_former => continue,
             Usage::Pushed(push) if push.failed => (SyncState::Failed, "failed to push it"),
             Usage::Pushed(push) if push.is_overdue(inventory.now) => (SyncState::Overdue, "is overdue"),
-            Usage::Pushed(push) if push.is_left_behind(timeline.and_then(|it| it.last_change())) => {
-                (SyncState::Outdated, "has no interval, and has not pushed since the Secret was last written")
+            Usage::Pushed(push) if timeline.is_some_and(|it| push.may_be_behind(it)) => {
+                row.sync = if ["", SyncState::Synced.name()].contains(&row.sync) {
+                    SyncState::Outdated.name()
+                } else {
+                    row.sync
+                };
+                row.note(
+                    Verdict::Unknown,
+                    format!("{} has no interval, and may not have pushed the last change", referrer.object),
+                );
+                continue;
             }
             _ => continue,
         };

@@ -134,9 +134,13 @@ impl Push {
         }
     }
 
-    /// Whether it is to replace values, but only a request makes it push what was written at `changed`.
-    pub(crate) fn is_left_behind(&self, changed: Option<i64>) -> bool {
-        self.interval.is_zero() && self.replaces && self.refreshed.is_some_and(|last| Some(last) < changed)
+    /// Whether a key that it replaces was written after its last push, and only a request causes another.
+    pub(crate) fn may_be_behind(&self, source: &Timeline) -> bool {
+        let is_pushed = |key: &str| self.destinations.iter().any(|it| ["", key].contains(&&*it.source_key));
+        let is_later = |time: i64| self.refreshed.is_some_and(|last| last < time);
+        self.interval.is_zero()
+            && self.replaces
+            && source.changes().any(|(key, time)| is_later(time) && is_pushed(key))
     }
 
     pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {

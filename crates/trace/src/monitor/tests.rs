@@ -601,14 +601,19 @@ fn a_failed_push_is_a_sync_problem_of_the_secrets_with_its_label() {
 }
 
 #[test]
-fn a_push_without_an_interval_is_outdated_after_a_change() {
-    for (interval, changed, expected) in
-        [("0s", 20, &["ns db outdated=1"][..]), ("0s", 10, &[]), ("24h", 20, &[])]
-    {
+fn a_push_without_an_interval_is_outdated_after_a_change_of_its_key() {
+    for (interval, changed, key, expected) in [
+        ("0s", 20, "a", &["ns db outdated=1"][..]),
+        ("0s", 20, "b", &[]),
+        ("0s", 10, "a", &[]),
+        ("24h", 20, "a", &[]),
+    ] {
         let mut cluster = Cluster::new(Settings::default());
         cluster.put_secret("ns", "db", secret(changed));
+        let entry = json!({"match": {"secretKey": key, "remoteRef": {"remoteKey": "db"}}});
         let push = json!({"spec": {"refreshInterval": interval, "selector": {"secret": {"name": "db"}}},
-            "status": {"refreshTime": time(10), "conditions": [{"type": "Ready", "status": "True"}]}});
+            "status": {"refreshTime": time(10), "conditions": [{"type": "Ready", "status": "True"}],
+                "syncedPushSecrets": {"SecretStore/s": {"db": entry}}}});
         cluster.put(&kinds::PUSH_SECRETS, "p", push);
         assert_eq!(cluster.series(NOW, "secret_sync_problem"), expected);
     }

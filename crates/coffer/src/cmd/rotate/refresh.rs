@@ -1,5 +1,6 @@
 //! `coffer refresh`.
 
+use coffer_model::annotations::rotation::FORCE_SYNC;
 use coffer_model::eso::Condition;
 use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
@@ -20,7 +21,13 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
         loop {
             subject.clock.sleep(POLL).await;
             let now = subject.current().await?;
-            // A tool that takes the annotation away again would make the old status look current.
+            // Its removal asks for nothing, so a sync after that may have kept the generated values.
+            if !now.annotations.contains_key(FORCE_SYNC) {
+                return Err(Failure::problem(format!(
+                    "somebody has removed the annotation {FORCE_SYNC} of ExternalSecret {key}, so it may not have been refreshed"
+                )));
+            }
+            // A tool that puts an earlier value back would make the old status look current.
             let is_undone = now.status.synced == subject.object.status.synced;
             let why = subject::unsynced(&now).or(is_undone.then_some(Pending::Sync));
             let Some(why) = why else { return Ok::<_, Failure>(now) };

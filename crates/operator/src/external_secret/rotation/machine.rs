@@ -221,7 +221,7 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded
 
 /// From when a halt or a window does more harm than a restart, because the values that work are about to end.
 pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
-    let delivered = record.current()?.delivered;
+    let Generation { delivered, lapsing, .. } = *record.current()?;
     let (doubtful, good): (Vec<_>, Vec<_>) = record
         .previous()
         .iter()
@@ -230,7 +230,8 @@ pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
     let time = |it: &Generation| {
         let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
         let call = end.checked_sub(LAST_CALL.min(expiry::span(delivered, end) / 2)).ok()?;
-        Some(it.lapsing.map_or(call, |lapsing| lapsing.min(call)))
+        // A restart gains nothing while the new lease cannot be renewed either.
+        Some(it.lapsing.filter(|_| lapsing.is_none()).map_or(call, |time| time.min(call)))
     };
     let times: Option<Vec<_>> = if good.is_empty() { doubtful } else { good }.into_iter().map(time).collect();
     times?.into_iter().max()

@@ -113,17 +113,20 @@ async fn the_lease_in_a_restored_secret_is_neither_revoked_nor_reported_as_revok
 }
 
 #[tokio::test]
-async fn a_halt_ends_before_a_lease_that_cannot_be_renewed() {
-    let mut site = Site::running(rotated(leased("24h")), (3000, 360_000)).await;
-    site.pass(60).await;
-    site.outside().workloads[0].is_broken = true;
-    site.rotate_and_pass(1200).await;
-    site.weather().outage = Some(SERVER);
-    site.pass(1200).await;
-    assert_eq!(site.outside().workloads[1].running, Some(value(1)), "one failure ends no halt");
-    site.pass(1200).await;
-    assert_eq!(site.outside().workloads[1].running, Some(value(2)));
-    assert_eq!(site.live()[0], 1);
+async fn a_halt_ends_before_a_lease_lapses_if_its_successor_lasts() {
+    for (outage, expected) in [(None, 2), (Some(SERVER), 1)] {
+        let mut site = Site::running(rotated(leased("24h")), (3000, 360_000)).await;
+        site.pass(60).await;
+        site.outside().workloads[0].is_broken = true;
+        site.rotate_and_pass(1200).await;
+        site.outside().denied = Some(1);
+        site.weather().outage = outage;
+        site.pass(1200).await;
+        assert_eq!(site.outside().workloads[1].running, Some(value(1)), "one failure ends no halt");
+        site.pass(1200).await;
+        assert_eq!(site.outside().workloads[1].running, Some(value(expected)));
+        assert_eq!(site.live()[0], 1);
+    }
 }
 
 #[tokio::test]

@@ -74,6 +74,8 @@ pub(crate) struct Outside {
     /// Whether it issues tokens, which have no term to renew.
     pub(crate) issues_tokens: bool,
     pub(crate) renewals: u64,
+    /// The number of the lease whose renewals are denied.
+    pub(crate) denied: Option<usize>,
     pub(crate) workloads: Vec<Workload>,
     /// The value in a hand-made copy.
     pub(crate) copy: Option<String>,
@@ -245,6 +247,9 @@ impl Generator for Services {
         _: Lifetime,
         _: &ProviderContext,
     ) -> Result<Option<Lifetime>, ProviderError> {
+        if self.outside.lock().denied == Some(index(lease) + 1) {
+            return Err(ProviderError::Retryable("denied".to_owned()));
+        }
         let renew = |outside: &mut Outside, now: Duration| {
             outside.renewals += 1;
             let lease =

@@ -152,11 +152,12 @@ impl Companion {
         Ok(secret)
     }
 
-    /// The values of the latest predecessor also have their own keys, for programs that accept two passwords.
+    /// The values of the latest good predecessor also have their own keys, for programs that accept two passwords.
     fn data(&self) -> SecretMap {
         let held = self.record.generations.iter().filter(|it| !is_settled(it, self.record.verified));
         let held = Vec::from_iter(held.filter_map(|it| Some((it, self.values(it)?))));
-        let previous = held.iter().rfind(|(it, _)| it.fate == Fate::Kept);
+        let kept = held.iter().filter(|(it, _)| it.fate == Fate::Kept);
+        let previous = kept.max_by_key(|(it, _)| (!it.failed, !it.interrupted));
         let mut data = previous.map(|(_, values)| SecretMap::clone(values)).unwrap_or_default();
         data.retain(|key, _| !key.starts_with("generation-"));
         for (generation, values) in held {
@@ -190,6 +191,7 @@ mod tests {
         }
         let numbers = Vec::from_iter(companion.record.generations.iter().map(|it| it.number));
         assert_eq!(numbers, [1, 14, 15, 16, 17, 18, 19, 20]);
-        assert!(secret.unwrap().data["generation-1.password"] == "1".to_owned().into());
+        let data = secret.unwrap().data;
+        assert!(["generation-1.password", "password"].iter().all(|key| data[*key] == "1".to_owned().into()));
     }
 }

@@ -5,7 +5,7 @@ import subprocess
 import time
 
 from case import HOUR, LIFETIME, RETIRE, SETTLING, Case
-from cluster import kubectl, until
+from cluster import COFFER, kubectl, until
 from servers import CREATE, POLICY
 
 DEADLINE = "coffer_rotation_deadline_timestamp_seconds"
@@ -264,17 +264,18 @@ def unrecorded(case: Case) -> None:
 
 
 def withheld(case: Case) -> None:
-    """Another rotation does not withdraw an emergency that is still waiting for its new credential."""
+    """No other command withdraws or inherits an emergency that is still waiting for its new credential."""
     case.begin(RETIRE, HOUR)
     case.add_bare_pod()
     old = str(case.current())
     patch = ["patch", "vaultdynamicsecret/db", "--type=merge", "-p"]
     case.kubectl(*patch, json.dumps({"spec": {"path": "database/creds/missing"}}))
     case.run("--emergency", code=124, timeout=10)
-    case.run(code=124, timeout=5)
+    for flags in ([], ["--dry-run"], ["--undo"]):
+        case.check(f"the refusal of {flags}", "an emergency is unfinished" in case.run(*flags, code=1).stderr, True)
     case.kubectl(*patch, json.dumps({"spec": {"path": "database/creds/app"}}))
-    case.run()
-    case.check("the old user exists", old in case.users(), False)
+    subprocess.run([COFFER, "refresh", "es/db", "-n", case.name], check=True, capture_output=True)
+    until("the revocation", lambda: old not in case.users())
 
 
 def inherited(case: Case) -> None:

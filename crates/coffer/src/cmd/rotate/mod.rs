@@ -59,6 +59,11 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
 
 /// Sends the request. `None` after a dry run.
 async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<Option<Request>, Failure> {
+    match subject.open_emergency().await?.filter(|_| !flags.emergency) {
+        Some(open) if flags.status => say(&format!("coffer: {}", open.message)),
+        Some(open) => return Err(open),
+        None => {}
+    }
     loop {
         let companion = subject.companion().await?;
         let mut plan = match &companion {
@@ -99,13 +104,13 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
         print::notices(&plan).iter().for_each(|line| say(line));
         let asked = match flags.emergency {
             true => Emergency { states: Vec::from_iter(plan.revokes), unrevocable: plan.unrevocable },
-            false => subject.open_emergency().await?.unwrap_or_default(),
+            false => Emergency::default(),
         };
         subject.request_rotation(&asked).await?;
         // The operator takes the present values as the first generation.
         let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);
-        let unrecorded = if flags.emergency { plan.unrecorded } else { Vec::new() };
-        let left_valid = if asked.states.is_empty() { Vec::new() } else { plan.not_revoked };
+        let (unrecorded, left_valid) =
+            if flags.emergency { (plan.unrecorded, plan.not_revoked) } else { Default::default() };
         return Ok(Some(Request::Rotation {
             synced: subject.object.status.synced.clone(),
             forced: progress::forced(&subject.object).cloned(),

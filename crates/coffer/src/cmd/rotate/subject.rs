@@ -153,8 +153,8 @@ impl Subject {
         restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
     }
 
-    /// The emergency that has a credential left to revoke, and that another request must therefore not remove.
-    pub(super) async fn open_emergency(&self) -> Result<Option<Emergency>, Failure> {
+    /// Describes an emergency that has a credential left to revoke, and that another request must not remove or inherit.
+    pub(super) async fn open_emergency(&self) -> Result<Option<Failure>, Failure> {
         let Some(emergency) = Emergency::of(&self.object) else { return Ok(None) };
         // A lease from before the annotation may have no GeneratorState yet.
         let target = self.secret(&self.object.target()).await?;
@@ -164,20 +164,27 @@ impl Subject {
         let mut valid = present.states().chain(recorded.iter().filter_map(|it| it.metadata.name.as_deref()));
         let is_open = self.object.annotations.contains_key(ROTATE)
             || valid.any(|name| emergency.states.iter().any(|it| it == name));
-        if is_open {
-            say(&format!(
-                "coffer: an emergency is unfinished, and still revokes what it names; to withdraw it, remove the \
-                 annotations {ROTATE} and {REVOKE}"
-            ));
-        }
-        Ok(is_open.then_some(emergency))
+        let name = quote(&format!("externalsecret/{}", self.object.key.name));
+        let open = Failure::problem(
+            "an emergency is unfinished, and revokes its credentials as soon as they are replaced",
+        );
+        Ok(is_open.then(|| {
+            open.next(format!(
+                "wait for it with: {}\n  or withdraw it with: kubectl annotate{} {name} {ROTATE}- {REVOKE}-",
+                self.rotate("--status --wait"),
+                self.scope
+            ))
+        }))
     }
 
     /// Causes a refresh, and removes a finished emergency in the same write.
     pub(super) async fn request_refresh(&self) -> Result<(), Failure> {
         let now = rfc3339_micro(self.clock.now());
         match self.open_emergency().await? {
-            Some(_) => self.annotate(json!({FORCE_SYNC: now})).await,
+            Some(open) => {
+                say(&format!("coffer: {}", open.message));
+                self.annotate(json!({FORCE_SYNC: now})).await
+            }
             None => self.annotate(json!({FORCE_SYNC: now, ROTATE: null, REVOKE: null})).await,
         }
     }

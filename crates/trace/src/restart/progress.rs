@@ -6,6 +6,7 @@
 //! | its pods are ready, but none has been so for the probation | rolling |
 //! | the template is back as it was, its rollout is over, the new pods work, and stale ones remain | reverted |
 //! | no stale pod remains, and the wanted pods are available and past their probation | complete |
+//! | Coffer replaces the pods, and the only successor was removed while in trouble | failed |
 //! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
 //! | evictions are allowed, and a StatefulSet's controller waits for an old pod that does not work | that pod can be evicted |
 //! | they are not, and that pod keeps running with an old value | failed |
@@ -87,7 +88,12 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         let is_complete = is_available && controller.wanted <= member.pods.len();
         // As a StatefulSet's controller does, start at the last pod.
         let healthy = member.live().filter(|pod| is_quiet && is_complete && is_behind(pod));
-        if let Some(pod) = broken.or(healthy.max_by_key(|pod| ordinal(pod))) {
+        let healthy = healthy.max_by_key(|pod| ordinal(pod));
+        if attempt.troubled && healthy.is_some() && new().next().is_none() {
+            let why = "its new pod was removed while it was in trouble; to try the same value again, delete another pod";
+            return Progress::Failed(why.to_owned());
+        }
+        if let Some(pod) = broken.or(healthy) {
             return Progress::Rolling(state, Some(pod));
         }
     } else if let Some(pod) =

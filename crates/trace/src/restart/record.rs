@@ -37,6 +37,9 @@ pub(super) struct Attempt {
     /// The seconds from `started` to an eviction after a long wait, whose successor gets the whole deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) resumed: Option<u32>,
+    /// Whether the last successor of an eviction that was seen was in trouble. A scale-down can remove it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) troubled: bool,
     /// The changes that it delivers.
     #[serde(rename = "for")]
     pub(super) inputs: BTreeSet<Input>,
@@ -50,7 +53,15 @@ pub(super) struct Attempt {
 
 impl Attempt {
     pub(super) fn new(started: i64, method: Method, inputs: BTreeSet<Input>) -> Self {
-        Self { started, method, resumed: None, inputs, versions: BTreeMap::new(), carried: BTreeMap::new() }
+        Self {
+            started,
+            method,
+            resumed: None,
+            troubled: false,
+            inputs,
+            versions: BTreeMap::new(),
+            carried: BTreeMap::new(),
+        }
     }
 }
 

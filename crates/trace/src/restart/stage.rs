@@ -122,6 +122,9 @@ pub(super) fn of<'a>(
     };
     let Some(mut attempt) = attempt(member, recorded) else { return fresh() };
     let progress = progress::of(member, &attempt, rules.evict);
+    if attempt.method == Method::Eviction && member.live().any(|pod| attempt.started <= pod.created) {
+        attempt.troubled = progress::doubt(member, &attempt).is_some();
+    }
     let newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).map(|(input, _)| input);
     let newer = Vec::from_iter(newer);
     // A new command tries once more what an earlier one could not achieve.

@@ -169,3 +169,22 @@ pub(super) fn no_eviction_takes_a_pod_back_to_an_earlier_release(ns: &Namespace<
     ns.wait_for(&["a"], NEW);
     assert_eq!(released(), Some(1));
 }
+
+pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    let spec = json!({"replicas": 3, "updateStrategy": {"type": "OnDelete"}});
+    ns.workload("statefulsets/a", &["secrets/db/a"], json!({"spec": spec}));
+    let start = ns.settle();
+    ns.rotate(super::kubelet::BAD);
+    std::thread::scope(|scope| {
+        scope.spawn(|| ns.restart("secret/db --evict --wait", 1));
+        until("the trouble", || {
+            ns.get("statefulsets/a")["metadata"].to_string().contains("troubled").then_some(())
+        });
+        ns.patch("statefulsets/a", &json!({"spec": {"replicas": 2}}));
+    });
+    assert_eq!(ns.fewest_ready("a", start), 2);
+    ns.rotate(NEW);
+    ns.restart("secret/db --evict --wait", 0);
+    ns.wait_for(&["a"], NEW);
+}

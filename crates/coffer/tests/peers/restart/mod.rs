@@ -33,6 +33,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("reverts-asked", layers::an_earlier_bad_value_that_returns_still_blocks_a_command),
     ("withheld", mixed::the_controller_delivers_no_value_that_a_command_has_withheld),
     ("recurring", mixed::the_controller_delivers_no_withheld_value_that_returns),
+    ("shrunk", admission::no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one),
     ("dormant", layers::a_command_drops_its_hold_once_the_old_value_is_back),
     ("keyless", layers::neither_another_key_nor_a_command_ends_the_halt_of_a_removed_key),
     ("readded", layers::a_bad_value_that_is_removed_and_added_again_stays_halted),

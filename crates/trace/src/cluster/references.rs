@@ -87,6 +87,8 @@ pub(crate) struct Push {
     pub(crate) replaces: bool,
     /// The time of the last push, in Unix seconds.
     pub(crate) refreshed: Option<i64>,
+    /// Whether a template can put any key of the Secret into what it pushes.
+    has_template: bool,
     /// Zero if it pushes only once.
     interval: Duration,
     pub(crate) destinations: Vec<Destination>,
@@ -127,6 +129,7 @@ impl Push {
             ready: object.condition("Ready")["status"] == "True",
             failed: object.condition("Ready")["status"] == "False",
             replaces: object.spec["updatePolicy"] != "IfNotExists",
+            has_template: object.spec["template"].is_object(),
             refreshed: second(&object.status["refreshTime"]),
             interval: duration::parse(string(&object.spec["refreshInterval"])).unwrap_or_default(),
             destinations,
@@ -140,7 +143,7 @@ impl Push {
         let is_later = |time: i64| self.refreshed.is_some_and(|last| last < time);
         self.interval.is_zero()
             && self.replaces
-            && source.changes().any(|(key, time)| is_later(time) && is_pushed(key))
+            && source.changes().any(|(key, time)| is_later(time) && (self.has_template || is_pushed(key)))
     }
 
     pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {

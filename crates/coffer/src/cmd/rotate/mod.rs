@@ -59,10 +59,11 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
 
 /// Sends the request. `None` after a dry run.
 async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<Option<Request>, Failure> {
-    match subject.open_emergency().await?.filter(|_| !flags.emergency) {
-        Some(open) if flags.status => say(&format!("coffer: {}", open.message)),
-        Some(open) => return Err(open),
-        None => {}
+    match subject.open_emergency().await {
+        Ok(Some(open)) if flags.status => say(&format!("coffer: {}", open.message)),
+        // The record shows whether the revocation has ended, so a viewer needs no further permission.
+        _ if flags.status || flags.emergency => {}
+        open => open?.map_or(Ok(()), Err)?,
     }
     loop {
         let companion = subject.companion().await?;

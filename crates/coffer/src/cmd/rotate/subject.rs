@@ -162,7 +162,7 @@ impl Subject {
             target.and_then(|it| Credentials::of(&it.metadata, &self.object.key.name)).unwrap_or_default();
         let recorded = self.states().await?;
         let mut valid = present.states().chain(recorded.iter().filter_map(|it| it.metadata.name.as_deref()));
-        let is_open = self.object.annotations.contains_key(ROTATE)
+        let is_open = self.object.annotations.get(ROTATE).is_some_and(|it| !it.is_empty())
             || valid.any(|name| emergency.states.iter().any(|it| it == name));
         let name = quote(&format!("externalsecret/{}", self.object.key.name));
         let open = Failure::problem(

@@ -295,6 +295,7 @@ impl Engine {
                 let earlier = attempt.iter().flat_map(|it| &it.inputs);
                 let inputs = member.lacked().chain(earlier).cloned().collect();
                 let attempt = Attempt {
+                    wanted: (method == Method::Eviction).then_some(member.controller.wanted),
                     versions: proof.versions(&inputs),
                     carried: proof.carried(&inputs),
                     ..Attempt::new(member.now, method, inputs)

@@ -6,7 +6,7 @@
 //! | its pods are ready, but none has been so for the probation | rolling |
 //! | the template is back as it was, its rollout is over, the new pods work, and stale ones remain | reverted |
 //! | no stale pod remains, and the wanted pods are available and past their probation | complete |
-//! | Coffer replaces the pods, and the only successor was removed while in trouble | failed |
+//! | Coffer replaces the pods, and a scale-down has removed the only successor before it worked | failed |
 //! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
 //! | evictions are allowed, and a StatefulSet's controller waits for an old pod that does not work | that pod can be evicted |
 //! | they are not, and that pod keeps running with an old value | failed |
@@ -89,8 +89,8 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         // As a StatefulSet's controller does, start at the last pod.
         let healthy = member.live().filter(|pod| is_quiet && is_complete && is_behind(pod));
         let healthy = healthy.max_by_key(|pod| ordinal(pod));
-        if attempt.troubled && healthy.is_some() && new().next().is_none() {
-            let why = "its new pod was removed while it was in trouble; to try the same value again, delete another pod";
+        if healthy.is_some() && has_lost_successor(member, attempt) {
+            let why = "it was scaled down before a new pod had worked; to try the same value again, delete another pod";
             return Progress::Failed(why.to_owned());
         }
         if let Some(pod) = broken.or(healthy) {
@@ -124,6 +124,11 @@ pub(super) fn doubt(member: &Member<'_>, attempt: &Attempt) -> Option<String> {
         (verdict == Verdict::Stale || pod.created + SLOW <= member.now)
             .then(|| format!("pod {}: {symptom}", pod.name))
     })
+}
+
+/// Whether a scale-down may have removed the pod that was trying the value. It may have been failing.
+pub(super) fn has_lost_successor(member: &Member<'_>, attempt: &Attempt) -> bool {
+    Some(member.controller.wanted) < attempt.wanted && member.live().all(|pod| pod.created < attempt.started)
 }
 
 /// Whether a StatefulSet's controller may be waiting for an old pod, so that the restart has not really begun.

@@ -37,9 +37,9 @@ pub(super) struct Attempt {
     /// The seconds from `started` to an eviction after a long wait, whose successor gets the whole deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) resumed: Option<u32>,
-    /// Whether the last successor of an eviction that was seen was in trouble. A scale-down can remove it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) troubled: bool,
+    /// For evictions, the pods that were wanted at its start, until a successor has worked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) wanted: Option<usize>,
     /// The changes that it delivers.
     #[serde(rename = "for")]
     pub(super) inputs: BTreeSet<Input>,
@@ -57,7 +57,7 @@ impl Attempt {
             started,
             method,
             resumed: None,
-            troubled: false,
+            wanted: None,
             inputs,
             versions: BTreeMap::new(),
             carried: BTreeMap::new(),

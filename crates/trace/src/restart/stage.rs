@@ -122,8 +122,8 @@ pub(super) fn of<'a>(
     };
     let Some(mut attempt) = attempt(member, recorded) else { return fresh() };
     let progress = progress::of(member, &attempt, rules.evict);
-    if attempt.method == Method::Eviction && member.live().any(|pod| attempt.started <= pod.created) {
-        attempt.troubled = progress::doubt(member, &attempt).is_some();
+    if member.live().any(|pod| attempt.started <= pod.created && member.reservation(pod).is_none()) {
+        attempt.wanted = None;
     }
     let newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).map(|(input, _)| input);
     let newer = Vec::from_iter(newer);
@@ -131,7 +131,8 @@ pub(super) fn of<'a>(
     let has_new_cause = !newer.is_empty() || Some(attempt.started) < rules.asked_at;
     // The pods of a running attempt receive every change. After a failure, the change of another input is no cure,
     // and must not be blamed for the next one.
-    if matches!(progress, Progress::Rolling(..)) || rules.asked_at.is_some() {
+    let may_retry = rules.asked_at.is_some() && !progress::has_lost_successor(member, &attempt);
+    if matches!(progress, Progress::Rolling(..)) || may_retry {
         let incidental = member.incidental.iter().filter(|(_, it)| attempt.started <= it.changed);
         attempt.inputs.extend(newer.iter().copied().chain(incidental.map(|(input, _)| input)).cloned());
     }

@@ -171,18 +171,22 @@ pub(super) fn no_eviction_takes_a_pod_back_to_an_earlier_release(ns: &Namespace<
 }
 
 pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(ns: &Namespace<'_>) {
-    ns.input("secrets/db");
+    ["secrets/db", "secrets/api"].into_iter().for_each(|object| ns.input(object));
     let spec = json!({"replicas": 3, "updateStrategy": {"type": "OnDelete"}});
-    ns.workload("statefulsets/a", &["secrets/db/a"], json!({"spec": spec}));
+    ns.workload("statefulsets/a", &["secrets/db/a", "secrets/api/a"], json!({"spec": spec}));
     let start = ns.settle();
     ns.rotate(super::kubelet::BAD);
-    std::thread::scope(|scope| {
-        scope.spawn(|| ns.restart("secret/db --evict --wait", 1));
-        until("the trouble", || {
-            ns.get("statefulsets/a")["metadata"].to_string().contains("troubled").then_some(())
-        });
-        ns.patch("statefulsets/a", &json!({"spec": {"replicas": 2}}));
+    until("the first eviction", || {
+        ns.restart("secret/db --evict --wait --timeout=5s", 1);
+        (ns.fewest_ready("a", start) == 2).then_some(())
     });
+    ns.patch("statefulsets/a", &json!({"spec": {"replicas": 2}}));
+    until("the scale-down", || (ns.get("pods")["items"].as_array().map(Vec::len) == Some(2)).then_some(()));
+    ns.settle();
+    ns.change("secrets/api", &[("a", NEW)]);
+    for name in ["db", "api"] {
+        assert_eq!(ns.actions(&format!("secret/{name} --evict --wait"), 1), ["StatefulSet/a failed"]);
+    }
     assert_eq!(ns.fewest_ready("a", start), 2);
     ns.rotate(NEW);
     ns.restart("secret/db --evict --wait", 0);

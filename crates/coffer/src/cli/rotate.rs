@@ -43,6 +43,10 @@ pub(crate) struct Rotate {
     /// Show the latest rotation instead of starting one
     #[arg(long, group = "mode", conflicts_with = "dry_run")]
     pub(crate) status: bool,
+
+    /// With --status, wait for a later generation than this, and fail if none is on its way
+    #[arg(long, value_name = "NUMBER", requires = "status")]
+    pub(crate) after_generation: Option<u64>,
 }
 
 /// `coffer refresh`.

@@ -28,20 +28,32 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         return Err(Failure::usage("rotate prints a table, JSON or YAML"));
     }
     let subject = Subject::find(global, &flags.target, "rotate").await?;
-    let mut last = None;
+    let (mut last, mut after) = (None, flags.after_generation);
     let work = async {
         let Some(request) = request(global, flags, &subject).await? else { return Ok(None) };
-        watch(&subject, Watcher::new(request, flags.wait), !flags.status || flags.wait, &mut last)
-            .await
-            .map(Some)
+        if let Request::Rotation { replaced, .. } = request {
+            after = Some(replaced);
+        }
+        watch(
+            &subject,
+            Watcher::new(request, flags.wait).after(flags.after_generation),
+            !flags.status || flags.wait,
+            &mut last,
+        )
+        .await
+        .map(Some)
     };
     let ending = tokio::select! {
-        result = work => result,
-        () = subject.clock.sleep(flags.timeout), if !flags.timeout.is_zero() => {
-            Err(Failure::timed_out(format!("the rotation is unfinished after {:?}", flags.timeout))
-                .next(format!("the operator goes on; watch it with: {}", subject.rotate("--status --wait"))))
-        }
+        result = work => Some(result),
+        () = subject.clock.sleep(flags.timeout), if !flags.timeout.is_zero() => None,
     };
+    let ending = ending.unwrap_or_else(|| {
+        // The request can still get lost, and the end of an earlier rotation must not pass for that of this one.
+        let after = after.map(|number| format!(" --after-generation {number}")).unwrap_or_default();
+        let watch = subject.rotate(&format!("--status --wait{after}"));
+        Err(Failure::timed_out(format!("the rotation is unfinished after {:?}", flags.timeout))
+            .next(format!("the operator goes on; watch it with: {watch}")))
+    });
     let Some(progress) = last else { return ending.map(|_| Exit::Done) };
     put(&match global.output {
         Output::Table => print::report(
@@ -151,7 +163,7 @@ async fn watch(
                 if watcher.is_rejected(&object) {
                     *last = None;
                     return Err(Failure::problem(
-                        "the operator has rejected the rotation, so nothing was issued or changed",
+                        "the operator has rejected the rotation or somebody has removed the request, so nothing was issued",
                     )
                     .next(format!(
                         "add {} to its --rotation-namespaces, or to rotations.namespaces in the chart",
@@ -160,7 +172,10 @@ async fn watch(
                 }
                 let (progress, ending) = watcher.look(&object, companion);
                 // Such a record has ended its stages, but not for this request.
-                let is_void = matches!(ending, Some(Ending::Unchanged | Ending::Unknown | Ending::Refused));
+                let is_void = matches!(
+                    ending,
+                    Some(Ending::Unchanged | Ending::Dropped | Ending::Unknown | Ending::Refused)
+                );
                 let lines = display.update(&progress.rotation, progress.is_routine);
                 lines.iter().filter(|_| shows && !is_void).for_each(|line| say(line));
                 *last = Some(progress);
@@ -214,6 +229,8 @@ fn conclude(
                 )),
             ))
         }
+        Ending::Dropped => Err(Failure::problem("no later generation was delivered, and no request is waiting")
+            .next("the request was removed or has found no new value, so repeat it")),
         Ending::Doubtful => Err(undetermined(
             Failure::problem("the Secret has changed, but it may have the same credentials as before")
                 .next(format!("check that the store has a new one, and before you revoke the old one, run: {trace}")),

@@ -58,6 +58,8 @@ pub(super) enum Ending {
     Stuck,
     /// The refresh has found the values that the target had.
     Unchanged,
+    /// The generation that a status awaits will not come.
+    Dropped,
     /// The target has changed, but none of its credentials is known to have.
     Doubtful,
     /// An earlier value has returned since the request was carried out.
@@ -83,11 +85,17 @@ pub(super) struct Watcher {
     waits: bool,
     /// The generation that the request has led to.
     accepted: Option<u64>,
+    /// For a status, the generation that the awaited request replaces.
+    after: Option<u64>,
 }
 
 impl Watcher {
     pub(super) fn new(request: Request, waits: bool) -> Self {
-        Self { request, waits, accepted: None }
+        Self { request, waits, accepted: None, after: None }
+    }
+
+    pub(super) fn after(self, after: Option<u64>) -> Self {
+        Self { after, ..self }
     }
 
     /// The GeneratorStates that an emergency waits for. Remove those that have gone.
@@ -184,11 +192,16 @@ impl Watcher {
 
     /// Why the record does not reflect the request yet.
     fn pending(&self, object: &ExternalSecret, rotation: &Rotation, has_request: bool) -> Option<Pending> {
+        let is_earlier = self.after.is_some() && rotation.current().map(|it| it.number) <= self.after;
         let unsynced = match &self.request {
             _ if has_request => return Some(Pending::Undo),
             Request::Undo(_) => return None,
             // A refresh that waits for an unfinished rotation must not hide it.
-            Request::Status(_) if (Stage::Rolling..Stage::Finished).contains(&rotation.stage) => return None,
+            Request::Status(_)
+                if !is_earlier && (Stage::Rolling..Stage::Finished).contains(&rotation.stage) =>
+            {
+                return None;
+            }
             Request::Rotation { .. } if object.annotations.contains_key(ROTATE) => Some(Pending::Request),
             Request::Rotation { synced, .. } if *synced == object.status.synced => {
                 subject::unsynced(object).or(Some(Pending::Sync))
@@ -210,6 +223,7 @@ impl Watcher {
         let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
         let is_finished = rotation.stage == Stage::Finished;
         match &self.request {
+            _ if Some(accepted) <= self.after => Some(Ending::Dropped),
             Request::Undo(number) if is_first && current.restores != Some(*number) => Some(Ending::Refused),
             _ if current.number < accepted || (accepted < current.number && current.restores.is_some()) => {
                 Some(Ending::Undone)
@@ -339,6 +353,17 @@ mod tests {
                 ["host", "password"].map(|key| (key.to_owned(), b"new".to_vec().into())).into();
             let seen = Watcher::new(Request::Status(Before::default()), true).look(&synced, Some(companion));
             assert_eq!(seen.1, Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_status_does_not_take_an_earlier_rotation_for_the_awaited_one() {
+        for (is_synced, after, expected) in
+            [(false, 2, None), (true, 2, Some(Ending::Dropped)), (true, 1, Some(Ending::Finished))]
+        {
+            let mut watcher = Watcher::new(Request::Status(Before::default()), true).after(Some(after));
+            let record = companion("finished", json!([{"number": 1}, {"number": 2}]));
+            assert_eq!(watcher.look(&object(is_synced, "True"), record).1, expected);
         }
     }
 

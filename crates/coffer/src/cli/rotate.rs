@@ -33,7 +33,7 @@ pub(crate) struct Rotate {
     pub(crate) undo: bool,
 
     /// The generation that --undo restores; --status lists them
-    #[arg(long, value_name = "NUMBER", requires = "undo")]
+    #[arg(long, value_name = "NUMBER", requires = "undo", conflicts_with_all = ["status", "emergency"])]
     pub(crate) to_generation: Option<u64>,
 
     /// Revoke the earlier credentials as soon as the new one is delivered, whoever holds them
@@ -45,7 +45,7 @@ pub(crate) struct Rotate {
     pub(crate) status: bool,
 
     /// With --status, wait for a later generation than this, and fail if none is on its way
-    #[arg(long, value_name = "NUMBER", requires = "status")]
+    #[arg(long, value_name = "NUMBER", requires = "status", conflicts_with_all = ["undo", "emergency", "dry_run"])]
     pub(crate) after_generation: Option<u64>,
 }
 

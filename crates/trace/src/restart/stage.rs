@@ -122,8 +122,17 @@ pub(super) fn of<'a>(
     };
     let Some(mut attempt) = attempt(member, recorded) else { return fresh() };
     let progress = progress::of(member, &attempt, rules.evict);
-    if member.live().any(|pod| attempt.started <= pod.created && member.reservation(pod).is_none()) {
+    if attempt.method == Method::Eviction && progress::doubt(member, &attempt).is_some() {
+        attempt.wanted = attempt.wanted.max(Some(member.controller.wanted));
+    } else if member.live().any(|pod| attempt.started <= pod.created && member.reservation(pod).is_none()) {
         attempt.wanted = None;
+    }
+    let has_lost_successor = progress::has_lost_successor(member, &attempt);
+    // A command for other objects cannot see the stale pods, and must not take the attempt for complete.
+    let is_foreign =
+        rules.asked_at.is_some() && !attempt.inputs.iter().any(|it| member.changes.contains_key(it));
+    if has_lost_successor && is_foreign && member.stale.is_empty() {
+        return (Stage::Idle, Some(attempt));
     }
     let newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).map(|(input, _)| input);
     let newer = Vec::from_iter(newer);
@@ -131,8 +140,7 @@ pub(super) fn of<'a>(
     let has_new_cause = !newer.is_empty() || Some(attempt.started) < rules.asked_at;
     // The pods of a running attempt receive every change. After a failure, the change of another input is no cure,
     // and must not be blamed for the next one.
-    let may_retry = rules.asked_at.is_some() && !progress::has_lost_successor(member, &attempt);
-    if matches!(progress, Progress::Rolling(..)) || may_retry {
+    if (matches!(progress, Progress::Rolling(..)) || rules.asked_at.is_some()) && !has_lost_successor {
         let incidental = member.incidental.iter().filter(|(_, it)| attempt.started <= it.changed);
         attempt.inputs.extend(newer.iter().copied().chain(incidental.map(|(input, _)| input)).cloned());
     }

@@ -7,6 +7,7 @@ pub(super) mod refresh;
 mod remainder;
 mod subject;
 
+use coffer_model::annotations::rotation::ROTATE;
 use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 
@@ -80,7 +81,8 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     loop {
         let companion = subject.companion().await?;
         let mut plan = match &companion {
-            Some(_) if flags.status => {
+            // The first request may still be waiting for the operator.
+            found if flags.status && (found.is_some() || subject.object.annotations.contains_key(ROTATE)) => {
                 let versions = subject.object.source_versions.clone();
                 return Ok(Some(Request::Status(Before { versions, ..Before::default() })));
             }

@@ -183,6 +183,7 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
     ns.patch("statefulsets/a", &json!({"spec": {"replicas": 2}}));
     until("the scale-down", || (ns.get("pods")["items"].as_array().map(Vec::len) == Some(2)).then_some(()));
     ns.settle();
+    ns.restart("secret/api", 0);
     ns.change("secrets/api", &[("a", NEW)]);
     for name in ["db", "api"] {
         assert_eq!(ns.actions(&format!("secret/{name} --evict --wait"), 1), ["StatefulSet/a failed"]);

@@ -128,12 +128,6 @@ pub(super) fn of<'a>(
         attempt.wanted = None;
     }
     let has_lost_successor = progress::has_lost_successor(member, &attempt);
-    // A command for other objects cannot see the stale pods, and must not take the attempt for complete.
-    let is_foreign =
-        rules.asked_at.is_some() && !attempt.inputs.iter().any(|it| member.changes.contains_key(it));
-    if has_lost_successor && is_foreign && member.stale.is_empty() {
-        return (Stage::Idle, Some(attempt));
-    }
     let newer = member.changes.iter().filter(|(_, it)| attempt.started <= it.changed).map(|(input, _)| input);
     let newer = Vec::from_iter(newer);
     // A new command tries once more what an earlier one could not achieve.
@@ -145,6 +139,10 @@ pub(super) fn of<'a>(
         attempt.inputs.extend(newer.iter().copied().chain(incidental.map(|(input, _)| input)).cloned());
     }
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
+    // Whoever does not see its pods as stale must not take the attempt for complete.
+    if has_lost_successor && member.stale.is_empty() && !is_superseded {
+        return (Stage::Idle, Some(attempt));
+    }
     let is_healthy = || member.live().all(|pod| pod.health.trouble(member.now, Duration::ZERO).is_none());
     let is_at_rest = member.controller.wanted <= member.live().count()
         && (member.controller.is_updated || attempt.method != Method::Template);

@@ -1,6 +1,6 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
-use coffer_model::annotations::rotation::{FORCE_SYNC, Generation, ROTATE, Rotation, Stage};
+use coffer_model::annotations::rotation::{FORCE_SYNC, Generation, RETIRE, ROTATE, Rotation, Stage};
 use coffer_resolver::spec::ExternalSecret;
 use serde::Serialize;
 
@@ -129,7 +129,14 @@ impl Watcher {
         let shortfall = companion.as_ref().and_then(|it| self.shortfall(object, &it.record));
         let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
         let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());
+        let is_requested = [ROTATE, RETIRE].iter().any(|name| object.annotations.contains_key(*name));
         let ending = match &pending {
+            _ if matches!(self.request, Request::Status(_))
+                && rotation.generations.is_empty()
+                && !is_requested =>
+            {
+                Some(Ending::Dropped)
+            }
             Some(pending) => {
                 (rotation.stage, rotation.obstacle, rotation.stuck) =
                     (pending.stage(), pending.to_string(), false);
@@ -364,6 +371,7 @@ mod tests {
             let mut watcher = Watcher::new(Request::Status(Before::default()), true).after(Some(after));
             let record = companion("finished", json!([{"number": 1}, {"number": 2}]));
             assert_eq!(watcher.look(&object(is_synced, "True"), record).1, expected);
+            assert_eq!(watcher.look(&object(is_synced, "True"), None).1, Some(Ending::Dropped));
         }
     }
 

@@ -175,6 +175,7 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
     let spec = json!({"replicas": 3, "updateStrategy": {"type": "OnDelete"}});
     ns.workload("statefulsets/a", &["secrets/db/a", "secrets/api/a"], json!({"spec": spec}));
     let start = ns.settle();
+    let _history = ns.cluster.history.read_recursive();
     ns.rotate(super::kubelet::BAD);
     until("the first eviction", || {
         ns.restart("secret/db --evict --wait --timeout=5s", 1);
@@ -184,6 +185,8 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
     until("the scale-down", || (ns.get("pods")["items"].as_array().map(Vec::len) == Some(2)).then_some(()));
     ns.settle();
     ns.restart("secret/api", 0);
+    ns.delete("secrets/db");
+    ns.add("secrets/db", super::namespace::content("secrets/db", &[("a", super::kubelet::BAD)]));
     ns.change("secrets/api", &[("a", NEW)]);
     for name in ["db", "api"] {
         assert_eq!(ns.actions(&format!("secret/{name} --evict --wait"), 1), ["StatefulSet/a failed"]);

@@ -58,6 +58,8 @@ pub(super) struct Trial {
     passed: BTreeMap<(String, String), Place>,
     /// With its place. A provisional one becomes final if that stops trying.
     failure: Option<(Place, Halt)>,
+    /// Whether the place of that failure has had another content since, so that its records may have lost the halt.
+    is_forgotten: bool,
     pub(super) examined: Duration,
 }
 
@@ -136,6 +138,13 @@ impl Trial {
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
+    /// The workload that has failed in this very place on one of the unproven keys, before they went and returned.
+    pub(super) fn relapse(&self, place: &Place, changed: &BTreeSet<String>) -> Option<&str> {
+        let (_, halt) = self.failure.as_ref().filter(|it| self.is_forgotten && it.0 == *place)?;
+        let is_doubted = |key: &String| halt.keys.contains(key) && !self.worked.contains_key(key);
+        changed.iter().any(is_doubted).then_some(&halt.by)
+    }
+
     /// Another place that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.
     pub(super) fn scout(
         &self,
@@ -197,7 +206,7 @@ impl Trial {
             halt.provisional &= activity != Activity::None;
         }
         if self.failure.as_ref().is_some_and(|it| self.refutes(&it.1)) {
-            self.failure = None;
+            (self.failure, self.is_forgotten) = (None, false);
         }
         before != summary(self)
     }
@@ -205,6 +214,7 @@ impl Trial {
     /// The place has another content now. What has worked there may have been revoked since.
     pub(super) fn leave(&mut self, place: &Place, now: Duration) -> bool {
         let is_news = self.note(place, Finding::default(), now);
+        self.is_forgotten |= self.failure.as_ref().is_some_and(|it| it.0 == *place);
         self.worked.retain(|_, by| by != place);
         self.passed.retain(|_, by| by != place);
         is_news

@@ -23,7 +23,7 @@ use super::plan::{self, Planner};
 use super::record::{Attempt, KeyChange};
 use super::reloader::Choice;
 use super::stage::{Deferral, Hindrance, Rules};
-use super::tried::{self, Comparisons};
+use super::tried::{self, Comparisons, Tried};
 use super::{Action, Report, Step, holds, progress, unverified};
 use crate::cluster::object::{Object, filled};
 use crate::cluster::{Inventory, kinds, list};
@@ -477,14 +477,24 @@ impl Command<'_> {
             }
             evaluator.uses.retain(|(pod, _)| self.selects(inventory, &pod.workload));
             holders.extend(evaluator.all(self.client, secret.as_ref()).await);
-            let times = tried::last_changes(subject);
+            let written = tried::last_changes(subject);
             for (workload, member) in &mut members {
+                // Its retry would cost a pod that serves, so only a value that is known to differ is a newer one.
+                let lost = member.controller.record.attempt.as_ref();
+                let lost =
+                    lost.filter(|it| it.inputs.contains(input) && progress::has_lost_successor(member, it));
+                let mut compared = None;
+                if let Some(it) = lost {
+                    let tried = Tried { started: it.started, version: it.versions.get(input).cloned() };
+                    compared = tally.compared.times(self.client, evidence.named(), input, Some(tried)).await;
+                }
+                let times = compared.as_ref().map_or(&written, |it| &it.presumed);
                 let named = member.named.contains(input).then(|| Use::implicit(input, ""));
                 let uses = member.uses().filter(|usage| usage.is_of(input.kind, &input.name));
                 let uses = Vec::from_iter(uses.chain(&named));
                 concerned.extend((!uses.is_empty()).then_some(*workload));
                 let all =
-                    Vec::from_iter(uses.into_iter().flat_map(|usage| member::key_changes(usage, &times)));
+                    Vec::from_iter(uses.into_iter().flat_map(|usage| member::key_changes(usage, times)));
                 if let Some(last) = KeyChange::latest(all.iter().cloned()) {
                     let lacked = all.iter().filter(|it| member.live().any(|pod| pod.created < it.changed));
                     let mut change = last.with_earlier(lacked.flat_map(KeyChange::all_keys));

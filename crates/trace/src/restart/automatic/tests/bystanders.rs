@@ -52,6 +52,29 @@ async fn a_halt_outlasts_the_failed_workload_for_one_that_restarts_for_another_o
 }
 
 #[tokio::test]
+async fn a_bad_value_that_returns_after_a_revert_stops_no_workload() {
+    let run = pair(None);
+    let first = run.cluster.lock().secrets["db"];
+    let mut run = failing(run).await;
+    run.rounds(10).await;
+    let bad = run.cluster.lock().secrets["db"];
+    run.cluster.lock().workloads.remove("a");
+    run.write("db", false);
+    run.cluster.lock().secrets.insert("db", first);
+    // The model's pods cannot show that they have had this value all along.
+    run.cluster.lock().workloads.get_mut("e").unwrap().pods.clear();
+    (0..10).for_each(|_| run.cluster.lock().tick(TICK));
+    run.rounds(10).await;
+    run.check(!run.has_halt() && !run.has_restarted("e"), "the revert has not ended the halt");
+    run.write("db", true);
+    run.cluster.lock().secrets.insert("db", bad);
+    run.rounds(20).await;
+    run.check(!run.has_restarted("e"), "e has tried the value");
+    run.write("db", false);
+    run.settle(Run::is_finished, "the correction did not release e").await;
+}
+
+#[tokio::test]
 async fn a_repair_removes_the_halt_from_a_workload_without_restarting_it() {
     let mut run = failing(pair(Some("tls"))).await;
     run.rounds(10).await;

@@ -139,8 +139,9 @@ pub(super) fn of<'a>(
         attempt.inputs.extend(newer.iter().copied().chain(incidental.map(|(input, _)| input)).cloned());
     }
     let is_superseded = newer.iter().any(|input| attempt.inputs.contains(input));
-    // Whoever does not see its pods as stale must not take the attempt for complete.
-    if has_lost_successor && member.stale.is_empty() && !is_superseded {
+    // A command that does not see its pods as stale must not take the attempt for complete. The controller does,
+    // because it would otherwise count the workload as trying every later value.
+    if has_lost_successor && rules.asked_at.is_some() && member.stale.is_empty() && !is_superseded {
         return (Stage::Idle, Some(attempt));
     }
     let is_healthy = || member.live().all(|pod| pod.health.trouble(member.now, Duration::ZERO).is_none());

@@ -90,7 +90,7 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
         let healthy = member.live().filter(|pod| is_quiet && is_complete && is_behind(pod));
         let healthy = healthy.max_by_key(|pod| ordinal(pod));
         if healthy.is_some() && has_lost_successor(member, attempt) {
-            let why = "it was scaled down before a new pod had worked; to try the same value again, delete another pod";
+            let why = "it was scaled down before a new pod had worked; to try the present value, delete another pod";
             return Progress::Failed(why.to_owned());
         }
         if let Some(pod) = broken.or(healthy) {

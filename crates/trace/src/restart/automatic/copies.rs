@@ -116,10 +116,12 @@ impl Copies {
                 let is_risky =
                     progress::risks_downtime(member) && (attempt.is_none() || progress::is_starting(member));
                 // A rolling workload may try it again.
-                if let Some(by) = trial.relapse(&share.place, &names).filter(|_| is_risky) {
-                    member.remedy =
-                        "; it waits until a pod works with that value, or for coffer restart".to_owned();
-                    member.suspect.get_or_insert_with(|| (input.clone(), by.to_owned()));
+                if let Some(by) =
+                    trial.relapse(&share.place, &names).filter(|_| is_risky && member.suspect.is_none())
+                {
+                    "; it waits until a pod works with that value, or for kubectl rollout restart"
+                        .clone_into(&mut member.remedy);
+                    member.suspect = Some((input.clone(), by.to_owned()));
                 }
                 let mut implied = member.implied(input);
                 implied.retain(|_| !member.has_unknown_layer(input));

@@ -231,7 +231,11 @@ pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
         let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
         let call = end.checked_sub(LAST_CALL.min(expiry::span(delivered, end) / 2)).ok()?;
         // A restart gains nothing if the new lease is about to lapse too.
-        Some(it.lapsing.filter(|_| lapsing.is_none() || it.expires < lapsing).map_or(call, |time| time.min(call)))
+        Some(
+            it.lapsing
+                .filter(|_| lapsing.is_none() || it.expires < lapsing)
+                .map_or(call, |time| time.min(call)),
+        )
     };
     let times: Option<Vec<_>> = if good.is_empty() { doubtful } else { good }.into_iter().map(time).collect();
     times?.into_iter().max()

@@ -39,7 +39,11 @@ export function rotation({ rotations, credentialExpires }) {
 /** @param {Rotation} record */
 function stages({ stage, stuck, obstacle, generations }) {
   if (stage === "finished" && generations.length < 2) {
-    return h("p", {}, "The operator has seen no earlier value, so it has searched for none and revoked none.");
+    return h(
+      "p",
+      {},
+      "The operator has seen no earlier value, so it has searched for none and revoked none.",
+    );
   }
   const open = stage === "finished" ? STAGES.length : STAGES.findIndex(([name]) => name === stage);
   const item = (/** @type {string[]} */ [name, ended], /** @type {number} */ index) => {

@@ -1,7 +1,7 @@
 //! Child processes: one that ends with the test, and one that is run to its end.
 
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::{ErrorKind, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -54,7 +54,7 @@ pub fn run_into(command: &mut Command, stdout: impl Into<Stdio>) -> Output {
     let mut errors = tempfile::tempfile().expect("a file");
     let handle = errors.try_clone().expect("a second handle");
     let mut child =
-        command.stdin(Stdio::null()).stdout(stdout).stderr(handle).spawn().expect("the program starts");
+        spawn(command.stdin(Stdio::null()).stdout(stdout).stderr(handle)).expect("the program starts");
     let started = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait().expect("the child can be asked") {
@@ -67,6 +67,14 @@ pub fn run_into(command: &mut Command, stdout: impl Into<Stdio>) -> Output {
         std::thread::sleep(Duration::from_millis(5));
     };
     Output { code: status.code().unwrap_or(-1), stdout: String::new(), stderr: content(&mut errors) }
+}
+
+/// A program that a test has just written is busy while a child of another thread has yet to close its handle.
+fn spawn(command: &mut Command) -> std::io::Result<Child> {
+    until("the program's file to be closed", || match command.spawn() {
+        Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => None,
+        result => Some(result),
+    })
 }
 
 fn content(file: &mut File) -> String {
@@ -112,11 +120,7 @@ impl Process {
         let log = directory.join(format!("{name}.log"));
         let output = File::options().create(true).append(true).open(&log).expect("a log file");
         let errors = output.try_clone().expect("a second handle");
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(output)
-            .stderr(errors)
-            .spawn()
+        let child = spawn(command.stdin(Stdio::null()).stdout(output).stderr(errors))
             .unwrap_or_else(|error| panic!("{name} cannot be started: {error}"));
         Self { child, name: name.to_owned(), log }
     }

@@ -138,7 +138,8 @@ fn in_command(
 
 /// Blocks a restart that would deliver `input`, on which `by` has failed. Returns whether one was due.
 fn block(seat: &mut Seat<'_>, member: &Member<'_>, input: &Input, by: &str, advice: &str) -> bool {
-    let is_due = matches!(seat.stage, Stage::Due { is_repair: false, .. });
+    // A repair would stop the pods that may be about to work with an earlier value.
+    let is_due = seat.is_starting || matches!(seat.stage, Stage::Due { is_repair: false, .. });
     if is_due {
         let also = if member.changes.contains_key(input) { "" } else { " also" };
         let why = format!("a restart would{also} deliver {input}, with which {by} has not worked{advice}");

@@ -82,8 +82,8 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
     let is_quiet = symptom.is_none()
         && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)
         && member.pods.iter().all(|pod| !pod.terminating);
-    let is_broken = |pod: &Pod| pod.created < started && pod.health.is_down();
-    let broken = member.live().filter(|pod| is_quiet && is_broken(pod)).min_by_key(|pod| ordinal(pod));
+    let broken =
+        member.live().filter(|pod| is_quiet && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
     if attempt.method == Method::Eviction {
         let is_complete = is_available && controller.wanted <= member.pods.len();
         // As a StatefulSet's controller does, start at the last pod.
@@ -133,8 +133,11 @@ pub(super) fn has_lost_successor(member: &Member<'_>, attempt: &Attempt) -> bool
 
 /// Whether a StatefulSet's controller may be waiting for an old pod, so that the restart has not really begun.
 pub(super) fn is_obstructed(member: &Member<'_>, started: i64) -> bool {
-    member.controller.resource == STATEFUL_SETS
-        && member.live().any(|pod| pod.created < started && pod.health.is_down())
+    member.controller.resource == STATEFUL_SETS && member.live().any(|pod| is_broken(pod, started))
+}
+
+fn is_broken(pod: &Pod, started: i64) -> bool {
+    pod.created < started && pod.health.is_down()
 }
 
 /// Whether `pod` fails, or is down and no longer new.

@@ -119,7 +119,7 @@ impl Copies {
                 if let Some(by) =
                     trial.relapse(&share.place, &names).filter(|_| is_risky && member.suspect.is_none())
                 {
-                    "; it waits until a pod works with that value, or for kubectl rollout restart"
+                    "; it waits until a pod works with that value, or until you restart it yourself"
                         .clone_into(&mut member.remedy);
                     member.suspect = Some((input.clone(), by.to_owned()));
                 }

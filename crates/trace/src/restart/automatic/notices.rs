@@ -153,7 +153,7 @@ pub(in crate::restart) fn news(
     status: &Status,
     is_moving: bool,
 ) -> Option<(Reason, String)> {
-    const RESUME: &str = "a newer value or coffer restart resumes it";
+    const RESUME: &str = "a newer value resumes it, and coffer restart tries again or says what it waits for";
     Some(match status {
         Status::Started(_, skipped) if member.stale.is_empty() => {
             (Reason::Restarted, format!("a newer value replaces its last restart{skipped}"))
@@ -175,7 +175,7 @@ pub(in crate::restart) fn news(
         Status::Halted(halt) => {
             (Reason::RestartHalted, format!("it was left alone, because {} failed; {RESUME}", halt.by))
         }
-        Status::Failed(why) => (Reason::RestartHalted, format!("{why}; the change is halted, and {RESUME}")),
+        Status::Failed(why) => (Reason::RestartHalted, format!("{why}; the change is halted; {RESUME}")),
         Status::Stuck(Hindrance::Reverted, why) => (Reason::RestartReverted, why.clone()),
         Status::Stuck(Hindrance::Rejected, why) => (Reason::RestartFailed, why.clone()),
         Status::Stuck(_, why) => (Reason::RestartSkipped, why.clone()),

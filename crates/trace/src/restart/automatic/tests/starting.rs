@@ -163,3 +163,22 @@ async fn a_rolling_workload_goes_first_if_all_are_down() {
     run.rounds(5).await;
     run.check(!run.has_restarted("a") && run.has_restarted("e"), "a has lost pods that may recover");
 }
+
+#[tokio::test]
+async fn a_workload_with_downtime_that_is_starting_is_not_stopped_for_a_failed_value_that_returns() {
+    let mut runs = neighbours(&[]);
+    runs[0].write("db", true);
+    runs[0].rounds(20).await;
+    runs[0].check(runs[0].has_halt() && !runs[0].has_restarted("b"), "a has not failed first");
+    let bad = runs[0].cluster.lock().secrets["db"];
+    runs[0].cluster.lock().workloads.remove("a");
+    runs[0].write("db", false);
+    let started = until_starting(&mut runs, "b").await;
+    let [mut run] = runs;
+    run.write("db", true);
+    run.cluster.lock().secrets.insert("db", bad);
+    run.rounds(3).await;
+    slow_down(&run, "b", false);
+    run.rounds(30).await;
+    run.check(restart(&run, "b") == started, "b has tried the value");
+}

@@ -103,7 +103,9 @@ impl Controller {
             Err(Failure::Lasting(why)) => {
                 let hold = format!("the present values cannot be kept in Secret {}: {why}", key.name);
                 self.event(object, Severity::Warning, "RotationBlocked", &hold);
+                let stored = existing.as_ref().and_then(|it| Companion::read(it).ok());
                 Ok(Step {
+                    undone: stored.zip(target.as_ref()).and_then(|(it, target)| it.undone(target).cloned()),
                     hold: Some(hold),
                     is_blocked: true,
                     reserved: Reserved::All,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{FILES_REREAD, REFRESH_AT, RETIRE, REVOKE};
+use coffer_model::annotations::rotation::{self, FILES_REREAD, REFRESH_AT, RETIRE, REVOKE};
 use coffer_model::{Labels, Object};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
@@ -19,6 +19,11 @@ use crate::wire::Detail;
 
 /// With the value "true", this annotation lets an object overwrite what it did not write.
 pub(crate) const ADOPT: &str = "coffer.dev/adopt";
+
+/// Upstream's spelling of `force-sync` for parents.
+pub(crate) const PARENT_FORCE_SYNC: &str = "external-secrets.io/force-sync";
+/// The annotations whose new value asks for new values, and whose removal asks for nothing.
+pub(crate) const FORCE_SYNC: [&str; 2] = [rotation::FORCE_SYNC, PARENT_FORCE_SYNC];
 
 /// Whether the annotation `name` of an ExternalSecret asks for no new value.
 pub(crate) fn is_no_request(name: &str) -> bool {

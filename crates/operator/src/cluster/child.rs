@@ -9,10 +9,8 @@ use super::Kind;
 use super::spec::Spec;
 use crate::crd::fields::{ANY, Fields};
 use crate::external_secret::machine::{LACKS_ENTRIES, SYNCED};
-use crate::object::{Meta, merge_diff};
+use crate::object::{FORCE_SYNC, Meta, PARENT_FORCE_SYNC, merge_diff};
 use crate::push_secret::generates_once;
-
-const FORCE_SYNC: &str = "external-secrets.io/force-sync";
 
 /// A cached object of the child kind that has a parent. Of its status, only the readiness is kept,
 /// so that no other change of the status queues the parent.
@@ -108,7 +106,7 @@ impl Child {
             metadata[field] = desired["metadata"][field].clone();
         }
         // Removing it would be a second edit, and would retire a generated credential that is still in use.
-        for key in ["force-sync", FORCE_SYNC] {
+        for key in FORCE_SYNC {
             let forced = &self.metadata["annotations"][key];
             if self.has_generator() && forced.is_string() && metadata["annotations"][key].is_null() {
                 metadata["annotations"][key] = forced.clone();
@@ -219,9 +217,13 @@ pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Js
     annotations.remove(ROTATE);
     annotations.remove(coffer_model::annotations::NOTIFIED);
     if kind.is_external_secret() {
-        annotations.remove(FORCE_SYNC);
-        annotations
-            .extend(parent.annotations.get(FORCE_SYNC).map(|value| (FORCE_SYNC.to_owned(), value.clone())));
+        annotations.remove(PARENT_FORCE_SYNC);
+        annotations.extend(
+            parent
+                .annotations
+                .get(PARENT_FORCE_SYNC)
+                .map(|value| (PARENT_FORCE_SYNC.to_owned(), value.clone())),
+        );
     }
     let owner = owner_reference(kind, parent, true);
     json!({

@@ -4,21 +4,44 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::annotations::rotation::FORCE_SYNC;
 use coffer_model::hash;
 
-/// The `digest` of the other annotations, followed by that of `force-sync` if there is one.
+use crate::object::FORCE_SYNC;
+
+/// The `digest` of the other annotations, followed by that of each `force-sync`.
 pub(super) fn stamp(
     mut annotations: BTreeMap<String, String>,
     digest: impl FnOnce(&BTreeMap<String, String>) -> String,
 ) -> String {
-    match annotations.remove(FORCE_SYNC) {
-        Some(forced) => format!("{} {}", digest(&annotations), hash::text_hash(&forced)),
-        None => digest(&annotations),
-    }
+    let forced = FORCE_SYNC.map(|name| Some(format!(" {}", hash::text_hash(&annotations.remove(name)?))));
+    digest(&annotations) + &String::from_iter(forced.into_iter().flatten())
 }
 
 /// Whether the `present` stamp asks for nothing that the `recorded` one has not.
 pub(super) fn is_covered(present: &str, recorded: &str) -> bool {
-    present == recorded || recorded.split_once(' ').is_some_and(|(digest, _)| digest == present)
+    present.split(' ').all(|part| recorded.split(' ').any(|it| it == part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_value_of_either_annotation_is_a_request() {
+        let of = |all: &[(&str, &str)]| {
+            let annotations = all.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            stamp(annotations.collect(), |it| it.len().to_string())
+        };
+        let [short, long] = FORCE_SYNC;
+        let recorded = of(&[(short, "1"), (long, "2")]);
+        for (present, expected) in [
+            (&[][..], true),
+            (&[(short, "1")], true),
+            (&[(long, "2")], true),
+            (&[(long, "3")], false),
+            (&[(short, "1"), (long, "2"), ("other", "")], false),
+        ] {
+            assert_eq!(is_covered(&of(present), &recorded), expected, "{present:?}");
+        }
+    }
 }

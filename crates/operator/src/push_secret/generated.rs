@@ -16,8 +16,8 @@ use serde_json::{Value as Json, json};
 
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, Step};
+use crate::object::FORCE_SYNC;
 
-const FORCE_SYNC: [&str; 2] = ["force-sync", "external-secrets.io/force-sync"];
 /// Takes the place of the digest of force-sync while a replacement has yet to reach a value.
 const OUTDATED: &str = "outdated";
 

@@ -3,11 +3,11 @@
 use std::io::Read as _;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
 use flate2::bufread::GzDecoder;
-use memchr::{memchr, memmem};
+use memchr::{memchr, memchr2, memmem};
 
 use super::values::MIN_BYTES;
 
@@ -150,7 +150,7 @@ fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Every run of base64 in `text`, decoded on a line of its own. The lines of wrapped base64 are joined.
 fn from_base64(text: &[u8]) -> SecretBytes {
     const WRAPPED: [usize; 3] = [60, 64, 76];
-    let (mut bytes, mut continues) = (Vec::with_capacity(text.len() + 3), false);
+    let (mut bytes, mut continues) = (Vec::with_capacity(2 * text.len() + 6), false);
     let runs = text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
     for run in runs.filter(|run| !run.is_empty()) {
         if continues || MIN_BYTES < run.len() {
@@ -161,6 +161,16 @@ fn from_base64(text: &[u8]) -> SecretBytes {
                 bytes.truncate(start);
             } else if !continues {
                 bytes.push(b'\n');
+            }
+        }
+    }
+    // The alphabet for URLs, as in a JWT.
+    for run in text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')) {
+        if MIN_BYTES < run.len() && memchr2(b'-', b'_', run).is_some() {
+            let start = bytes.len();
+            match URL_SAFE_NO_PAD.decode_vec(run, &mut bytes) {
+                Ok(()) => bytes.push(b'\n'),
+                Err(_) => bytes.truncate(start),
             }
         }
     }
@@ -288,6 +298,14 @@ mod tests {
         let within = |unpacked| Views::within(text.expose(), &mut Budget { unpacked, ..Budget::FULL });
         assert!(!within(21).is_cut && within(21).all().any(|it| memmem::find(it, b"old@one").is_some()));
         assert!(within(20).is_cut);
+    }
+
+    #[test]
+    fn both_alphabets_of_base64_are_decoded() {
+        for text in ["t=dTpvbGQ/Pz8+Pj5vbmU=", "t=dTpvbGQ_Pz8-Pj5vbmU"] {
+            let views = Views::new(text.as_bytes());
+            assert!(views.all().any(|it| memmem::find(it, b"old???>>>one").is_some()), "{text}");
+        }
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(crate) const EXTERNAL_SECRETS: Resource =
 pub(crate) const PUSH_SECRETS: Resource = Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret");
 const INGRESSES: Resource = Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
+const VOLUMES: Resource = Resource::cluster("", "v1", "persistentvolumes", "PersistentVolume");
+const STORAGE_CLASSES: Resource = Resource::cluster("storage.k8s.io", "v1", "storageclasses", "StorageClass");
 pub(crate) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
@@ -38,6 +40,9 @@ pub(crate) const PROGRAMS: [Resource; 6] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_S
 /// The kinds whose annotations configure a proxy or a load balancer, and so can have a token.
 pub(crate) const ANNOTATED: [Resource; 2] = [INGRESSES, SERVICES];
 
+/// The kinds whose mount options and parameters can have the password of a file server.
+pub(crate) const STORAGE: [Resource; 2] = [VOLUMES, STORAGE_CLASSES];
+
 /// The kinds that show whether a kubelet still updates files.
 pub(crate) const HEALTH: &[Resource] = &[NODES, EVENTS];
 
@@ -49,8 +54,8 @@ const REFERRERS: &[Resource] = &[
     SERVICE_ACCOUNTS,
     INGRESSES,
     Resource::namespaced("gateway.networking.k8s.io", "v1", "gateways", "Gateway"),
-    Resource::cluster("", "v1", "persistentvolumes", "PersistentVolume"),
-    Resource::cluster("storage.k8s.io", "v1", "storageclasses", "StorageClass"),
+    VOLUMES,
+    STORAGE_CLASSES,
     Resource::namespaced("secrets-store.csi.x-k8s.io", "v1", "secretproviderclasses", "SecretProviderClass"),
     EXTERNAL_SECRETS,
     Resource::namespaced(ESO, "v1", "secretstores", "SecretStore"),

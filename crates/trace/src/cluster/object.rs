@@ -24,6 +24,7 @@ pub(crate) struct Object {
     pub(crate) image_pull_secrets: Json,
     // Of a StorageClass.
     pub(crate) parameters: Json,
+    pub(crate) mount_options: Json,
     // Of an Event.
     pub(crate) involved_object: Json,
     pub(crate) message: Json,

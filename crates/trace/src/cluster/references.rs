@@ -94,6 +94,8 @@ pub(crate) struct Push {
     pub(crate) destinations: Vec<Destination>,
     /// The Secrets that Coffer's records name.
     sources: BTreeSet<String>,
+    /// The name and the resource version of the Secret behind each value at an address that it no longer wants.
+    left: BTreeSet<(String, String)>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -110,10 +112,16 @@ impl Push {
         let status: push_secret::Status = eso::decode_partly(&object.status);
         let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
         let records = entries.filter_map(|it| it.metadata.as_ref()).flat_map(|it| {
-            let left = items(&it[push_secret::SHELF]).iter().map(|it| &it["receipt"]);
-            items(&it[push_secret::RECORDS]).iter().chain(left)
+            let left = items(&it[push_secret::SHELF]).iter().map(|it| (&it["receipt"], true));
+            items(&it[push_secret::RECORDS]).iter().map(|it| (it, it["stale"] == true)).chain(left)
         });
-        let sources = records.filter_map(|it| filled(&it["input"]["secret"])).map(str::to_owned).collect();
+        let (mut sources, mut left) = (BTreeSet::new(), BTreeSet::new());
+        for (record, is_left) in records {
+            let Some(secret) = filled(&record["input"]["secret"]) else { continue };
+            sources.insert(secret.to_owned());
+            let version = filled(&record["input"]["version"]).filter(|_| is_left);
+            left.extend(version.map(|it| (secret.to_owned(), it.to_owned())));
+        }
         let mut destinations = Vec::new();
         for (store, entries) in status.synced_push_secrets {
             let (kind, name) = store.split_once('/').unwrap_or_default();
@@ -134,7 +142,13 @@ impl Push {
             interval: duration::parse(string(&object.spec["refreshInterval"])).unwrap_or_default(),
             destinations,
             sources,
+            left,
         }
+    }
+
+    /// Whether it has left a value from another version of the Secret `name` in a store.
+    pub(crate) fn has_left_earlier(&self, name: &str, version: &str) -> bool {
+        self.left.iter().any(|it| it.0 == name && it.1 != version)
     }
 
     /// Whether a key that it replaces was written after its last push, and only a request causes another.

@@ -241,6 +241,7 @@ impl Follower<'_> {
     fn links(&self, source: &Subject, is_root: bool, found: &mut BTreeMap<ObjectRef, Followed>) -> Vec<Link> {
         let Some(secret) = &source.secret else { return Vec::new() };
         let changed = source.timeline.as_ref().and_then(Timeline::last_change);
+        let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
         let keys = |key: &str| match secret.data.contains_key(key) {
             true => vec![key.to_owned()],
             false => secret.data.keys().cloned().collect(),
@@ -281,7 +282,7 @@ impl Follower<'_> {
                 true => {
                     (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
                 }
-                false => pushed(push, changed),
+                false => pushed(push, changed, push.has_left_earlier(&source.key.name, version)),
             };
             let copy = OtherCopy::new(CopyKind::Pushed, referrer.object.clone());
             // One that has left a copy may be pushing the traced Secret now.
@@ -322,13 +323,16 @@ impl Follower<'_> {
 }
 
 /// Whether the stores of a PushSecret have received the last change, as far as its status shows.
-fn pushed(push: &Push, changed: Option<i64>) -> (Verdict, &'static str) {
+fn pushed(push: &Push, changed: Option<i64>, has_left_earlier: bool) -> (Verdict, &'static str) {
     match push {
         Push { failed: true, .. } => (Verdict::Stale, "its last push has failed"),
         Push { ready: false, .. } => (Verdict::Unknown, "it is not ready"),
         Push { replaces: false, .. } => (Verdict::Unknown, "it does not replace a value that exists"),
         Push { refreshed, .. } if *refreshed < changed || changed.is_none() => {
             (Verdict::Unknown, "it has not pushed since the Secret was last written")
+        }
+        _ if has_left_earlier => {
+            (Verdict::Unknown, "it no longer writes to an address, which keeps an earlier push")
         }
         _ => (Verdict::Current, "it has pushed since the Secret was last written"),
     }

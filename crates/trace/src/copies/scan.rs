@@ -1,5 +1,5 @@
-//! Reads every Secret, ConfigMap, pod spec, Ingress and Service, one page at a time, and keeps the names of those that
-//! contain a value.
+//! Reads every Secret, ConfigMap, pod spec, Ingress, Service and volume, one page at a time, and keeps the names of those
+//! that contain a value.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -105,7 +105,7 @@ pub(super) async fn each(
         searched
             .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
     }
-    for resource in kinds::ANNOTATED {
+    for resource in kinds::ANNOTATED.into_iter().chain(kinds::STORAGE) {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
             visit(resource.kind, &named(&object.reference(resource.kind), data), &|| whole(&object));
@@ -127,8 +127,10 @@ fn metadata(Secret { metadata, .. }: &Secret) -> Parts {
     Parts::new(&json!(metadata.labels), &json!(metadata.annotations), [])
 }
 
-fn whole(Object { metadata, spec, status, .. }: &Object) -> Parts {
-    Parts::new(&metadata.labels, &metadata.annotations, [("spec", spec), ("status", status)])
+fn whole(Object { metadata, spec, status, parameters, mount_options, .. }: &Object) -> Parts {
+    let fields =
+        [("spec", spec), ("status", status), ("parameters", parameters), ("mountOptions", mount_options)];
+    Parts::new(&metadata.labels, &metadata.annotations, fields.into_iter().filter(|it| !it.1.is_null()))
 }
 
 fn named(ObjectRef { namespace, name, .. }: &ObjectRef, data: SecretMap) -> Secret {

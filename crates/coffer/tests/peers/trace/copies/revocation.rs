@@ -17,12 +17,14 @@ fn a_revocation_waits_for_indirect_holders() {
     base.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(base.operator("--install-crds"));
     define(&base, "example.com", "App");
-    let scenarios: [(&str, Scenario); 6] = [
+    let scenarios: [(&str, Scenario); 8] = [
         ("renamed", objects_that_name_a_deleted_predecessor),
         ("named", annotations_and_texts_that_name_the_secret),
         ("literal", a_value_anywhere_in_an_object),
         ("found", a_found_value_needs_its_own_acknowledgement),
         ("vague", references_in_an_unknown_syntax),
+        ("mounted", a_value_in_the_options_of_a_volume),
+        ("stored", values_that_stay_in_a_store),
         // Last, because its ExternalSecret blocks every wait.
         ("remote", other_readers_of_the_store),
     ];
@@ -119,6 +121,58 @@ fn a_value_anywhere_in_an_object(ns: &Namespace<'_>) {
     );
     let located = locations(ns, "literal-001").concat();
     assert!(stale.iter().all(|it| located.contains(it)), "{located}");
+}
+
+fn a_value_in_the_options_of_a_volume(ns: &Namespace<'_>) {
+    let (metadata, options) = (json!({"name": "share"}), json!(["username=app", "password=mounted-001"]));
+    ns.apply(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata,
+        "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteMany"], "mountOptions": options,
+            "csi": {"driver": "smb.csi.k8s.io", "volumeHandle": "h"}}}));
+    ns.apply(&json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata,
+        "provisioner": "smb.csi.k8s.io", "mountOptions": options}));
+    let (old, _file) = old_value(ns);
+    let report = ns.json(&format!("trace db {old}"), 1);
+    assert_eq!(rows(&report["copies"], &["object"]), ["PersistentVolume/share", "StorageClass/share"]);
+    assert_eq!(locations(ns, "mounted-001").len(), 2);
+    revoke(ns, "--ignore-copy PersistentVolume/share --ignore-copy StorageClass/share");
+}
+
+/// The operator writes the records that trace reads.
+fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
+    let backend = |value: &str| {
+        let data = json!([{"key": "k", "value": json!({"a": value}).to_string()}]);
+        store(ns, "stored", json!({"fake": {"data": data}}));
+    };
+    let push = |key: &str| {
+        ns.apply(&json!({"apiVersion": "external-secrets.io/v1alpha1", "kind": "PushSecret", "metadata": {"name": "p"},
+            "spec": {"refreshInterval": "1s", "secretStoreRefs": [{"name": "own"}],
+                "selector": {"secret": {"name": "db"}},
+                "data": [{"match": {"secretKey": "a", "remoteRef": {"remoteKey": key}}}]}}));
+        let path = format!("{{.status.syncedPushSecrets.*.{key}}}");
+        ns.kubectl(&format!("wait pushsecret/p --timeout=2m --for=jsonpath={path}"));
+        ns.kubectl("wait pushsecret/p --timeout=2m --for=condition=Ready");
+    };
+    let ((old, _file), operator) = (old_value(ns), ns.operator(""));
+    ns.apply(
+        &json!({"apiVersion": "external-secrets.io/v1", "kind": "SecretStore", "metadata": {"name": "own"},
+        "spec": {"provider": {"fake": {"data": []}}}}),
+    );
+    write(ns, "db", "stored-001", json!({}));
+    push("first");
+    push("second");
+    write(ns, "db", "stored-002", json!({}));
+    drop(ns.wait(&format!("db {old}"), "it no longer writes to an address"));
+    ns.kubectl("delete pushsecret p");
+    drop(operator);
+
+    backend("stored-001");
+    synced(ns, "copy", "stored", "k", "stored-002");
+    let waiting = ns.wait(&format!("db {old}"), "the Secret differs from the store in key a");
+    backend("stored-002");
+    waiting.passes();
+    store(ns, "stored", json!({"vault": {"server": "http://127.0.0.1:1"}}));
+    assert!(revoke(ns, "")["summary"].to_string().contains("the stores of some copies"));
+    ns.kubectl("delete externalsecret copy");
 }
 
 fn a_found_value_needs_its_own_acknowledgement(ns: &Namespace<'_>) {

@@ -13,7 +13,10 @@ pub(super) fn stamp(
     mut annotations: BTreeMap<String, String>,
     digest: impl FnOnce(&BTreeMap<String, String>) -> String,
 ) -> String {
-    let forced = FORCE_SYNC.map(|name| Some(format!(" {}", hash::text_hash(&annotations.remove(name)?))));
+    let forced = FORCE_SYNC.map(|name| {
+        let prefix = name.strip_suffix(FORCE_SYNC[0])?;
+        Some(format!(" {prefix}{}", hash::text_hash(&annotations.remove(name)?)))
+    });
     digest(&annotations) + &String::from_iter(forced.into_iter().flatten())
 }
 
@@ -39,6 +42,7 @@ mod tests {
             (&[(short, "1")], true),
             (&[(long, "2")], true),
             (&[(long, "3")], false),
+            (&[(short, "1"), (long, "1")], false),
             (&[(short, "1"), (long, "2"), ("other", "")], false),
         ] {
             assert_eq!(is_covered(&of(present), &recorded), expected, "{present:?}");

@@ -42,8 +42,6 @@ pub(crate) struct OtherCopy {
     pub(crate) message: String,
     /// The command that removes or examines it.
     pub(crate) fix: Option<String>,
-    /// Whether a revocation could not compare it with its own store.
-    pub(crate) has_unread_store: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,15 +71,7 @@ impl CopyKind {
 impl OtherCopy {
     /// A copy with an unknown verdict.
     fn new(kind: CopyKind, object: ObjectRef) -> Self {
-        Self {
-            kind,
-            object,
-            keys: Vec::new(),
-            verdict: Verdict::Unknown,
-            message: String::new(),
-            fix: None,
-            has_unread_store: false,
-        }
+        Self { kind, object, keys: Vec::new(), verdict: Verdict::Unknown, message: String::new(), fix: None }
     }
 
     /// A workload in one of whose containers an old value was read.

@@ -466,8 +466,6 @@ impl Tracer<'_> {
         let checked: Vec<_> =
             copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
-        let is_unread = facts.copies.iter().any(|it| it.has_unread_store);
-        facts.not_checked.extend(is_unread.then(|| "the stores of some copies".to_owned()));
         facts.copies.extend(in_containers);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
@@ -697,23 +695,12 @@ impl Tracer<'_> {
             copy.add(Verdict::Unknown, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
-        // Only its store shows whether an ExternalSecret will undo an edit.
+        // Only its store shows whether an ExternalSecret will undo an edit, or deliver a value that was rolled back.
         let outline = subject.secret.as_ref().map(Secret::outline);
         let may_revert =
             writers.iter().any(|it| it.may_hide_edit(outline.as_ref()) || it.was_edited(outline.as_ref()));
-        let source = options.source.clone().filter(|_| is_sibling || may_revert);
-        // A store that was rolled back brings the value back with the next refresh.
-        if source.is_none()
-            && !is_config_map
-            && options.value_search.as_ref().is_some_and(|it| it.has_given_value())
-        {
-            for (_, source) in source::check(client, options, self.inventory, &subject).await {
-                copy.has_unread_store |= source.verdict == Verdict::Unknown;
-                if source.verdict == Verdict::Stale {
-                    copy.add(Verdict::Stale, &source.evidence);
-                }
-            }
-        }
+        let revokes = options.value_search.as_ref().is_some_and(|it| it.has_given_value());
+        let source = options.source.clone().filter(|_| is_sibling || may_revert || revokes);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
         let life = Tracer { options, ..*self }.life(&subject, &local, acknowledged.clone()).await;
         let compared = options.source.is_some() || options.follow_copies;

@@ -171,7 +171,8 @@ fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
     backend("stored-002");
     waiting.passes();
     store(ns, "stored", json!({"vault": {"server": "http://127.0.0.1:1"}}));
-    assert!(revoke(ns, "")["summary"].to_string().contains("the stores of some copies"));
+    drop(ns.wait(&format!("db {old}"), "--acknowledge Secret/copy"));
+    revoke(ns, "--acknowledge Secret/copy");
     ns.kubectl("delete externalsecret copy");
 }
 

@@ -218,7 +218,8 @@ pub(super) fn record(
             let earlier = member.controller.record.pending.get(input).and_then(Pending::hold);
             let before =
                 halt.as_ref().map(|it| holds::before(earlier.as_ref(), it.started)).unwrap_or_default();
-            (input.clone(), Pending { change: change.clone(), halt, before, delivered })
+            let relapse = member.relapses.get(input).cloned();
+            (input.clone(), Pending { change: change.clone(), halt, before, relapse, delivered })
         };
         pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
         let latent = member.latent.iter().filter_map(|input| Some(entry((input, member.change(input)?))));

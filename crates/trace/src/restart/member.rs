@@ -35,6 +35,8 @@ pub(super) struct Member<'a> {
     pub(super) suspect: Option<(Input, String)>,
     /// For the controller, what ends the wait for the `suspect` if nothing does by itself.
     pub(super) remedy: String,
+    /// The failures on values that have returned, and for which the controller does not stop its pods.
+    pub(super) relapses: BTreeMap<Input, Halt>,
     /// Those of its record, without the ones that a command has found void.
     pub(super) holds: BTreeMap<Input, Hold>,
     /// The inputs whose predecessor its pods may have, without the ones that a command has verified.
@@ -101,6 +103,7 @@ impl<'a> Member<'a> {
             latent: BTreeSet::new(),
             suspect: None,
             remedy: String::new(),
+            relapses: BTreeMap::new(),
             holds: controller.record.holds.clone(),
             unverified: controller.unverified.clone(),
             blamed: None,

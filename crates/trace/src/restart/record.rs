@@ -86,6 +86,9 @@ pub(super) struct Pending {
     /// The starts of the halts that this one has followed, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) before: Vec<Time>,
+    /// The failure on these values before they went and returned. Only the leader that saw it can recognize them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) relapse: Option<Halt>,
     /// Whether all pods have got it without a restart, so that an earlier restart is no attempt to deliver it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) delivered: bool,
@@ -204,9 +207,10 @@ impl Hold {
 }
 
 impl Pending {
-    /// Its halt as a command sees it, unless that comes from a copy.
+    /// Its halt or its relapse as a command sees it, unless that comes from a copy.
     pub(super) fn hold(&self) -> Option<Hold> {
-        let Halt { by, started, keys, implied, .. } = self.halt.clone().filter(|it| !it.is_inherited())?;
+        let halt = self.halt.as_ref().or(self.relapse.as_ref());
+        let Halt { by, started, keys, implied, .. } = halt.filter(|it| !it.is_inherited())?.clone();
         let before = self.before.clone();
         Some(Hold {
             by,

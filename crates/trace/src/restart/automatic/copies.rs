@@ -116,12 +116,18 @@ impl Copies {
                 let is_risky =
                     progress::risks_downtime(member) && (attempt.is_none() || progress::is_starting(member));
                 // A rolling workload may try it again.
-                if let Some(by) =
-                    trial.relapse(&share.place, &names).filter(|_| is_risky && member.suspect.is_none())
-                {
-                    "; it waits until a pod works with that value, or until you restart it yourself"
-                        .clone_into(&mut member.remedy);
-                    member.suspect = Some((input.clone(), by.to_owned()));
+                let recorded = record.pending.get(input).filter(|it| it.change.changed == change.changed);
+                let recorded = recorded.and_then(|it| it.relapse.clone());
+                let recorded = recorded.map(|it| Halt { keys: share.names(&it.keys), ..it });
+                if let Some(halt) = trial.relapse(&share.place, &names, recorded).filter(|_| is_risky) {
+                    if member.suspect.is_none() {
+                        "; it waits until a pod works with that value, or until you restart it yourself"
+                            .clone_into(&mut member.remedy);
+                        member.suspect = Some((input.clone(), halt.by.clone()));
+                    }
+                    let (keys, implied) = (share.keys(&keys, &halt.keys), share.keys(&keys, &halt.implied));
+                    let halt = Halt { started: change.changed + 1, keys: keys.clone(), implied, ..halt };
+                    member.relapses.entry(input.clone()).or_insert(halt).keys.extend(keys);
                 }
                 let mut implied = member.implied(input);
                 implied.retain(|_| !member.has_unknown_layer(input));

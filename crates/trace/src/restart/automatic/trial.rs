@@ -138,11 +138,18 @@ impl Trial {
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
-    /// The workload that has failed in this very place on one of the unproven keys, before they went and returned.
-    pub(super) fn relapse(&self, place: &Place, changed: &BTreeSet<String>) -> Option<&str> {
-        let (_, halt) = self.failure.as_ref().filter(|it| self.is_forgotten && it.0 == *place)?;
-        let is_doubted = |key: &String| halt.keys.contains(key) && !self.worked.contains_key(key);
-        changed.iter().any(is_doubted).then_some(&halt.by)
+    /// The failure in this very place on one of the unproven keys, before they went and returned. `recorded` is one
+    /// that an earlier leader has recognized.
+    pub(super) fn relapse(
+        &self,
+        place: &Place,
+        changed: &BTreeSet<String>,
+        recorded: Option<Halt>,
+    ) -> Option<Halt> {
+        let known = self.failure.as_ref().filter(|it| self.is_forgotten && it.0 == *place);
+        let mut halt = known.map(|it| it.1.clone()).or(recorded)?;
+        halt.keys.retain(|key| changed.contains(key) && !self.worked.contains_key(key));
+        Some(halt).filter(|it| !it.keys.is_empty())
     }
 
     /// Another place that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.

@@ -70,6 +70,9 @@ async fn a_bad_value_that_returns_after_a_revert_stops_no_workload() {
     run.cluster.lock().secrets.insert("db", bad);
     run.rounds(20).await;
     run.check(!run.has_restarted("e"), "e has tried the value");
+    run.elect();
+    run.rounds(20).await;
+    run.check(!run.has_restarted("e"), "a new leader has let e try the value");
     run.write("db", false);
     run.settle(Run::is_finished, "the correction did not release e").await;
 }

@@ -252,6 +252,39 @@ impl Consumer {
     }
 }
 
+/// The numbers of pods in the status of a workload that can be rolled.
+#[derive(Clone, Copy)]
+pub(crate) struct Replicas {
+    pub(crate) wanted: usize,
+    pub(crate) present: usize,
+    pub(crate) updated: usize,
+    pub(crate) available: usize,
+    /// Whether they are about its present spec.
+    pub(crate) is_observed: bool,
+}
+
+impl Replicas {
+    pub(crate) fn of(kind: &str, workload: &Object) -> Self {
+        let status = &workload.status;
+        let number = |field: &str| status[field].as_u64().and_then(|it| it.try_into().ok()).unwrap_or(0);
+        let [present, updated, available] = match kind {
+            "DaemonSet" => ["currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"],
+            _ => ["replicas", "updatedReplicas", "availableReplicas"],
+        }
+        .map(number);
+        // Argo Rollouts has a string here.
+        let observed = &status["observedGeneration"];
+        let observed = observed.as_i64().or(string(observed).parse().ok());
+        let is_observed = Some(workload.metadata.generation) <= observed;
+        Self { wanted: wanted_pods(kind, workload), present, updated, available, is_observed }
+    }
+
+    /// Whether every pod has the present template.
+    pub(crate) fn are_updated(self) -> bool {
+        self.is_observed && self.wanted.max(self.present) <= self.updated
+    }
+}
+
 /// The number of pods that the controller of a workload tries to run.
 pub(crate) fn wanted_pods(kind: &str, workload: &Object) -> usize {
     let (spec, status) = (&workload.spec, &workload.status);

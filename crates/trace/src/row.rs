@@ -130,7 +130,7 @@ pub(crate) fn row(
         row.note(Verdict::Stale, format!("{} {problem}", referrer.object));
     }
     let evaluator = Evaluator::new(inventory, options, key, timeline);
-    let vacancies = vacancy::find(InputKind::Secret, &key.name, inventory, &references);
+    let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
     let mut missing: BTreeSet<_> =
         references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
     missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {

@@ -1,7 +1,7 @@
 //! The workloads whose pods do not use a Secret as their template says. Pure.
 //!
-//! A rotation can also change a template, so that it names another Secret or key. A pod of the earlier template is
-//! then current for what it uses, but the new value has not arrived.
+//! A rotation can also change a template, so that it names another Secret or key or drops an override. A pod of the
+//! earlier template is then current for what it uses, but the new value has not arrived.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +13,7 @@ use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::Use;
+use crate::secret::Timeline;
 use crate::text::count;
 
 /// A workload that lacks pods with the Secret.
@@ -44,6 +45,7 @@ impl fmt::Display for Vacancy<'_> {
 pub(crate) fn find<'a>(
     kind: InputKind,
     name: &str,
+    timeline: Option<&Timeline>,
     inventory: &'a Inventory,
     referrers: &[Referrer<'a>],
 ) -> Vec<Vacancy<'a>> {
@@ -58,7 +60,7 @@ pub(crate) fn find<'a>(
         let wanted = stated.iter().map(|it| it.wanted).max().unwrap_or_default();
         let has_arrived = |pod: &&Pod| {
             let uses = || pod.uses.iter().filter(|it| it.is_of(kind, name));
-            stated.iter().all(|referrer| uses().any(|it| follows(it, referrer.usage)))
+            stated.iter().all(|referrer| uses().any(|it| follows(it, referrer.usage, timeline)))
         };
         let (arrived, behind): (Vec<_>, Vec<_>) =
             inventory.instances(workload).filter(|pod| !pod.finished).partition(has_arrived);
@@ -68,10 +70,12 @@ pub(crate) fn find<'a>(
     templates.into_iter().filter_map(vacancy).collect()
 }
 
-/// Whether a pod's `usage` is what its template has `stated`. Admission can have added to it.
-fn follows(usage: &Use, stated: &Usage) -> bool {
-    let Usage::PodTemplate(kind, place, keys) = stated else { return false };
+/// Whether a pod's `usage` is what its template has `stated`. Admission can have added to it, so an override counts
+/// only while the workload has pods of another template.
+fn follows(usage: &Use, stated: &Usage, timeline: Option<&Timeline>) -> bool {
+    let Usage::PodTemplate(kind, place, keys, later) = stated else { return false };
     usage.kind == *kind
         && usage.place() == *place
         && keys.iter().all(|key| usage.named_keys().any(|it| it == *key))
+        && later.as_ref().zip(timeline).is_none_or(|(later, it)| !usage.is_overridden_beyond(later, &it.keys))
 }

@@ -13,7 +13,7 @@ use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use super::kinds::{DEPLOYMENTS, GENERATORS, owner_kind};
+use super::kinds::{CONTROLLERS, DEPLOYMENTS, GENERATORS, owner_kind};
 use super::object::{Object, filled, items, members, second, string};
 use crate::consumers::uses;
 use crate::holders::{Confidence, words};
@@ -57,8 +57,9 @@ impl From<&Referrer<'_>> for Reference {
 /// What an object uses a Secret for.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// With the container or volume, which a pull credential lacks, and its [`uses::Use::named_keys`].
-    PodTemplate(UseKind, String, Box<[(String, String)]>),
+    /// With the container or volume, which a pull credential lacks, its [`uses::Use::named_keys`], and its
+    /// [`uses::Use::later_parts`] while the workload has pods of another template.
+    PodTemplate(UseKind, String, Box<[(String, String)]>, Option<Box<[uses::Part]>>),
     /// A ServiceAccount's `imagePullSecrets`.
     PullCredential,
     /// A ServiceAccount's `secrets`.
@@ -169,7 +170,7 @@ impl Push {
 impl fmt::Display for Usage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PodTemplate(kind, place, _) => write!(formatter, "pod template: {}", kind.at(place)),
+            Self::PodTemplate(kind, place, ..) => write!(formatter, "pod template: {}", kind.at(place)),
             Self::PullCredential => formatter.write_str(UseKind::PullCredential.name()),
             Self::Mountable => formatter.write_str("mountable Secret"),
             Self::Certificate => formatter.write_str("TLS certificate"),
@@ -316,11 +317,14 @@ impl Finder<'_> {
             return;
         }
         let wanted = health::wanted_pods(self.kind, object);
+        let is_updating = CONTROLLERS.iter().any(|it| owner_kind(it) == self.kind)
+            && !health::Replicas::of(self.kind, object).are_updated();
         let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let keys = usage.named_keys().collect();
-            let mention =
-                self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place(), keys));
+            let later = is_updating.then(|| usage.later_parts().cloned().collect());
+            let stated = Usage::PodTemplate(usage.kind, usage.place(), keys, later);
+            let mention = self.mention(None, &usage.secret, stated);
             self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });
         }
     }

@@ -63,8 +63,8 @@ pub(crate) struct Use {
 }
 
 /// A definition of one variable or file, or of one for each key of an object.
-#[derive(Clone)]
-struct Part {
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Part {
     /// The Secret or ConfigMap, if it comes from one.
     from: Option<(&'static Resource, String)>,
     /// `None` for all keys.
@@ -185,13 +185,25 @@ impl Use {
         self.mounted_key().is_none() && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
     }
 
+    /// The definitions that follow its first own one, and are not its own.
+    pub(crate) fn later_parts(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().skip_while(|part| !self.owns(part)).filter(|part| !self.owns(part))
+    }
+
+    /// Whether a definition that is not among the `stated` ones may override one of the object's `keys`.
+    pub(crate) fn is_overridden_beyond(&self, stated: &[Part], keys: &BTreeSet<String>) -> bool {
+        let has_target = |own: &Part, target: &str| match own.key {
+            Some(_) => own.target == target,
+            None => target.strip_prefix(&own.target).is_some_and(|key| keys.contains(key)),
+        };
+        self.later_parts().filter(|part| !stated.contains(part)).any(|part| {
+            part.key.is_none() || self.parts.iter().any(|own| self.owns(own) && has_target(own, &part.target))
+        })
+    }
+
     /// The other objects whose keys can override this Secret's.
     pub(crate) fn overriders(&self) -> Vec<(&'static Resource, String)> {
-        let later = self.parts.iter().skip_while(|part| !self.owns(part));
-        later
-            .filter(|part| !self.owns(part) && part.key.is_none())
-            .filter_map(|part| part.from.clone())
-            .collect()
+        self.later_parts().filter(|part| part.key.is_none()).filter_map(|part| part.from.clone()).collect()
     }
 
     /// The objects whose key names [`Self::delivers`] depends on, each with whether it is optional.
@@ -200,13 +212,12 @@ impl Use {
             let mut own = self.parts.iter().filter(|it| self.owns(it));
             own.any(|it| it.target.starts_with(&part.target) || part.target.starts_with(&it.target))
         };
-        let later = self.parts.iter().skip_while(|part| !self.owns(part));
-        later
-            .filter(move |it| !self.owns(it) && (it.key.is_none() || it.optional) && overlaps(it))
-            .filter_map(|part| {
+        self.later_parts().filter(move |it| (it.key.is_none() || it.optional) && overlaps(it)).filter_map(
+            |part| {
                 let input = |kind| Some((Input::new(kind, part.name_of(kind)?), part.optional));
                 InputKind::ALL.into_iter().find_map(input)
-            })
+            },
+        )
     }
 
     /// Whether `key` is certain to end up in a variable or file that no later definition overrides.

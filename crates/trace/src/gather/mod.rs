@@ -532,7 +532,7 @@ impl Tracer<'_> {
             .into_iter()
             .map(|it| it.with_mark(local).with_health(local, self.options))
             .collect();
-        facts.vacancies = vacancy::find(subject.kind, &key.name, local, &facts.referrers);
+        facts.vacancies = vacancy::find(subject.kind, &key.name, timeline, local, &facts.referrers);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
         facts

@@ -15,7 +15,8 @@ use super::{claims, unverified};
 use crate::cluster::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
 use crate::cluster::object::{Object, filled, members, second, string, strings_with};
 use crate::consumers::uses::{self, Use};
-use crate::{Input, InputKind, health};
+use crate::health::Replicas;
+use crate::{Input, InputKind};
 
 /// The pod template annotation that `kubectl rollout restart` sets.
 pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -101,7 +102,7 @@ impl Controller {
 
     /// Only the uses of `inputs` are kept.
     pub(crate) fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
-        let (metadata, spec, status) = (&object.metadata, &object.spec, &object.status);
+        let (metadata, spec) = (&object.metadata, &object.spec);
         let template = object.template();
         let policy = Policy::new(&metadata.annotations, &template["metadata"]["annotations"]);
         let (method, restarted_at) =
@@ -109,16 +110,8 @@ impl Controller {
                 true => (Method::RestartAt, &spec["restartAt"]),
                 false => (Method::Template, &template["metadata"]["annotations"][RESTARTED_AT]),
             };
-        let number = |field: &str| status[field].as_u64().and_then(|it| it.try_into().ok()).unwrap_or(0);
-        let [present, updated, available] = match resource == DAEMON_SETS {
-            true => ["currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"],
-            false => ["replicas", "updatedReplicas", "availableReplicas"],
-        }
-        .map(number);
-        let wanted = health::wanted_pods(resource.kind, object);
-        // Argo Rollouts has a string here.
-        let observed = &status["observedGeneration"];
-        let is_observed = Some(metadata.generation) <= observed.as_i64().or(string(observed).parse().ok());
+        let replicas = Replicas::of(resource.kind, object);
+        let Replicas { wanted, present, updated, available, is_observed } = replicas;
         let progress = object.condition("Progressing");
         let (record, strategy) =
             (Record::parse(string(&metadata.annotations[record::ANNOTATION])), &spec["updateStrategy"]);
@@ -164,7 +157,7 @@ impl Controller {
             is_releasing: obstacle.is_none()
                 && (1..present).contains(&updated)
                 && progress["reason"] != "ProgressDeadlineExceeded",
-            is_updated: is_observed && wanted.max(present) <= updated,
+            is_updated: replicas.are_updated(),
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
                 .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),

@@ -72,6 +72,28 @@ pub(super) fn a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone(ns:
     ns.expect("trace deployment/web", 0, &[]);
 }
 
+pub(super) fn the_removal_of_an_override_lasts_as_long(ns: &Namespace<'_>) {
+    ["db", "old"].iter().for_each(|name| ns.secret(name));
+    next_second();
+    let import = |name: &str| json!({"secretRef": {"name": name}});
+    for (name, imports, variable, remove, code) in [
+        ("unrelated", vec![import("db")], "other", "env", 0),
+        ("literal", vec![import("db")], "a", "env", 4),
+        ("layer", vec![import("db"), import("old")], "other", "envFrom/1", 4),
+    ] {
+        let container = json!({"name": "c", "image": "app", "envFrom": imports, "env": [{"name": variable, "value": "1"}]});
+        ns.deployment(name, json!({}), &json!({"containers": [container]}));
+        ns.expect("trace db", 0, &[]);
+        let patch = json!([{"op": "remove", "path": format!("/spec/template/spec/containers/0/{remove}")}]);
+        ns.kubectl(&format!("patch deployment {name} --type=json -p {patch}"));
+        ["trace db", "trace --all"].iter().for_each(|command| drop(ns.expect(command, code, &[])));
+        // With all pods updated, only admission can have added it.
+        let status = json!({"observedGeneration": 2, "replicas": 1, "updatedReplicas": 1});
+        ns.status(&format!("deployment/{name}"), status);
+    }
+    ns.expect("trace db", 0, &[]);
+}
+
 pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     ns.secret("db");
     next_second();

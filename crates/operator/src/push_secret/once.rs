@@ -2,24 +2,39 @@
 
 use std::time::Duration;
 
-use coffer_model::eso::push_secret::{Entry, Spec};
+use coffer_model::eso::push_secret::Spec;
 use coffer_model::hash::json_hash;
-use coffer_providers::contract::{Found, SourceSecret};
+use coffer_providers::contract::{Found, ProviderError, SourceSecret};
+use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 
 use super::ledger::Record;
 use super::ownership::differs;
-use super::remote::Remote;
+use super::remote::{Remote, RemoteError};
+use super::seed::Seed;
 use super::survey::Survey;
+use super::sync::{Attempt, Item};
 use super::{PushSecret, interval, seed};
-use crate::object::{Meta, is_bookkeeping};
+use crate::object::{ADOPT, FORCE_SYNC, Meta, is_bookkeeping};
 
 /// Digests that leave out labels, the annotations of deployment tools and the deletion policy.
 #[derive(Clone)]
 pub(super) struct Once {
     request: String,
-    /// Also leaves out the entries and the stores. `None` if a text in another object affects the values.
-    recipe: Option<String>,
+    /// That of the settings that shape all values, followed by one for each annotation that asks for an overwrite.
+    recipe: String,
+    /// Whether a text in another object affects the values.
+    reads_texts: bool,
+}
+
+/// What has been edited since a value was written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Edit {
+    None,
+    /// The entry's metadata, or the name of its source. The value may be the same.
+    Surroundings,
+    /// The template or the source key, so that an earlier source no longer shows what was written.
+    Value,
 }
 
 impl Once {
@@ -28,14 +43,14 @@ impl Once {
         interval(spec).ok().filter(Duration::is_zero)?;
         let (mut annotations, mut fields) = (meta.annotations.clone(), json.as_object()?.clone());
         annotations.retain(|name, _| !is_bookkeeping(name));
-        let mut digest_without = |names: &[&str]| {
-            fields.retain(|name, _| !names.contains(&name.as_str()));
-            json_hash(&json!([annotations, fields]))[..8].to_owned()
-        };
-        let (request, recipe) =
-            (digest_without(&["deletionPolicy"]), digest_without(&["data", "secretStoreRefs"]));
-        let is_complete = spec.template.as_ref().is_none_or(|template| template.sources().next().is_none());
-        Some(Self { request, recipe: is_complete.then_some(recipe) })
+        let digest = |json: Json| json_hash(&json)[..8].to_owned();
+        fields.remove("deletionPolicy");
+        let request = digest(json!([annotations, fields]));
+        fields.retain(|name, _| !["data", "secretStoreRefs", "selector"].contains(&name.as_str()));
+        let forcing = annotations.iter().filter(|it| FORCE_SYNC.contains(&it.0.as_str()) || it.0 == ADOPT);
+        let parts = [json!(fields)].into_iter().chain(forcing.map(|it| json!(it)));
+        let reads_texts = spec.template.as_ref().is_some_and(|template| template.sources().next().is_some());
+        Some(Self { request, recipe: Vec::from_iter(parts.map(digest)).join(" "), reads_texts })
     }
 }
 
@@ -45,9 +60,9 @@ impl PushSecret {
         Some(&self.once.as_ref()?.request)
     }
 
-    /// Changes with each edit that asks for the write of an unchanged entry.
+    /// What a receipt keeps for [`Survey::edit_since`].
     pub(super) fn recipe(&self) -> Option<&String> {
-        self.once.as_ref()?.recipe.as_ref()
+        Some(&self.once.as_ref().filter(|_| self.origin.is_none())?.recipe)
     }
 
     /// Whether no edit since the last complete push asks for another.
@@ -61,27 +76,83 @@ impl PushSecret {
 }
 
 impl Survey<'_> {
-    /// Whether a repeated write would change nothing, or could revert a rotation of the value that was `found`. An edit
-    /// of the source is no proof against that, because it may be of a label or another key.
+    /// Whether a write after this `edit` would change nothing, or could revert a rotation of the value that was `found`.
+    /// An edit of the source is no proof against that, because it may be of a label or another key.
     pub(super) async fn would_revert(
         &self,
         remote: &Remote,
-        record: &Record,
+        (record, edit): (&Record, Edit),
         (source, found): (&SourceSecret, Found),
     ) -> Result<bool, String> {
-        Ok(found != Found::Absent
-            && (self.has_read(record, source)
-                || !differs(found)
-                || !seed::is_unchanged(self, remote, record).await?))
+        Ok(match (edit, &record.version) {
+            _ if !differs(found) => edit == Edit::None && found != Found::Absent,
+            (Edit::None, _) if self.has_read(record, source) => true,
+            (Edit::None | Edit::Surroundings, _) => !seed::is_unchanged(self, remote, record).await?,
+            (Edit::Value, Some(version)) => remote.compare(&record.entry, version).await? == Seed::Replaced,
+            (Edit::Value, None) => false,
+        })
     }
 
-    /// Whether `record` is the receipt of a write of `entry` from this source, with the present settings.
-    pub(super) fn would_repeat(&self, record: &Record, entry: &Entry, source: &SourceSecret) -> bool {
-        record.recipe.is_some()
-            && record.recipe.as_ref() == self.object.recipe()
-            && record.standing.is_receipt()
-            && record.entry == *entry
-            && record.restated.is_none()
-            && record.input.as_ref().is_some_and(|it| it.secret == source.name)
+    /// `None` unless `record` is the receipt for the address of `wanted`, and nobody has asked to overwrite it since.
+    pub(super) fn edit_since(&self, record: &Record, wanted: &Record, source: &SourceSecret) -> Option<Edit> {
+        let (mut then, mut now) = (record.recipe.as_ref()?.split(' '), self.object.recipe()?.split(' '));
+        let has_settings = then.next() == now.next() && !self.object.once.as_ref()?.reads_texts;
+        let is_forced = now.any(|part| then.clone().all(|it| it != part));
+        let (entry, has_source) = (&wanted.entry, record.source() == Some(&source.name));
+        if is_forced || !record.standing.is_receipt() || record.location != wanted.location {
+            return None;
+        }
+        Some(match has_settings && record.entry.route.secret_key == entry.route.secret_key {
+            true if record.entry == *entry && record.restated.is_none() && has_source => Edit::None,
+            true => Edit::Surroundings,
+            false => Edit::Value,
+        })
+    }
+}
+
+impl Attempt<'_> {
+    /// Whether the value that is `known` at the address of `wanted` stays under an interval of 0.
+    pub(super) async fn keeps(
+        &mut self,
+        remote: &Remote,
+        Item { source, write, location }: &Item<'_>,
+        known: &Record,
+        wanted: &Record,
+    ) -> Result<bool, String> {
+        let Some(edit) = self.survey.edit_since(known, wanted, source) else { return Ok(false) };
+        let found = match remote.inspect(source, write).await {
+            // A login may be allowed only to write, and nothing shows that the value has gone.
+            Err(RemoteError::Inspect(ProviderError::Auth(_))) => None,
+            found => Some(found?),
+        };
+        let is_kept = match found {
+            Some(found) => self.survey.would_revert(remote, (known, edit), (source, found)).await?,
+            // Another store may have another account.
+            None => edit == Edit::None && known.store == remote.id,
+        };
+        if !is_kept {
+            return Ok(false);
+        }
+        let is_equal = matches!(found, Some(Found::Equal | Found::Marked { equal: true }));
+        if !is_equal && (edit != Edit::None || !self.survey.has_read(known, source)) {
+            let message = format!(
+                "did not write {}, which may have been rotated in the store; to overwrite it, change the annotation force-sync",
+                location.address
+            );
+            self.controller.event(&self.survey.object.meta, Severity::Warning, "ValueKept", &message);
+            self.has_kept = true;
+        }
+        let mut kept = Record { stale: false, ..known.clone() };
+        // Another store or spelling leads to the same address.
+        if known.key() != wanted.key() {
+            (kept.store, kept.store_version) = (remote.id.clone(), Some(remote.store_version.clone()));
+            kept.entry.route.remote_ref = write.entry.route.remote_ref.clone();
+        }
+        // This may be the retry of a push that has failed to read the identity.
+        if is_equal && kept.identity.is_none() {
+            kept.identity = remote.written_identity(&write.entry).await?;
+        }
+        self.survey.ledger.put(kept);
+        Ok(true)
     }
 }

@@ -244,11 +244,10 @@ impl Rehearsal<'_> {
             Ok(known) => known,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
-        if let Some(known) = known
-            .as_ref()
-            .filter(|it| it.store == remote.id && self.survey.would_repeat(it, &write.entry, source))
+        if let Some(known) = &known
+            && let Some(edit) = self.survey.edit_since(known, &record, source)
         {
-            match Box::pin(self.survey.would_revert(remote, known, (source, found))).await {
+            match Box::pin(self.survey.would_revert(remote, (known, edit), (source, found))).await {
                 Ok(false) => {}
                 Ok(true) => {
                     self.wanted.insert(known.key());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{Found, ProviderError, SourceSecret};
+use coffer_providers::contract::{Found, SourceSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
@@ -500,36 +500,10 @@ impl<'a> Attempt<'a> {
         write.check_key()?;
         undo::resume(&mut self.survey, &self.controller.cache, remote, (source, write), location).await?;
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
-        let is_repeated = |known: &Record| {
-            known.store == remote.id && self.survey.would_repeat(known, &write.entry, source)
-        };
-        if let Some(known) = known.clone().filter(is_repeated) {
-            let found = match remote.inspect(source, write).await {
-                // A login may be allowed only to write, and nothing shows that the value has gone.
-                Err(RemoteError::Inspect(ProviderError::Auth(_))) => None,
-                found => Some(found?),
-            };
-            let is_kept = match found {
-                Some(found) => Box::pin(self.survey.would_revert(remote, &known, (source, found))).await?,
-                None => true,
-            };
-            let is_equal = matches!(found, Some(Found::Equal | Found::Marked { equal: true }));
-            if is_kept && !is_equal && !self.survey.has_read(&known, source) {
-                let message = format!(
-                    "did not write {}, which may have been rotated in the store; to overwrite it, change the annotation force-sync",
-                    location.address
-                );
-                self.controller.event(&self.survey.object.meta, Severity::Warning, "ValueKept", &message);
-                self.has_kept = true;
-            }
-            // This may be the retry of a push that has failed to read the identity.
-            if is_kept && is_equal && known.identity.is_none() {
-                let identity = remote.written_identity(&write.entry).await?;
-                self.survey.ledger.put(Record { identity, ..known });
-            }
-            if is_kept {
-                return Ok(Settled::Skipped);
-            }
+        if let Some(known) = &known
+            && Box::pin(self.keeps(remote, item, known, &record)).await?
+        {
+            return Ok(Settled::Skipped);
         }
         let (claim, mut inspected) = ((location, known.as_ref(), rules), None);
         if let Some(circle::Obstacle { message, outdated }) =
@@ -654,7 +628,7 @@ impl<'a> Attempt<'a> {
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let needs_version = is_watched || version.is_some();
-        let recipe = object.recipe().filter(|_| object.origin.is_none()).cloned();
+        let recipe = object.recipe().cloned();
         let receipt = Record { standing, input: Some(input), recipe, version, tokens, ..record };
         Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version })))
     }

@@ -34,6 +34,7 @@ mod push_credentials;
 mod push_entries;
 mod push_generated;
 mod push_moves;
+mod push_once;
 mod push_orphaning;
 mod push_ownership;
 mod push_plan;

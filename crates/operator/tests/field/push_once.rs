@@ -1,0 +1,81 @@
+//! Under an interval of 0, only a request overwrites a value that was rotated in its store.
+
+use serde_json::{Value as Json, json};
+
+use crate::push_world::{Pushing, push_secret};
+use crate::world::{SECRETS, STORES, with};
+
+type Edit = fn(&mut Json);
+
+/// Each with whether a store without versions can show a rotation afterwards.
+const EDITS: [(Edit, bool); 7] = [
+    (|it| it["spec"]["secretStoreRefs"] = json!([{"name": "twin"}]), true),
+    (|it| it["spec"]["secretStoreRefs"] = json!([{"name": "s"}, {"name": "twin"}]), true),
+    (|it| it["spec"]["data"][0]["metadata"] = json!({"tags": {"team": "a"}}), true),
+    (|it| it["spec"]["selector"]["secret"]["name"] = "renamed".into(), true),
+    (|it| it["metadata"]["annotations"] = json!({"force-sync": "1", "owner": "team-a"}), true),
+    (|it| it["metadata"]["annotations"] = json!({}), true),
+    (|it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}", "added": "x"}}), false),
+];
+
+async fn pushed(versions: &Json) -> Pushing {
+    let test = Pushing::new();
+    test.provider("readable", json!({"versions": versions}));
+    let copy =
+        |plural, name, field: &str| json!({field: test.world.api.get(plural, "ns", name).unwrap()[field]});
+    test.world.api.put(STORES, "ns", "twin", copy(STORES, "s", "spec"));
+    test.world.api.put(SECRETS, "ns", "renamed", copy(SECRETS, "source", "data"));
+    test.start().await;
+    let mut object = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
+    object["metadata"]["annotations"] = json!({"force-sync": "1"});
+    test.apply("p", object).await;
+    test
+}
+
+async fn edit(test: &Pushing, change: impl FnOnce(&mut Json)) {
+    test.world.api.edit("pushsecrets", "ns", "p", change);
+    test.world.settle().await;
+}
+
+#[tokio::test]
+async fn a_rotated_value_outlasts_every_edit_but_a_request() {
+    for (index, (change, needs_no_versions)) in EDITS.into_iter().enumerate() {
+        for versions in [json!("all")].into_iter().chain(needs_no_versions.then_some(Json::Null)) {
+            let test = pushed(&versions).await;
+            test.backends.set("main/k", "", "rotated");
+            edit(&test, change).await;
+            test.expect_message("p", "PushSecret synced");
+            let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await;
+            assert!(plan.unwrap().push_secrets[0].push.iter().all(|it| json!(it.action) == "skip"));
+            assert_eq!(test.backends.shown(), "main/k=rotated", "{index} {versions}");
+            edit(&test, |it| it["metadata"]["annotations"] = json!({"force-sync": "2"})).await;
+            assert_eq!(test.backends.shown(), "main/k=1", "{index} {versions}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_deletion_after_such_an_edit_removes_only_an_untouched_value() {
+    for (index, (change, _)) in EDITS.into_iter().enumerate() {
+        for (is_rotated, expected) in [(false, ""), (true, "main/k=rotated")] {
+            let test = pushed(&json!("all")).await;
+            if is_rotated {
+                test.backends.set("main/k", "", "rotated");
+            }
+            edit(&test, change).await;
+            assert_eq!(test.finalize("p").await, expected, "{index}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_edit_of_the_value_is_written_over_an_untouched_one() {
+    for versions in [json!("all"), Json::Null] {
+        let test = pushed(&versions).await;
+        test.source("3");
+        edit(&test, |it| it["spec"]["template"] = json!({"data": {"a": "<{{ .a }}>"}})).await;
+        assert_eq!(test.backends.shown(), "main/k=<3>");
+        edit(&test, |it| it["spec"]["selector"]["secret"]["name"] = "renamed".into()).await;
+        assert_eq!(test.backends.shown(), "main/k=<1>");
+    }
+}

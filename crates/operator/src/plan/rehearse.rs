@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coffer_model::annotations::TAKEN_OVER;
 use coffer_model::eso::store::StoreKey;
+use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
@@ -72,7 +73,8 @@ impl<'a> Rehearsal<'a> {
     pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
         let found = async {
             let random = self.view.resolver.with_random_texts(object).await;
-            self.gather(random.as_ref().unwrap_or(object)).await?.judge().await
+            let case = self.gather(random.as_ref().unwrap_or(object)).await?;
+            Ok(case.with_release(case.judge().await?))
         };
         let found = self.view.resolver.pool.budget(&object.key.namespace).scope(found).await;
         let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
@@ -92,10 +94,19 @@ impl<'a> Rehearsal<'a> {
         let spec = object.spec.as_deref().map_err(unsupported)?;
         if object.deleting {
             let secret = view.caches.secrets.get(&object.target());
+            let label = hash::owner_label(&object.key.namespace, &object.key.name);
+            // A foreground deletion removes the reference just as an orphaning one does.
+            let was_owned = spec.target.creation == CreationPolicy::Owner
+                && secret.as_ref().is_some_and(|it| it.controller.is_empty() && it.created_by == label);
             let verdict = match secret.is_some_and(|secret| secret.controller == object.uid) {
                 _ if spec.target.manifest.is_some() => Verdict::Unknown,
                 true if self.must_stay(object).await? => Verdict::Unchanged,
                 true => Verdict::WouldBeDeleted,
+                false if was_owned => {
+                    return Err(unknown(
+                        "the ExternalSecret is being deleted, and its target goes too unless that is an orphaning deletion",
+                    ));
+                }
                 false => Verdict::Unchanged,
             };
             return Err(finding(verdict, "the ExternalSecret is being deleted"));
@@ -274,6 +285,18 @@ impl Case<'_> {
             }
             Step::Write { .. } => self.compare().await,
         }
+    }
+
+    /// Adds the release of a Secret whose policy is no longer Owner, which waits for no refresh.
+    fn with_release(&self, mut found: Finding) -> Finding {
+        if self.spec.target.creation != CreationPolicy::Owner
+            && self.secret.as_ref().is_some_and(|it| target::is_controlled_by(it, self.object))
+            && matches!(found.verdict, Verdict::Unchanged | Verdict::WouldChange)
+        {
+            found.verdict = Verdict::WouldChange;
+            found.keys.insert("/ownerReferences".to_owned());
+        }
+        found
     }
 
     fn is_deletable(&self) -> bool {

@@ -279,7 +279,12 @@ impl Replicas {
         Self { wanted: wanted_pods(kind, workload), present, updated, available, is_observed }
     }
 
-    /// Whether every pod has the present template.
+    /// Whether a pod may have another template. One without pods can be lending its template to an Argo Rollout.
+    pub(crate) fn may_be_outdated(self) -> bool {
+        !self.is_observed || self.updated < self.present || self.present == 0
+    }
+
+    /// Whether every wanted pod has the present template.
     pub(crate) fn are_updated(self) -> bool {
         self.is_observed && self.wanted.max(self.present) <= self.updated
     }

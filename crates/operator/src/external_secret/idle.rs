@@ -57,6 +57,7 @@ impl Controller {
             )
         } else if (says_missing
             || says_invalid_annotation(status)
+            || status.conditions.iter().any(|it| it.message.contains(super::takeover::TOO_EARLY))
             || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {

@@ -210,6 +210,12 @@ impl Provenance {
         lasting.flat_map(keys).collect()
     }
 
+    /// The record of another name whose values `secret` has, and which does not locate the generated ones.
+    pub(super) fn hidden_by_other(secret: &Secret, owner: &ExternalSecret) -> Option<Self> {
+        let mut records = Self::of_others(secret, owner).into_iter().map(|(_, record)| record);
+        records.find(|record| record.hides_values() && record.is_in(secret))
+    }
+
     /// The keys with values that were generated to last under the name of `owner`.
     pub(crate) fn lasting(secret: &Secret, owner: &ExternalSecret) -> BTreeSet<String> {
         let is_filled = |key: &String| secret.data.get(key).is_some_and(|value| !value.expose().is_empty());
@@ -406,7 +412,7 @@ impl Provenance {
     }
 
     /// Whether it has generated values that it does not locate, so that any of its keys may have them.
-    fn hides_values(&self) -> bool {
+    pub(super) fn hides_values(&self) -> bool {
         self.is_generated() && self.generated.is_empty() && !self.is_revocable()
     }
 

@@ -257,7 +257,15 @@ impl Evidence {
             spec.target.creation == CreationPolicy::Owner && target::is_controlled_by(secret, object);
         let is_at_risk = self.completed.is_none() && (is_owned || !self.renamed);
         let abandonment = takeover::blocked_abandonment(object, spec, secret).filter(|_| is_at_risk);
-        abandonment.or_else(|| takeover::blocked_rename(object, spec, secret).filter(|_| self.renamed))
+        if self.renamed {
+            return abandonment.or_else(|| takeover::blocked_rename(object, spec, secret));
+        }
+        let is_successor = !takeover::has_synced(object) && !spec.target.creation.keeps_foreign_keys();
+        let hides_values = match &self.record {
+            Some(record) => self.keeps_values && record.hides_values(),
+            None => is_successor && Provenance::hidden_by_other(secret, object).is_some(),
+        };
+        abandonment.or_else(|| takeover::blocked_early(object, spec).filter(|_| is_at_risk && hides_values))
     }
 }
 

@@ -403,3 +403,63 @@ async fn dropping_the_defaults_of_an_older_crd_keeps_a_password() {
     assert_eq!(state(&world, "es"), SYNCED);
     operator.end().await;
 }
+
+fn encoded_yearly(name: Option<&str>, user: &str) -> Json {
+    let template = json!({"data": {"user": user, "auth": "{{ .password | b64enc }}"}});
+    with(generated("Password", "p", "8760h"), "target", json!({"name": name, "template": template}))
+}
+
+#[tokio::test]
+async fn a_repair_replaces_no_encoded_password_with_an_interval_of_a_year() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", encoded_yearly(None, "app"));
+    let operator = world.start("operator", |_| {}).await;
+    let auth = || world.secret("es").unwrap()["auth"].clone();
+    let before = auth();
+    for (user, expected) in [("x", FAILED), ("app", SYNCED), ("x", FAILED)] {
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["user"] = encode(user).into());
+        world.pass(seconds(600)).await;
+        assert_eq!((state(&world, "es").as_str(), auth() == before), (expected, true), "{user}");
+    }
+    adopt(&world).await;
+    assert_eq!((state(&world, "es").as_str(), auth() == before), (SYNCED, false));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn neither_does_a_rename() {
+    for (user, expected) in [("app", SYNCED), ("other", FAILED)] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", encoded_yearly(None, "app"));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        world.api.put(ES, "ns", "new", encoded_yearly(Some("es"), user));
+        world.settle().await;
+        world.api.delete_object(ES, "ns", "es");
+        world.pass(seconds(600)).await;
+        assert_eq!((state(&world, "new").as_str(), world.secret("es") == before), (expected, true), "{user}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_plan_shows_a_release_and_a_foreground_deletion() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({})));
+    world.start("operator", |_| {}).await.end().await;
+    let plan = async || {
+        let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        json!([plan.items[0].verdict, plan.items[0].keys])
+    };
+    let policy = |name: &str| {
+        world.api.edit(ES, "ns", "es", |it| it["spec"]["target"]["creationPolicy"] = name.into())
+    };
+    policy("Orphan");
+    assert_eq!(plan().await, json!(["wouldChange", ["/ownerReferences"]]));
+    policy("Owner");
+    world.api.edit(SECRETS, "ns", "es", |it| {
+        it["metadata"]["ownerReferences"].as_array_mut().unwrap().retain(|it| it["controller"] != true);
+    });
+    world.api.delete_object(ES, "ns", "es");
+    assert_eq!(plan().await, json!(["unknown", []]));
+}

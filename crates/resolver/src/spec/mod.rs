@@ -97,9 +97,9 @@ pub struct Spec {
     pub data_from: Box<[FromEntry]>,
     /// The times at which a periodic refresh may run.
     pub windows: Option<Box<SyncWindows>>,
-    /// A hash of the whole spec, if it has generators or renders random values.
+    /// A hash of the spec without the target's name, if it has generators or renders random values.
     pub digest: Option<Box<str>>,
-    /// Like `digest`, without the target's name, the policies and the interval, which affect no value.
+    /// Like `digest`, without the policies and the interval, which affect no value.
     pub values_digest: Option<Box<str>>,
     /// Whether it is rendered once, with random values that no record can locate.
     pub renders_random: bool,

@@ -47,7 +47,10 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
     let has_sources =
         raw.target.template.as_deref().is_some_and(|template| template.sources().next().is_some());
     let digests = || {
-        let spec = without_defaults(spec);
+        // A record is on the target itself, and a renamed ExternalSecret has to spell out a name that was the default.
+        let mut spec = spec.clone();
+        spec.get_mut("target").and_then(Json::as_object_mut).and_then(|it| it.remove("name"));
+        let spec = without_defaults(&spec);
         (json_hash(&spec).into(), json_hash(&without_policies(&spec)).into())
     };
     let (digest, values_digest) = (generates || renders_random).then(digests).unzip();
@@ -118,7 +121,7 @@ fn without_defaults(json: &Json) -> Json {
 fn without_policies(spec: &Json) -> Json {
     let mut fields = spec.as_object().cloned().unwrap_or_default();
     let mut target = spec["target"].as_object().cloned().unwrap_or_default();
-    target.retain(|name, _| !["name", "creationPolicy", "deletionPolicy"].contains(&name.as_str()));
+    target.retain(|name, _| !["creationPolicy", "deletionPolicy"].contains(&name.as_str()));
     fields.retain(|name, _| name != "refreshPolicy" && name != "refreshInterval");
     fields.insert("target".to_owned(), Json::Object(target));
     Json::Object(fields)

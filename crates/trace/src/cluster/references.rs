@@ -318,7 +318,7 @@ impl Finder<'_> {
         }
         let wanted = health::wanted_pods(self.kind, object);
         let is_updating = CONTROLLERS.iter().any(|it| owner_kind(it) == self.kind)
-            && !health::Replicas::of(self.kind, object).are_updated();
+            && health::Replicas::of(self.kind, object).may_be_outdated();
         let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let keys = usage.named_keys().collect();

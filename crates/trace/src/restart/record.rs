@@ -207,6 +207,13 @@ impl Hold {
 }
 
 impl Pending {
+    /// Its relapse, without the keys that a later `change` has replaced.
+    pub(super) fn relapse_at(&self, change: &KeyChange) -> Option<Halt> {
+        let mut halt = self.relapse.clone()?;
+        halt.keys.retain(|key| change.changed <= self.change.changed || !change.keys.contains(key));
+        Some(halt)
+    }
+
     /// Its halt or its relapse as a command sees it, unless that comes from a copy.
     pub(super) fn hold(&self) -> Option<Hold> {
         let halt = self.halt.as_ref().or(self.relapse.as_ref());

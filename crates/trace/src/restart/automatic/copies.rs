@@ -116,8 +116,7 @@ impl Copies {
                 let is_risky =
                     progress::risks_downtime(member) && (attempt.is_none() || progress::is_starting(member));
                 // A rolling workload may try it again.
-                let recorded = record.pending.get(input).filter(|it| it.change.changed == change.changed);
-                let recorded = recorded.and_then(|it| it.relapse.clone());
+                let recorded = record.pending.get(input).and_then(|it| it.relapse_at(&change));
                 let recorded = recorded.map(|it| Halt { keys: share.names(&it.keys), ..it });
                 if let Some(halt) = trial.relapse(&share.place, &names, recorded).filter(|_| is_risky) {
                     if member.suspect.is_none() {

@@ -88,8 +88,10 @@ impl Survey<'_> {
             _ if !differs(found) => edit == Edit::None && found != Found::Absent,
             (Edit::None, _) if self.has_read(record, source) => true,
             (Edit::None | Edit::Surroundings, _) => !seed::is_unchanged(self, remote, record).await?,
-            (Edit::Value, Some(version)) => remote.compare(&record.entry, version).await? == Seed::Replaced,
-            (Edit::Value, None) => false,
+            (Edit::Value, Some(version)) if remote.has_versions() && !version.is_empty() => {
+                remote.compare(&record.entry, version).await? != Seed::Ours
+            }
+            (Edit::Value, _) => false,
         })
     }
 
@@ -127,14 +129,15 @@ impl Attempt<'_> {
         };
         let is_kept = match found {
             Some(found) => self.survey.would_revert(remote, (known, edit), (source, found)).await?,
-            // Another store may have another account.
-            None => edit == Edit::None && known.store == remote.id,
+            None => edit != Edit::Value,
         };
         if !is_kept {
             return Ok(false);
         }
         let is_equal = matches!(found, Some(Found::Equal | Found::Marked { equal: true }));
-        if !is_equal && (edit != Edit::None || !self.survey.has_read(known, source)) {
+        // Another store may have another account.
+        let is_doubtful = edit != Edit::None || found.is_none() && known.store != remote.id;
+        if !is_equal && (is_doubtful || !self.survey.has_read(known, source)) {
             let message = format!(
                 "did not write {}, which may have been rotated in the store; to overwrite it, change the annotation force-sync",
                 location.address

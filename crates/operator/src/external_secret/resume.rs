@@ -35,6 +35,8 @@ pub(super) struct Evidence {
     renamed: bool,
     /// Whether a generic target may hold generated values that are meant to last.
     has_generic_values: bool,
+    /// Whether `secret` has generated values that are not due, and that no write could keep.
+    hides_values: bool,
     /// Whether only a credential that expires causes the refresh.
     is_early: bool,
     /// Why a Secret that is missing must not be created.
@@ -125,7 +127,11 @@ impl Controller {
                 && secret.annotation(HASH_ANNOTATION).is_none_or(|it| it == hash::data_hash(&secret.data))
                 && target::written_hash(object, &secret).is_some();
             let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
-            return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });
+            let is_successor = !takeover::has_synced(object) && !spec.target.creation.keeps_foreign_keys();
+            let written = Provenance::hidden_by_other(&secret, object).and_then(|it| it.time());
+            let is_young = |time| now.duration_since(time).unsigned_abs() < spec.interval;
+            let hides_values = is_successor && written.is_some_and(is_young);
+            return Ok(Evidence { secret: Some(secret), completed, hides_values, ..Evidence::default() });
         };
         let evidence = Evidence::of_record(object, spec, why, now, secret, record);
         let is_early = why == Why::Expiring;
@@ -222,9 +228,12 @@ impl Evidence {
         let is_complete =
             is_current && (why != Why::Drifted || is_stripped) && record.is_in(&secret) && needs_whole;
         let completed = starts_interval.then_some(now).or(record.time().filter(|_| is_complete));
+        let is_unlocated =
+            record.has_spec(spec) && !record.locates(spec) && !record.accounts_for(spec, &secret);
         Self {
             completed,
             starts_interval,
+            hides_values: keeps_values && (record.hides_values() || is_unlocated),
             secret: Some(secret),
             record: Some(record),
             keeps_values,
@@ -260,12 +269,8 @@ impl Evidence {
         if self.renamed {
             return abandonment.or_else(|| takeover::blocked_rename(object, spec, secret));
         }
-        let is_successor = !takeover::has_synced(object) && !spec.target.creation.keeps_foreign_keys();
-        let hides_values = match &self.record {
-            Some(record) => self.keeps_values && record.hides_values(),
-            None => is_successor && Provenance::hidden_by_other(secret, object).is_some(),
-        };
-        abandonment.or_else(|| takeover::blocked_early(object, spec).filter(|_| is_at_risk && hides_values))
+        abandonment
+            .or_else(|| takeover::blocked_early(object, spec).filter(|_| is_at_risk && self.hides_values))
     }
 }
 

@@ -3,7 +3,7 @@
 use coffer_sim::peers::until;
 use serde_json::json;
 
-use super::kubelet::BAD;
+use super::kubelet::{BAD, UNREADY};
 use super::namespace::{NEW, Namespace, OLD, next_second};
 use super::programs::auto;
 
@@ -52,4 +52,17 @@ pub(super) fn the_controller_delivers_no_withheld_value_that_returns(ns: &Namesp
     assert_eq!(ns.restarted(), [""; 0]);
     ns.rotate(NEW);
     ns.wait_for(&["b"], NEW);
+}
+
+pub(super) fn a_second_command_waits_for_what_the_first_delivers_besides(ns: &Namespace<'_>) {
+    ["secrets/db", "secrets/api", "configmaps/shared"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/db/a", "configmaps/shared/a"], json!({}));
+    ns.workload("deployments/b", &["secrets/api/a", "configmaps/shared/a"], json!({}));
+    ns.settle();
+    ns.change("configmaps/shared", &[("a", UNREADY)]);
+    ns.change("secrets/api", &[("a", NEW)]);
+    ns.rotate(NEW);
+    ns.restart("secret/db", 0);
+    assert_eq!(ns.actions("secret/api", 1), ["Deployment/b blocked"]);
+    assert_eq!(ns.restarted(), ["a"]);
 }

@@ -88,6 +88,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("moved", automatic::moving_the_failed_workload_to_another_key_keeps_the_halt),
     ("paused", command::a_failed_workload_that_is_paused_still_stops_the_rollout),
     ("second", command::a_second_command_waits_for_the_restart_of_the_first),
+    ("besides", mixed::a_second_command_waits_for_what_the_first_delivers_besides),
     ("resumed", automatic::the_command_resumes_a_halted_change),
     ("independent", automatic::a_halted_change_delays_no_other),
     ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),

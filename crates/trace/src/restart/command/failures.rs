@@ -8,7 +8,7 @@ use kube::{Client, Error};
 use super::{Command, Evidence, Request, Scope, complete};
 use crate::restart::holds::{self, Standing};
 use crate::restart::member::Member;
-use crate::restart::record::{Hold, Time};
+use crate::restart::record::{Attempt, Hold, Time};
 use crate::restart::suspects::{self, Witness};
 use crate::restart::tried::{Comparisons, Times, Tried};
 use crate::restart::twins;
@@ -146,6 +146,45 @@ impl Command<'_> {
             times.presumed.extend(then.into_iter().flat_map(|it| it.presumed).filter(|it| it.1 < started));
         }
         Some(times)
+    }
+
+    /// The workloads that would get an input of a restart that passes `test` and is no part of this rollout, each with
+    /// that input and workload. That includes what such a restart delivers besides, unless a pod works with it.
+    pub(super) fn foreign<'e>(
+        &self,
+        evidence: &Evidence,
+        members: &BTreeMap<&'e ObjectRef, Member<'e>>,
+        test: fn(&Member<'_>, &Attempt) -> bool,
+    ) -> BTreeMap<&'e ObjectRef, (Input, &'e ObjectRef)> {
+        let works = |input: &Input, changed: i64| {
+            members
+                .values()
+                .any(|it| it.takers(input).any(|pod| changed < pod.created && it.reservation(pod).is_none()))
+        };
+        let mut found = BTreeMap::new();
+        for (by, trier) in members.iter().filter(|it| !self.excludes(it.0)) {
+            let Some(attempt) = trier.controller.record.attempt.as_ref().filter(|it| test(trier, it)) else {
+                continue;
+            };
+            let is_own = |input: &Input| self.repairs(evidence, trier, input);
+            let is_foreign = !attempt.inputs.iter().any(is_own);
+            let carried = attempt
+                .carried
+                .iter()
+                .filter(|(input, Time(changed))| is_foreign && !is_own(input) && !works(input, *changed));
+            let inputs = attempt.inputs.iter().filter(|it| !is_own(it)).map(|it| (it, None));
+            for (input, changed) in inputs.chain(carried.map(|(input, time)| (input, Some(time.0)))) {
+                let gets = |(workload, it): &(&&ObjectRef, &Member<'_>)| {
+                    it.has_use_of(input)
+                        && changed
+                            .is_none_or(|time| *workload != by && it.live().any(|pod| pod.created < time))
+                };
+                found.extend(
+                    members.iter().filter(gets).map(|(workload, _)| (*workload, (input.clone(), *by))),
+                );
+            }
+        }
+        found
     }
 
     /// The workloads that a restart would give a value with which another has not worked, each with both.

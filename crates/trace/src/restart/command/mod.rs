@@ -445,14 +445,14 @@ impl Command<'_> {
     ) -> Vec<Member<'e>> {
         let Evidence { namespace, subjects, unsynced, inventory, .. } = evidence;
         let mut members = self.members(evidence);
-        let foreign = |test| self.foreign(evidence, members.values(), test);
+        let foreign = |test| self.foreign(evidence, &members, test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
         let untried = foreign(progress::is_untried);
         let mut doubted = self.doubted(evidence, &members, &mut tally.compared).await;
         members.retain(|workload, _| self.selects(inventory, workload));
         for (workload, member) in &mut members {
-            let found = member.uses().find_map(|usage| suspects.get_key_value(&usage.input()));
-            let found = found.map(|(input, by)| (input.clone(), *by)).or_else(|| doubted.remove(workload));
+            let found = suspects.get(workload).cloned().or_else(|| doubted.remove(workload));
+            member.is_early = untried.contains_key(workload);
             let found = found.map(|(input, by)| (input, by.to_string()));
             let block = failures.blocked.get(*workload).and_then(|it| it.last());
             member.suspect = found.or_else(|| block.cloned());
@@ -461,10 +461,6 @@ impl Command<'_> {
                 hold.twins.retain(|key, _| failures.released.get(&place).is_none_or(|it| !it.contains(key)));
                 !failures.void.contains(&place)
             });
-        }
-        for member in members.values_mut().filter(|_| !untried.is_empty()) {
-            let waits = member.uses().any(|usage| untried.contains_key(&usage.input()));
-            member.is_early = waits;
         }
         let (mut holders, mut problems, mut concerned) = (Vec::new(), unsynced.clone(), BTreeSet::new());
         for (input, subject @ Subject { key, secret, timeline, unreadable, .. }) in subjects {
@@ -575,22 +571,6 @@ impl Command<'_> {
     fn repairs(&self, evidence: &Evidence, member: &Member<'_>, input: &Input) -> bool {
         self.selects(&evidence.inventory, &member.controller.object)
             && evidence.subjects.iter().any(|(own, _)| own == input)
-    }
-
-    /// The inputs of the restarts that pass `test` and that are no part of this rollout, each with that workload.
-    fn foreign<'m, 'e: 'm>(
-        &self,
-        evidence: &Evidence,
-        members: impl Iterator<Item = &'m Member<'e>>,
-        test: fn(&Member<'_>, &Attempt) -> bool,
-    ) -> BTreeMap<Input, &'e ObjectRef> {
-        let mut found = BTreeMap::new();
-        for member in members.filter(|it| !self.excludes(&it.controller.object)) {
-            let attempt = member.controller.record.attempt.iter().filter(|it| test(member, it));
-            let others = attempt.flat_map(|it| &it.inputs).filter(|it| !self.repairs(evidence, member, it));
-            found.extend(others.map(|input| (input.clone(), &member.controller.object)));
-        }
-        found
     }
 
     /// `None` leaves the advice of a trace.

@@ -234,8 +234,9 @@ impl Copies {
 
 /// What `finding` says about the topic of `share`, with the trial's names for the keys.
 fn translate(finding: Finding, share: &Share<'_>) -> Finding {
-    let Finding { worked, passed, offered, halt, .. } = finding;
-    let halt = halt.and_then(|halt| {
+    let Finding { worked, passed, offered, halt, trying, .. } = finding;
+    let [halt, trying] = [halt, trying].map(|halt| {
+        let halt = halt?;
         let keys = share.names(&halt.keys);
         let implied = &keys - &share.names(&(&halt.keys - &halt.implied));
         (halt.keys.is_empty() || !keys.is_empty()).then_some(Halt { keys, implied, ..halt })
@@ -245,7 +246,7 @@ fn translate(finding: Finding, share: &Share<'_>) -> Finding {
         *offers.entry(name).or_default() |= is_received;
     }
     let passed = passed.into_iter().filter_map(|(by, key)| Some((by, share.name(&key)?))).collect();
-    Finding { worked: share.names(&worked), passed, offered: offers, halt, ..finding }
+    Finding { worked: share.names(&worked), passed, offered: offers, halt, trying, ..finding }
 }
 
 fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Round) -> Finding {
@@ -271,6 +272,27 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
             finding.worked.extend(change.all_keys().into_iter().filter(|key| member.works_with(input, key)));
             let passed = member.implied(input).into_iter().filter(|_| is_renewed);
             finding.passed.extend(passed.map(|key| (member.controller.name(false), key)));
+        }
+        let is_trying = match status {
+            Status::Started(..) => member.lacked().any(|it| it == input),
+            Status::Rolling(..) => record
+                .attempt
+                .as_ref()
+                .is_some_and(|it| it.inputs.contains(input) && change.changed < it.started),
+            _ => false,
+        };
+        let mut keys = &change.all_keys() - &member.implied(input);
+        keys.retain(|key| is_trying && !member.works_with(input, key));
+        if !keys.is_empty() {
+            finding.trying = Some(Halt {
+                by: member.controller.name(false),
+                started: member.now,
+                keys,
+                implied: BTreeSet::new(),
+                reason: "the value was replaced before it had worked".to_owned(),
+                provisional: false,
+                since: None,
+            });
         }
         let activity = match status {
             Status::Started(..) | Status::Rolling(..) => Activity::Rolling,

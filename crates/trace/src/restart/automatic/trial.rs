@@ -60,6 +60,10 @@ pub(super) struct Trial {
     failure: Option<(Place, Halt)>,
     /// Whether the place of that failure has had another content since, so that its records may have lost the halt.
     is_forgotten: bool,
+    /// The last restart for it that has not worked yet, as the halt that its failure would be.
+    unproven: Option<(Place, Halt)>,
+    /// Such a restart whose object got another content. Somebody may have seen it fail before any round did.
+    abandoned: Option<(Place, Halt)>,
     pub(super) examined: Duration,
 }
 
@@ -83,6 +87,8 @@ pub(super) struct Finding {
     /// The keys that its scouts try, each with whether one receives it.
     pub(super) offered: BTreeMap<String, bool>,
     pub(super) halt: Option<Halt>,
+    /// A restart that is under way, as the halt that its failure would be.
+    pub(super) trying: Option<Halt>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +112,11 @@ impl Trial {
     }
 
     pub(super) fn is_blank(&self) -> bool {
-        self.open.is_empty() && self.worked.is_empty() && self.passed.is_empty() && self.failure.is_none()
+        self.open.is_empty()
+            && self.worked.is_empty()
+            && self.passed.is_empty()
+            && self.failure.is_none()
+            && self.abandoned.is_none()
     }
 
     pub(super) fn admit(
@@ -138,8 +148,8 @@ impl Trial {
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
-    /// The failure in this very place on one of the unproven keys, before they went and returned. `recorded` is one
-    /// that an earlier leader has recognized.
+    /// The failure in this very place on one of the unproven keys, before they went and returned, or a restart that was
+    /// abandoned with one. `recorded` is what an earlier leader has recognized.
     pub(super) fn relapse(
         &self,
         place: &Place,
@@ -147,7 +157,11 @@ impl Trial {
         recorded: Option<Halt>,
     ) -> Option<Halt> {
         let known = self.failure.as_ref().filter(|it| self.is_forgotten && it.0 == *place);
-        let mut halt = known.map(|it| it.1.clone()).or(recorded)?;
+        let named = |(other, halt): &(Place, Halt)| match other == place {
+            true => halt.clone(),
+            false => Halt { by: format!("{}:{}", other.namespace, halt.by), ..halt.clone() },
+        };
+        let mut halt = known.or(self.abandoned.as_ref()).map(named).or(recorded)?;
         halt.keys.retain(|key| changed.contains(key) && !self.worked.contains_key(key));
         Some(halt).filter(|it| !it.keys.is_empty())
     }
@@ -178,7 +192,7 @@ impl Trial {
 
     /// Returns whether that is news for the others.
     pub(super) fn note(&mut self, place: &Place, finding: Finding, now: Duration) -> bool {
-        let Finding { is_open, activity, worked, passed, offered, halt } = finding;
+        let Finding { is_open, activity, worked, passed, offered, halt, trying } = finding;
         let summary = |it: &Self| {
             (it.worked.len(), it.passed.len(), it.failure.as_ref().is_some_and(|it| !it.1.provisional))
         };
@@ -215,11 +229,17 @@ impl Trial {
         if self.failure.as_ref().is_some_and(|it| self.refutes(&it.1)) {
             (self.failure, self.is_forgotten) = (None, false);
         }
+        self.unproven.take_if(|it| it.0 == *place);
+        self.unproven = trying.map(|it| (place.clone(), it)).or(self.unproven.take());
+        let has_worked = |it: &mut (Place, Halt)| it.1.keys.iter().all(|key| self.worked.contains_key(key));
+        self.unproven.take_if(has_worked);
+        self.abandoned.take_if(has_worked);
         before != summary(self)
     }
 
     /// The place has another content now. What has worked there may have been revoked since.
     pub(super) fn leave(&mut self, place: &Place, now: Duration) -> bool {
+        self.abandoned = self.unproven.take_if(|it| it.0 == *place).or(self.abandoned.take());
         let is_news = self.note(place, Finding::default(), now);
         self.is_forgotten |= self.failure.as_ref().is_some_and(|it| it.0 == *place);
         self.worked.retain(|_, by| by != place);

@@ -79,3 +79,20 @@ async fn a_value_is_tried_once_under_different_names_in_different_namespaces() {
         runs[1].check(restarted(&runs[1]).len() == if is_bad { 0 } else { 4 }, "the result of a decides");
     }
 }
+
+#[tokio::test]
+async fn a_value_that_is_corrected_in_one_secret_before_it_has_worked_stops_no_pod_of_the_other() {
+    let mut run = twins();
+    run.cluster.lock().workloads.retain(|name, _| name.as_str() <= "b");
+    run.cluster.lock().workloads.get_mut("b").unwrap().strategy = Strategy::Recreate;
+    run.write("db", true);
+    run.rounds(2).await;
+    run.check(restarted(&run) == ["a"] && !run.has_halt(), "a is not trying the value");
+    // It has its own value from now on.
+    run.cluster.lock().twins = vec!["api"];
+    run.write("db", false);
+    run.rounds(30).await;
+    run.check(restarted(&run) == ["a"], "b has tried the value");
+    run.write("api", false);
+    run.settle(Run::is_finished, "the correction did not release b").await;
+}

@@ -38,7 +38,7 @@ pub(super) fn by_secret<'r>(records: impl IntoIterator<Item = &'r Record>) -> Ve
     groups
 }
 
-/// The remote secrets for which a source lacks a property, with the name of that source.
+/// The remote secrets for which a source lacks or may not write a property, with the name of that source.
 #[derive(Default)]
 pub(super) struct Incomplete(BTreeSet<(String, Location)>);
 

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use coffer_model::eso::push_secret::Spec;
+use coffer_model::eso::push_secret::{Entry, Spec};
 use coffer_model::hash::json_hash;
 use coffer_providers::contract::{Found, ProviderError, SourceSecret};
 use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 
-use super::ledger::Record;
+use super::batch::{Incomplete, batches};
+use super::entries::Write;
+use super::ledger::{Location, Record};
 use super::ownership::differs;
 use super::remote::{Remote, RemoteError};
 use super::seed::Seed;
@@ -29,7 +31,7 @@ pub(super) struct Once {
 
 /// What has been edited since a value was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Edit {
+enum Edit {
     None,
     /// The entry's metadata, or the name of its source. The value may be the same.
     Surroundings,
@@ -47,7 +49,10 @@ impl Once {
         fields.remove("deletionPolicy");
         let request = digest(json!([annotations, fields]));
         fields.retain(|name, _| !["data", "secretStoreRefs", "selector"].contains(&name.as_str()));
-        let forcing = annotations.iter().filter(|it| FORCE_SYNC.contains(&it.0.as_str()) || it.0 == ADOPT);
+        let forces = |(name, value): &(&String, &String)| {
+            FORCE_SYNC.contains(&name.as_str()) || *name == ADOPT && *value == "true"
+        };
+        let forcing = annotations.iter().filter(forces);
         let parts = [json!(fields)].into_iter().chain(forcing.map(|it| json!(it)));
         let reads_texts = spec.template.as_ref().is_some_and(|template| template.sources().next().is_some());
         Some(Self { request, recipe: Vec::from_iter(parts.map(digest)).join(" "), reads_texts })
@@ -75,40 +80,98 @@ impl PushSecret {
     }
 }
 
+/// Why a value that exists is not written again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kept {
+    /// The write would be the last one again.
+    Repeated,
+    /// The write could revert a rotation.
+    Rotated,
+    /// Another property of its remote secret is kept for that reason, and the two may belong together.
+    Paired,
+}
+
 impl Survey<'_> {
-    /// Whether a write after this `edit` would change nothing, or could revert a rotation of the value that was `found`.
-    /// An edit of the source is no proof against that, because it may be of a label or another key.
-    pub(super) async fn would_revert(
-        &self,
-        remote: &Remote,
-        (record, edit): (&Record, Edit),
-        (source, found): (&SourceSecret, Found),
-    ) -> Result<bool, String> {
-        Ok(match (edit, &record.version) {
-            _ if !differs(found) => edit == Edit::None && found != Found::Absent,
-            (Edit::None, _) if self.has_read(record, source) => true,
-            (Edit::None | Edit::Surroundings, _) => !seed::is_unchanged(self, remote, record).await?,
-            (Edit::Value, Some(version)) if remote.has_versions() && !version.is_empty() => {
-                remote.compare(&record.entry, version).await? != Seed::Ours
+    /// Notes the remote secrets among `items` that keep a property which may have been rotated.
+    pub(super) async fn find_rotated(&mut self, remote: &Remote, items: &[Item<'_>]) -> Result<(), String> {
+        self.rotated = Incomplete::default();
+        let mut result = Ok(());
+        let groups =
+            batches(items, true).into_iter().filter(|it| 1 < it.len() && self.object.recipe().is_some());
+        for Item { source, write, location } in Vec::from_iter(groups.flatten()) {
+            let known = self.ledger.best(location).filter(|_| write.check_key().is_ok());
+            let Some(known) = known.filter(|it| self.edit_since(it, &write.entry, source).is_some()) else {
+                continue;
+            };
+            let kept = async {
+                let found = look(remote, source, write).await?;
+                self.keeping(remote, (source, &write.entry, location), known, found).await
+            };
+            let kept = kept.await;
+            if !matches!(kept, Ok(None | Some(Kept::Repeated))) {
+                self.rotated.add(&source.name, location);
             }
-            (Edit::Value, _) => false,
-        })
+            result = result.and(kept.map(drop));
+        }
+        result
     }
 
-    /// `None` unless `record` is the receipt for the address of `wanted`, and nobody has asked to overwrite it since.
-    pub(super) fn edit_since(&self, record: &Record, wanted: &Record, source: &SourceSecret) -> Option<Edit> {
+    /// Why the value that is `known` at `location` stays, if it does. `found` is `None` if it may not be read.
+    ///
+    /// An edit of the source is no proof against a rotation, because it may be of a label or another key.
+    pub(super) async fn keeping(
+        &self,
+        remote: &Remote,
+        (source, entry, location): (&SourceSecret, &Entry, &Location),
+        known: &Record,
+        found: Option<Found>,
+    ) -> Result<Option<Kept>, String> {
+        let Some(edit) = self.edit_since(known, entry, source) else { return Ok(None) };
+        let is_repeated = edit == Edit::None && self.has_read(known, source);
+        let is_unchanged = match (found, edit, &known.version) {
+            (Some(found), ..) if !differs(found) => {
+                return Ok((edit == Edit::None && found != Found::Absent).then_some(Kept::Repeated));
+            }
+            // Another store may have another account.
+            _ if is_repeated && (found.is_some() || known.store == remote.id) => {
+                return Ok(Some(Kept::Repeated));
+            }
+            (None, ..) => edit == Edit::Value && !remote.has_versions(),
+            (_, Edit::None | Edit::Surroundings, _) => seed::is_unchanged(self, remote, known).await?,
+            (_, Edit::Value, Some(version)) if remote.has_versions() => {
+                remote.compare(&known.entry, version).await? == Seed::Ours
+            }
+            (_, Edit::Value, _) => true,
+        };
+        let paired = self.rotated.withholds(&source.name, location).then_some(Kept::Paired);
+        Ok(if is_unchanged { paired } else { Some(Kept::Rotated) })
+    }
+
+    /// `None` unless `record` is a receipt that covers `entry`, and nobody has asked to overwrite its value since.
+    fn edit_since(&self, record: &Record, entry: &Entry, source: &SourceSecret) -> Option<Edit> {
         let (mut then, mut now) = (record.recipe.as_ref()?.split(' '), self.object.recipe()?.split(' '));
         let has_settings = then.next() == now.next() && !self.object.once.as_ref()?.reads_texts;
-        let is_forced = now.any(|part| then.clone().all(|it| it != part));
-        let (entry, has_source) = (&wanted.entry, record.source() == Some(&source.name));
-        if is_forced || !record.standing.is_receipt() || record.location != wanted.location {
+        if now.any(|part| then.clone().all(|it| it != part)) || !record.standing.is_receipt() {
             return None;
         }
-        Some(match has_settings && record.entry.route.secret_key == entry.route.secret_key {
-            true if record.entry == *entry && record.restated.is_none() && has_source => Edit::None,
+        let [old_key, new_key] = [&record.entry, entry].map(|it| &it.route.secret_key);
+        // A whole Secret has each key under its own name.
+        let is_part = old_key.is_empty() && *new_key == entry.route.remote_ref.property;
+        let is_same =
+            record.entry == *entry && record.restated.is_none() && record.source() == Some(&source.name);
+        Some(match has_settings && (old_key == new_key || is_part) {
+            true if is_same => Edit::None,
             true => Edit::Surroundings,
             false => Edit::Value,
         })
+    }
+}
+
+/// `None` for a login that may only write.
+async fn look(remote: &Remote, source: &SourceSecret, write: &Write<'_>) -> Result<Option<Found>, String> {
+    match remote.inspect(source, write).await {
+        Err(RemoteError::Inspect(ProviderError::Auth(_))) => Ok(None),
+        found => Ok(Some(found?)),
     }
 }
 
@@ -121,38 +184,35 @@ impl Attempt<'_> {
         known: &Record,
         wanted: &Record,
     ) -> Result<bool, String> {
-        let Some(edit) = self.survey.edit_since(known, wanted, source) else { return Ok(false) };
-        let found = match remote.inspect(source, write).await {
-            // A login may be allowed only to write, and nothing shows that the value has gone.
-            Err(RemoteError::Inspect(ProviderError::Auth(_))) => None,
-            found => Some(found?),
-        };
-        let is_kept = match found {
-            Some(found) => self.survey.would_revert(remote, (known, edit), (source, found)).await?,
-            None => edit != Edit::Value,
-        };
-        if !is_kept {
+        if self.survey.edit_since(known, &write.entry, source).is_none() {
             return Ok(false);
         }
-        let is_equal = matches!(found, Some(Found::Equal | Found::Marked { equal: true }));
-        // Another store may have another account.
-        let is_doubtful = edit != Edit::None || found.is_none() && known.store != remote.id;
-        if !is_equal && (is_doubtful || !self.survey.has_read(known, source)) {
+        let found = look(remote, source, write).await?;
+        let why = match self.survey.keeping(remote, (source, &write.entry, location), known, found).await? {
+            None => return Ok(false),
+            Some(Kept::Repeated) => None,
+            Some(Kept::Rotated) => Some("which"),
+            Some(Kept::Paired) => Some("because another property"),
+        };
+        if let Some(why) = why {
             let message = format!(
-                "did not write {}, which may have been rotated in the store; to overwrite it, change the annotation force-sync",
+                "did not write {}, {why} may have been rotated in the store; to overwrite it, change the annotation force-sync",
                 location.address
             );
             self.controller.event(&self.survey.object.meta, Severity::Warning, "ValueKept", &message);
             self.has_kept = true;
         }
         let mut kept = Record { stale: false, ..known.clone() };
-        // Another store or spelling leads to the same address.
+        // Another store, spelling or entry leads to the same value.
         if known.key() != wanted.key() {
             (kept.store, kept.store_version) = (remote.id.clone(), Some(remote.store_version.clone()));
             kept.entry.route.remote_ref = write.entry.route.remote_ref.clone();
         }
+        if known.location != wanted.location {
+            (kept.location, kept.entry) = (wanted.location.clone(), write.entry.clone());
+        }
         // This may be the retry of a push that has failed to read the identity.
-        if is_equal && kept.identity.is_none() {
+        if matches!(found, Some(Found::Equal | Found::Marked { equal: true })) && kept.identity.is_none() {
             kept.identity = remote.written_identity(&write.entry).await?;
         }
         self.survey.ledger.put(kept);

@@ -206,6 +206,8 @@ impl Rehearsal<'_> {
                 }
             }
         }
+        // The entry that cannot be read reports that itself.
+        _ = Box::pin(self.survey.find_rotated(&remote, &items)).await;
         colliding_sources(&remote, &items, !self.survey.object.seeds())
     }
 
@@ -244,12 +246,11 @@ impl Rehearsal<'_> {
             Ok(known) => known,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
-        if let Some(known) = &known
-            && let Some(edit) = self.survey.edit_since(known, &record, source)
-        {
-            match Box::pin(self.survey.would_revert(remote, (known, edit), (source, found))).await {
-                Ok(false) => {}
-                Ok(true) => {
+        if let Some(known) = &known {
+            let place = (source, &write.entry, &location);
+            match Box::pin(self.survey.keeping(remote, place, known, Some(found))).await {
+                Ok(None) => {}
+                Ok(Some(_)) => {
                     self.wanted.insert(known.key());
                     return self.add(Action::Skip, &record, &"it was written once");
                 }

@@ -14,7 +14,7 @@ use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
 use super::PushSecret;
-use super::batch::Mixture;
+use super::batch::{Incomplete, Mixture};
 use super::circle::Writer;
 use super::entries::{self, Write};
 use super::ledger::{Input, Key, Ledger, Location, Record};
@@ -37,6 +37,8 @@ pub(super) struct Survey<'a> {
     pub(super) is_ending: bool,
     /// Of the store that is being pushed to.
     pub(super) mixture: Mixture,
+    /// The remote secrets of that store in which a property may have been rotated.
+    pub(super) rotated: Incomplete,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
     writers: HashMap<String, Vec<Arc<Writer>>>,
 }
@@ -52,6 +54,7 @@ impl<'a> Survey<'a> {
             is_pushing: false,
             is_ending: object.meta.is_deleting(),
             mixture: Mixture::default(),
+            rotated: Incomplete::default(),
             remotes: HashMap::new(),
             writers: HashMap::new(),
         }

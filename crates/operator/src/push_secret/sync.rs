@@ -422,6 +422,7 @@ impl<'a> Attempt<'a> {
 
     async fn push_to(&mut self, remote: &Remote, items: &[Item<'_>], rules: Rules, errors: &mut Vec<String>) {
         let (mut absent, mut intents, incomplete) = (Vec::new(), Vec::new(), Incomplete::among(items));
+        errors.extend(Box::pin(self.survey.find_rotated(remote, items)).await.err());
         for batch in batches(items, remote.joins_properties()) {
             let _guard = self.controller.locks.acquire(remote.lock_name(&batch[0].location)).await;
             let mut due = self.settle_all(remote, &batch, rules, errors).await;

@@ -2,19 +2,20 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{Pushing, push_secret};
-use crate::world::{SECRETS, STORES, with};
+use crate::push_world::{Pushing, entries, push_secret};
+use crate::world::{SECRETS, STORES, encode, with};
 
 type Edit = fn(&mut Json);
 
 /// Each with whether a store without versions can show a rotation afterwards.
-const EDITS: [(Edit, bool); 7] = [
+const EDITS: [(Edit, bool); 8] = [
     (|it| it["spec"]["secretStoreRefs"] = json!([{"name": "twin"}]), true),
     (|it| it["spec"]["secretStoreRefs"] = json!([{"name": "s"}, {"name": "twin"}]), true),
     (|it| it["spec"]["data"][0]["metadata"] = json!({"tags": {"team": "a"}}), true),
     (|it| it["spec"]["selector"]["secret"]["name"] = "renamed".into(), true),
     (|it| it["metadata"]["annotations"] = json!({"force-sync": "1", "owner": "team-a"}), true),
     (|it| it["metadata"]["annotations"] = json!({}), true),
+    (|it| it["metadata"]["annotations"]["coffer.dev/adopt"] = "false".into(), true),
     (|it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}", "added": "x"}}), false),
 ];
 
@@ -77,5 +78,40 @@ async fn an_edit_of_the_value_is_written_over_an_untouched_one() {
         assert_eq!(test.backends.shown(), "main/k=<3>");
         edit(&test, |it| it["spec"]["selector"]["secret"]["name"] = "renamed".into()).await;
         assert_eq!(test.backends.shown(), "main/k=<1>");
+    }
+}
+
+#[tokio::test]
+async fn no_property_is_written_beside_one_that_is_kept() {
+    for joins in [true, false] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"versions": "all", "joins": joins}));
+        test.start().await;
+        test.apply("p", with(push_secret(&["b>k#key", "a>k#crt", "b>l"]), "refreshInterval", json!("0s")))
+            .await;
+        test.backends.set("main/k", "crt", "renewed");
+        test.world
+            .api
+            .edit(SECRETS, "ns", "source", |it| it["data"] = json!({"a": encode("3"), "b": encode("4")}));
+        edit(&test, |it| it["metadata"]["annotations"] = json!({"owner": "team-a"})).await;
+        assert_eq!(test.backends.shown(), "main/k#crt=renewed main/k#key=2 main/l=4");
+        test.expect_event("p", "because another property");
+        edit(&test, |it| it["metadata"]["annotations"] = json!({"force-sync": "1"})).await;
+        assert_eq!(test.backends.shown(), "main/k#crt=3 main/k#key=4 main/l=4");
+    }
+}
+
+#[tokio::test]
+async fn a_rotated_value_outlasts_the_change_from_a_whole_entry_to_properties() {
+    for versions in [json!("all"), Json::Null] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"versions": versions}));
+        test.start().await;
+        test.apply("p", with(push_secret(&[">k"]), "refreshInterval", json!("0s"))).await;
+        test.backends.set("main/k", "a", "rotated");
+        test.edit("p", "data", entries(&["a>k#a", "b>k#b"])).await;
+        edit(&test, |it| it["metadata"]["annotations"] = json!({"owner": "team-a"})).await;
+        assert_eq!(test.backends.shown(), "main/k#a=rotated main/k#b=2", "{versions}");
+        assert!(test.finalize("p").await.contains("main/k#a=rotated"), "{versions}");
     }
 }

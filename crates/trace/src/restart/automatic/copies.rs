@@ -52,6 +52,8 @@ pub(super) struct Copies {
     unexamined: BTreeMap<String, BTreeSet<Input>>,
     /// The changes that wait for their namespace's next round, each with its time.
     announced: BTreeMap<String, BTreeMap<Input, Duration>>,
+    /// The objects whose recorded relapses this leader's trials have, which also notice a correction.
+    relapsed: BTreeSet<Place>,
     /// The first round.
     began: Option<Duration>,
     swept: Duration,
@@ -78,6 +80,7 @@ impl Copies {
             self.unexamined.clear();
         }
         let (entries, mut claims) = (visit.entries(members), Vec::new());
+        let (mut relapses, mut worked) = (BTreeMap::<_, Halt>::new(), BTreeSet::new());
         let mut newcomers = BTreeMap::<_, Vec<_>>::new();
         for (topic, input) in entries.difference(self.joined.get(namespace).unwrap_or(&Entries::new())) {
             newcomers.entry(*topic).or_default().push(input.clone());
@@ -97,7 +100,7 @@ impl Copies {
             let mut others = self.announced.iter().filter(|it| it.0 != namespace && now < began + PATIENCE);
             let may_get_scout =
                 others.any(|(_, inputs)| inputs.get(input).is_some_and(|time| *time <= began));
-            for (member, record) in members.iter_mut().zip(records) {
+            for (index, (member, record)) in members.iter_mut().zip(records).enumerate() {
                 let Some(change) = member.change(input).cloned() else { continue };
                 let keys = change.all_keys();
                 let names = share.names(&keys);
@@ -115,18 +118,18 @@ impl Copies {
                 }
                 let is_risky =
                     progress::risks_downtime(member) && (attempt.is_none() || progress::is_starting(member));
+                let place = (index, input.clone());
+                let has_worked = |key: &&String| share.name(key).is_some_and(|it| trial.has_worked(&it));
+                worked.extend(keys.iter().filter(has_worked).map(|key| (place.clone(), key.clone())));
+                let recorded = record.pending.get(input).filter(|_| !self.relapsed.contains(&share.place));
+                if let Some(halt) = recorded.and_then(|it| it.relapse_at(&change)) {
+                    trial.doubt(share.place.clone(), Halt { keys: share.names(&halt.keys), ..halt });
+                }
                 // A rolling workload may try it again.
-                let recorded = record.pending.get(input).and_then(|it| it.relapse_at(&change));
-                let recorded = recorded.map(|it| Halt { keys: share.names(&it.keys), ..it });
-                if let Some(halt) = trial.relapse(&share.place, &names, recorded).filter(|_| is_risky) {
-                    if member.suspect.is_none() {
-                        "; it waits until a pod works with that value, or until you restart it yourself"
-                            .clone_into(&mut member.remedy);
-                        member.suspect = Some((input.clone(), halt.by.clone()));
-                    }
+                if let Some(halt) = trial.relapse(&share.place, &names).filter(|_| is_risky) {
                     let (keys, implied) = (share.keys(&keys, &halt.keys), share.keys(&keys, &halt.implied));
                     let halt = Halt { started: change.changed + 1, keys: keys.clone(), implied, ..halt };
-                    member.relapses.entry(input.clone()).or_insert(halt).keys.extend(keys);
+                    relapses.entry(place).or_insert(halt).keys.extend(keys);
                 }
                 let mut implied = member.implied(input);
                 implied.retain(|_| !member.has_unknown_layer(input));
@@ -149,6 +152,18 @@ impl Copies {
                     (Admission::Try, None) => claims.push((*topic, share.place.clone())),
                 }
             }
+        }
+        for (place, mut halt) in relapses {
+            // One of the trials is enough to show that a key works.
+            halt.keys.retain(|key| !worked.contains(&(place.clone(), key.clone())));
+            let (member, input) = (&mut members[place.0], place.1);
+            self.relapsed.insert(Place::new(namespace, &input));
+            if !halt.keys.is_empty() && member.suspect.is_none() {
+                "; it waits until a pod works with that value, or until you restart it yourself"
+                    .clone_into(&mut member.remedy);
+                member.suspect = Some((input.clone(), halt.by.clone()));
+            }
+            member.relapses.extend((!halt.keys.is_empty()).then_some((input, halt)));
         }
         // A claim from this loop would let a workload that never starts hold its neighbours in every round.
         for (topic, place) in claims {
@@ -192,6 +207,11 @@ impl Copies {
         for (topic, input) in &entries {
             let (place, present) = (Place::new(namespace, input), contents.get(input));
             let trial = self.trials.entry(*topic).or_default();
+            if present.is_none_or(|it| !it.has(*topic)) {
+                let last = members.iter().filter_map(|it| it.change(input));
+                let is_whole = present.is_none() || matches!(topic, Topic::Value(_));
+                trial.abandon(&place, |key| is_whole || last.clone().any(|it| it.keys.contains(key)));
+            }
             let is_news = match present {
                 Some(content) if !content.has(*topic) => trial.leave(&place, now),
                 Some(content) => {

@@ -62,7 +62,8 @@ pub(super) struct Trial {
     is_forgotten: bool,
     /// The last restart for it that has not worked yet, as the halt that its failure would be.
     unproven: Option<(Place, Halt)>,
-    /// Such a restart whose object got another content. Somebody may have seen it fail before any round did.
+    /// Such a restart whose value was withdrawn, perhaps because somebody saw it fail before any round did. Also a
+    /// relapse that an earlier leader has recorded.
     abandoned: Option<(Place, Halt)>,
     pub(super) examined: Duration,
 }
@@ -148,22 +149,14 @@ impl Trial {
         first.map_or(Admission::Try, |(other, _)| Admission::Wait(other.clone()))
     }
 
-    /// The failure in this very place on one of the unproven keys, before they went and returned, or a restart that was
-    /// abandoned with one. `recorded` is what an earlier leader has recognized.
-    pub(super) fn relapse(
-        &self,
-        place: &Place,
-        changed: &BTreeSet<String>,
-        recorded: Option<Halt>,
-    ) -> Option<Halt> {
+    /// The failure in this very place on one of the `changed` keys, before they went and returned, or a restart that
+    /// was abandoned with one.
+    pub(super) fn relapse(&self, place: &Place, changed: &BTreeSet<String>) -> Option<Halt> {
         let known = self.failure.as_ref().filter(|it| self.is_forgotten && it.0 == *place);
-        let named = |(other, halt): &(Place, Halt)| match other == place {
-            true => halt.clone(),
-            false => Halt { by: format!("{}:{}", other.namespace, halt.by), ..halt.clone() },
-        };
-        let mut halt = known.or(self.abandoned.as_ref()).map(named).or(recorded)?;
-        halt.keys.retain(|key| changed.contains(key) && !self.worked.contains_key(key));
-        Some(halt).filter(|it| !it.keys.is_empty())
+        let (other, halt) = known.or(self.abandoned.as_ref())?;
+        let is_foreign = other != place && !halt.is_inherited();
+        let by = if is_foreign { format!("{}:{}", other.namespace, halt.by) } else { halt.by.clone() };
+        Some(Halt { by, keys: &halt.keys & changed, ..halt.clone() }).filter(|it| !it.keys.is_empty())
     }
 
     /// Another place that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.
@@ -237,9 +230,27 @@ impl Trial {
         before != summary(self)
     }
 
+    /// The object in `place` has lost the keys that are `replaced`, which a restart may have been trying.
+    pub(super) fn abandon(&mut self, place: &Place, replaced: impl Fn(&String) -> bool) {
+        if let Some((place, mut halt)) = self.unproven.take_if(|it| it.0 == *place) {
+            halt.keys.retain(replaced);
+            self.doubt(place, halt);
+        }
+    }
+
+    /// Keeps workloads with downtime from the keys of `halt` until they have worked.
+    pub(super) fn doubt(&mut self, place: Place, halt: Halt) {
+        if !halt.keys.is_empty() {
+            self.abandoned = Some((place, halt));
+        }
+    }
+
+    pub(super) fn has_worked(&self, key: &str) -> bool {
+        self.worked.contains_key(key)
+    }
+
     /// The place has another content now. What has worked there may have been revoked since.
     pub(super) fn leave(&mut self, place: &Place, now: Duration) -> bool {
-        self.abandoned = self.unproven.take_if(|it| it.0 == *place).or(self.abandoned.take());
         let is_news = self.note(place, Finding::default(), now);
         self.is_forgotten |= self.failure.as_ref().is_some_and(|it| it.0 == *place);
         self.worked.retain(|_, by| by != place);

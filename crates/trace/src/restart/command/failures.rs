@@ -149,17 +149,15 @@ impl Command<'_> {
     }
 
     /// The workloads that would get an input of a restart that passes `test` and is no part of this rollout, each with
-    /// that input and workload. That includes what such a restart delivers besides, unless a pod works with it.
+    /// that input and workload. That includes what such a restart delivers besides, unless one of its pods works with it.
     pub(super) fn foreign<'e>(
         &self,
         evidence: &Evidence,
         members: &BTreeMap<&'e ObjectRef, Member<'e>>,
         test: fn(&Member<'_>, &Attempt) -> bool,
     ) -> BTreeMap<&'e ObjectRef, (Input, &'e ObjectRef)> {
-        let works = |input: &Input, changed: i64| {
-            members
-                .values()
-                .any(|it| it.takers(input).any(|pod| changed < pod.created && it.reservation(pod).is_none()))
+        let works = |trier: &Member<'_>, input: &Input, changed: i64| {
+            trier.takers(input).any(|pod| changed < pod.created && trier.reservation(pod).is_none())
         };
         let mut found = BTreeMap::new();
         for (by, trier) in members.iter().filter(|it| !self.excludes(it.0)) {
@@ -168,10 +166,9 @@ impl Command<'_> {
             };
             let is_own = |input: &Input| self.repairs(evidence, trier, input);
             let is_foreign = !attempt.inputs.iter().any(is_own);
-            let carried = attempt
-                .carried
-                .iter()
-                .filter(|(input, Time(changed))| is_foreign && !is_own(input) && !works(input, *changed));
+            let carried = attempt.carried.iter().filter(|(input, Time(changed))| {
+                is_foreign && !is_own(input) && !works(trier, input, *changed)
+            });
             let inputs = attempt.inputs.iter().filter(|it| !is_own(it)).map(|it| (it, None));
             for (input, changed) in inputs.chain(carried.map(|(input, time)| (input, Some(time.0)))) {
                 let gets = |(workload, it): &(&&ObjectRef, &Member<'_>)| {

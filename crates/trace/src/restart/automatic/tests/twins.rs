@@ -96,3 +96,26 @@ async fn a_value_that_is_corrected_in_one_secret_before_it_has_worked_stops_no_p
     run.write("api", false);
     run.settle(Run::is_finished, "the correction did not release b").await;
 }
+
+#[tokio::test]
+async fn that_workload_goes_on_when_the_value_has_worked_in_the_first_secret_after_all() {
+    let mut run = twins();
+    run.cluster.lock().workloads.retain(|name, _| name.as_str() <= "b");
+    run.cluster.lock().workloads.get_mut("b").unwrap().strategy = Strategy::Recreate;
+    run.write("db", false);
+    run.rounds(2).await;
+    run.cluster.lock().twins = vec!["api"];
+    run.write("db", false);
+    run.rounds(30).await;
+    run.check(restarted(&run) == ["a"], "b has tried the value");
+    run.write("db", false);
+    {
+        let cluster = &mut *run.cluster.lock();
+        cluster.twins = vec!["api", "db"];
+        cluster.secrets.insert("db", cluster.secrets["api"]);
+        cluster.workloads.get_mut("a").unwrap().pods.clear();
+        (0..10).for_each(|_| cluster.tick(TICK));
+    }
+    run.rounds(30).await;
+    run.check(restarted(&run) == ["a", "b"], "b still waits");
+}

@@ -98,9 +98,10 @@ fn overlap(ours: &Entry, theirs: &Entry) -> bool {
     one == other || one.is_empty() || other.is_empty()
 }
 
+/// An `other` store that is missing may have been the same when its reader last synced.
 fn is_same_backend(inventory: &Inventory, one: &ObjectRef, other: &ObjectRef) -> bool {
     let backend = |store: &ObjectRef| inventory.stores.get(store).map(|store| store.backend);
-    one == other || backend(one).is_some_and(|it| Some(it) == backend(other))
+    one == other || backend(one).is_some_and(|it| backend(other).is_none_or(|other| other == it))
 }
 
 fn entries<'a>(inventory: &'a Inventory, key: &ObjectKey) -> impl Iterator<Item = &'a Entry> + use<'a> {
@@ -237,7 +238,10 @@ mod tests {
                 "spec": {"secretStoreRef": {"name": name}, "dataFrom": [{"extract": {"key": key}}]}});
             inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(object).unwrap());
         }
+        let lost = json!({"metadata": {"name": "lost-store", "namespace": "ns"},
+            "spec": {"secretStoreRef": {"name": "gone"}, "dataFrom": [{"extract": {"key": "db"}}]}});
+        inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(lost).unwrap());
         let found = siblings(&inventory, &ObjectKey::new("ns", "db")).into_iter().map(|it| it.0.name);
-        assert_eq!(Vec::from_iter(found), ["bao", "no-path", "prefixed", "slash"]);
+        assert_eq!(Vec::from_iter(found), ["bao", "lost-store", "no-path", "prefixed", "slash"]);
     }
 }

@@ -32,7 +32,7 @@ use crate::{InputKind, Options, Search, SearchResult};
 const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
-/// Whether the ReplicaSets without pods are searched. A rollback brings their templates back, but nobody can edit them.
+/// Whether the ReplicaSets that want no pods are searched. A rollback brings their templates back, but nobody can edit them.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Revisions {
     Active,
@@ -67,9 +67,6 @@ pub(super) async fn each(
     // Deployments are listed before their ReplicaSets, and Jobs before their pods.
     let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
     for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS]) {
-        if resource == kinds::REPLICA_SETS && paused.is_empty() && revisions == Revisions::Active {
-            break;
-        }
         let mut program = |object: Object| {
             let (own, revision) = (object.reference(resource.kind), &object.metadata.annotations[REVISION]);
             let template = object.template();
@@ -90,7 +87,9 @@ pub(super) async fn each(
                 }
                 // A paused Deployment starts pods from the template of its last revision.
                 ("ReplicaSet", Some(owner)) if paused.get(&owner) == Some(revision) => owner,
-                ("ReplicaSet", _) if revisions == Revisions::All && object.spec["replicas"] == 0 => own,
+                // An earlier revision still wants pods while a rollout is stuck.
+                ("ReplicaSet", owner) if object.spec["replicas"] != 0 => owner.unwrap_or(own),
+                ("ReplicaSet", _) if revisions == Revisions::All => own,
                 ("ReplicaSet", _) => return,
                 _ => {
                     paused.extend((object.spec["paused"] == true).then(|| (own.clone(), revision.clone())));

@@ -164,13 +164,16 @@ fn from_base64(text: &[u8]) -> SecretBytes {
             }
         }
     }
-    // The alphabet for URLs, as in a JWT.
-    for run in text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')) {
-        if MIN_BYTES < run.len() && memchr2(b'-', b'_', run).is_some() {
-            let start = bytes.len();
-            match URL_SAFE_NO_PAD.decode_vec(run, &mut bytes) {
-                Ok(()) => bytes.push(b'\n'),
-                Err(_) => bytes.truncate(start),
+    // The alphabet for URLs, as in a JWT, and the segments of a URL's path, which the loop above has joined.
+    for line in lines(text) {
+        let is_url = memmem::find(line, b"://").is_some();
+        for run in line.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')) {
+            if MIN_BYTES < run.len() && (is_url || memchr2(b'-', b'_', run).is_some()) {
+                let start = bytes.len();
+                match URL_SAFE_NO_PAD.decode_vec(run, &mut bytes) {
+                    Ok(()) => bytes.push(b'\n'),
+                    Err(_) => bytes.truncate(start),
+                }
             }
         }
     }
@@ -306,6 +309,12 @@ mod tests {
             let views = Views::new(text.as_bytes());
             assert!(views.all().any(|it| memmem::find(it, b"old???>>>one").is_some()), "{text}");
         }
+    }
+
+    #[test]
+    fn a_segment_of_a_path_is_decoded() {
+        let views = Views::new(b"https://hooks.test/v1/b2xkLXBhc3N3b3Jk/send");
+        assert!(views.all().any(|it| memmem::find(it, b"old-password").is_some()));
     }
 
     #[test]

@@ -223,6 +223,7 @@ fn inside_templates_that_start_pods_later(hub: &Namespace<'_>, spoke: &Namespace
         spoke.apply(&deployment);
         let mut first = set("ReplicaSet", name, "1", "later-001");
         first["metadata"]["ownerReferences"] = owned_by("apps/v1", "Deployment", name);
+        first["spec"]["replicas"] = 0.into();
         spoke.apply(&first);
     }
     write(hub, "later", "later-002", json!({}));
@@ -305,6 +306,8 @@ fn in_an_old_replica_set(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
             "spec": {"containers": [{"name": "c", "image": "app", "args": ["undone-001"]}]}}}}));
     hub.expect("trace undone --wait", 0, &[]);
     assert_eq!(locations(hub, "undone-001"), [r#"ReplicaSet/undone-1 ["c/args"]"#]);
+    spoke.kubectl("scale replicaset undone-1 --replicas=2");
+    assert_eq!(copies(hub, "undone"), ["spoke Deployment/undone oldValue stale"]);
 }
 
 fn under_nested_encodings(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

@@ -12,11 +12,11 @@ use super::member::Member;
 use super::pod_security::{self, Finding};
 use super::refusal::without_values;
 use super::stage::Hindrance;
-use super::{Controller, claims, quota};
+use super::{Controller, claims, placement, quota};
 use crate::Input;
-use crate::cluster::kinds::{DAEMON_SETS, NODES, PODS};
+use crate::cluster::kinds::PODS;
 use crate::cluster::list;
-use crate::cluster::object::{Object, filled, items, members, string};
+use crate::cluster::object::{Object, filled, items, string};
 
 /// The checks that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,6 +64,9 @@ async fn refusal(
     let path =
         format!("{}?fieldSelector=metadata.name%3D{name}", controller.resource.path(&namespace, "", ""));
     list::each(api.client(), &path, &mut |it: Object| found = Some(it)).await?;
+    if let Some(why) = found.as_ref().and_then(placement::misscheduled) {
+        return Ok(Some(why));
+    }
     let Some(pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
         return Ok(None);
     };
@@ -96,12 +99,12 @@ async fn refusal_of(
     skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
     let (controller, namespace) = (member.controller, member.controller.key().namespace);
-    match cordon(api, member, &pod["spec"]).await {
-        Ok(Some(node)) => {
-            return Ok(Some(format!("its node {node} is cordoned, and no other node can take its pod")));
-        }
+    match placement::refusal(api, member, &pod["spec"]).await {
+        Ok(Some(why)) => return Ok(Some(why)),
         Ok(None) => {}
-        Err(error) if error.code == 403 => skipped.push("cordoned nodes (Coffer may not list nodes)"),
+        Err(error) if error.code == 403 => {
+            skipped.push("whether a node takes it (Coffer may not list nodes)")
+        }
         Err(error) => return Err(error),
     }
     let request = http::Request::post(format!("{}?dryRun=All", PODS.path(&namespace, "", "")))
@@ -148,39 +151,6 @@ async fn refusal_of(
             }
         }
     }
-}
-
-/// The cordoned node of one of its pods, if no schedulable node matches the `nodeSelector` of `spec`.
-async fn cordon(api: &Api, member: &Member<'_>, spec: &Json) -> Result<Option<String>, ApiError> {
-    let tolerates = |it: &Json| {
-        matches!(string(&it["key"]), "" | "node.kubernetes.io/unschedulable")
-            && matches!(string(&it["effect"]), "" | "NoSchedule")
-    };
-    if member.controller.resource == DAEMON_SETS
-        || filled(&spec["nodeName"]).is_some()
-        || items(&spec["tolerations"]).iter().any(tolerates)
-    {
-        return Ok(None);
-    }
-    let path = |is_cordoned: bool| {
-        format!("{}?fieldSelector=spec.unschedulable%3D{is_cordoned}", NODES.path("", "", ""))
-    };
-    let (used, mut found) = (Vec::from_iter(member.live().map(|pod| &pod.node)), None);
-    list::each(api.client(), &path(true), &mut |node: Object| {
-        if node.spec["unschedulable"] == true && used.contains(&&node.metadata.name) {
-            found = Some(node.metadata.name);
-        }
-    })
-    .await?;
-    if found.is_some() {
-        list::each(api.client(), &path(false), &mut |node: Object| {
-            if members(&spec["nodeSelector"]).all(|(key, value)| node.metadata.labels[key] == *value) {
-                found = None;
-            }
-        })
-        .await?;
-    }
-    Ok(found)
 }
 
 /// A pod as its controller would create it.

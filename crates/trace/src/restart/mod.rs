@@ -19,6 +19,7 @@ mod machine;
 mod member;
 mod onset;
 mod partition;
+mod placement;
 mod plan;
 mod pod_security;
 mod progress;

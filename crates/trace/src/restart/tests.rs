@@ -141,21 +141,19 @@ async fn the_event_of_a_restart_names_a_dry_run_that_was_forbidden() {
 
 #[tokio::test]
 async fn a_cordoned_node_blocks_a_restart_if_no_other_can_take_the_pod() {
-    let cordoned = |name: &str| list(&json!({"metadata": {"name": name}, "spec": {"unschedulable": true}}));
+    let metadata = json!({"name": "old", "labels": {"disk": "fast"}});
+    let own =
+        |is_cordoned: bool| list(&json!({"metadata": metadata, "spec": {"unschedulable": is_cordoned}}));
     let other = list(&json!({"metadata": {"name": "new", "labels": {"disk": "slow"}}}));
     let fast = json!({"nodeSelector": {"disk": "fast"}});
-    for (spec, nodes, expected) in [
-        (fast.clone(), cordoned("old"), Some(Hindrance::Blocked)),
-        (fast.clone(), cordoned("unused"), None),
+    for (spec, node, expected) in [
+        (fast.clone(), own(true), Some(Hindrance::Blocked)),
+        (fast.clone(), own(false), None),
         (fast, failure(403), None),
-        (json!({"nodeSelector": {"disk": "slow"}}), cordoned("old"), None),
-        (
-            json!({"nodeSelector": {"disk": "fast"}, "tolerations": [{"operator": "Exists"}]}),
-            cordoned("old"),
-            None,
-        ),
+        (json!({"nodeSelector": {"disk": "slow"}}), own(true), None),
+        (json!({"nodeSelector": {"disk": "fast"}, "tolerations": [{"operator": "Exists"}]}), own(true), None),
     ] {
-        let answers = [("unschedulable%3Dtrue", nodes), ("unschedulable%3Dfalse", other.clone())];
+        let answers = [("nodes?fieldSelector", node), ("nodes?limit", other.clone())];
         let found = check(&workload(&json!({}), &spec), &pod(&Value::Null), &answers).await;
         assert_eq!(found.map(|it| it.0), expected, "{spec}");
     }

@@ -196,3 +196,19 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
     ns.restart("secret/db --evict --wait", 0);
     ns.wait_for(&["a"], NEW);
 }
+
+pub(super) fn no_pod_is_stopped_whose_successor_no_node_would_take(ns: &Namespace<'_>) {
+    let label = |label: &str| {
+        assert_eq!(ns.paste(&format!("kubectl label node {} {label}", super::kubelet::NODE)).code, 0);
+    };
+    label("pool=db");
+    ns.input("secrets/db");
+    let body = json!({"spec": {"template": {"spec": {"nodeSelector": {"pool": "db"}}}}});
+    ns.workload("statefulsets/db", &["secrets/db/a"], body);
+    ns.settle();
+    label("pool-");
+    ns.rotate(NEW);
+    assert_eq!(ns.actions("secret/db --wait", 1), ["StatefulSet/db blocked"]);
+    label("pool=db");
+    assert_eq!(ns.actions("secret/db --wait", 0), ["StatefulSet/db restarted"]);
+}

@@ -86,7 +86,8 @@ pub(super) struct Pending {
     /// The starts of the halts that this one has followed, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) before: Vec<Time>,
-    /// The failure on these values before they went and returned. Only the leader that saw it can recognize them.
+    /// The failure on these values before they went and returned, or a restart that ended before it had worked. A
+    /// provisional one is still under way, and counts only for a new leader, which cannot know how it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) relapse: Option<Halt>,
     /// Whether all pods have got it without a restart, so that an earlier restart is no attempt to deliver it.
@@ -216,7 +217,7 @@ impl Pending {
 
     /// Its halt or its relapse as a command sees it, unless that comes from a copy.
     pub(super) fn hold(&self) -> Option<Hold> {
-        let halt = self.halt.as_ref().or(self.relapse.as_ref());
+        let halt = self.halt.as_ref().or(self.relapse.as_ref().filter(|it| !it.provisional));
         let Halt { by, started, keys, implied, .. } = halt.filter(|it| !it.is_inherited())?.clone();
         let before = self.before.clone();
         Some(Hold {

@@ -13,7 +13,7 @@ use crate::restart::engine::{Round, Status};
 use crate::restart::member::Member;
 use crate::restart::progress;
 use crate::restart::record::{Halt, KeyChange, Record};
-use crate::restart::stage::Deferral;
+use crate::restart::stage::{Deferral, Hindrance};
 
 /// How long a finished trial is kept for the copies that are late.
 const MEMORY: Duration = Duration::from_secs(24 * 3600);
@@ -81,6 +81,8 @@ impl Copies {
         }
         let (entries, mut claims) = (visit.entries(members), Vec::new());
         let (mut relapses, mut worked) = (BTreeMap::<_, Halt>::new(), BTreeSet::new());
+        let running = members.iter().map(|it| it.controller).filter(|it| 0 < it.wanted);
+        let running = BTreeSet::from_iter(running.map(|it| it.name(false)));
         let mut newcomers = BTreeMap::<_, Vec<_>>::new();
         for (topic, input) in entries.difference(self.joined.get(namespace).unwrap_or(&Entries::new())) {
             newcomers.entry(*topic).or_default().push(input.clone());
@@ -126,10 +128,15 @@ impl Copies {
                     trial.doubt(share.place.clone(), Halt { keys: share.names(&halt.keys), ..halt });
                 }
                 // A rolling workload may try it again.
-                if let Some(halt) = trial.relapse(&share.place, &names).filter(|_| is_risky) {
+                let pending = trial.pending(&share.place, &names);
+                let pending = pending.map(|it| Halt { provisional: running.contains(&it.by), ..it });
+                let doubt = trial.relapse(&share.place, &names).or(pending);
+                if let Some(halt) = doubt.filter(|_| is_risky) {
                     let (keys, implied) = (share.keys(&keys, &halt.keys), share.keys(&keys, &halt.implied));
                     let halt = Halt { started: change.changed + 1, keys: keys.clone(), implied, ..halt };
-                    relapses.entry(place).or_insert(halt).keys.extend(keys);
+                    let known = relapses.entry(place).or_insert_with(|| halt.clone());
+                    known.keys.extend(keys);
+                    known.provisional &= halt.provisional;
                 }
                 let mut implied = member.implied(input);
                 implied.retain(|_| !member.has_unknown_layer(input));
@@ -158,7 +165,7 @@ impl Copies {
             halt.keys.retain(|key| !worked.contains(&(place.clone(), key.clone())));
             let (member, input) = (&mut members[place.0], place.1);
             self.relapsed.insert(Place::new(namespace, &input));
-            if !halt.keys.is_empty() && member.suspect.is_none() {
+            if !halt.keys.is_empty() && !halt.provisional && member.suspect.is_none() {
                 "; it waits until a pod works with that value, or until you restart it yourself"
                     .clone_into(&mut member.remedy);
                 member.suspect = Some((input.clone(), halt.by.clone()));
@@ -303,13 +310,16 @@ fn finding(visit: &Visit<'_>, input: &Input, members: &[Member<'_>], round: &Rou
         };
         let mut keys = &change.all_keys() - &member.implied(input);
         keys.retain(|key| is_trying && !member.works_with(input, key));
-        if !keys.is_empty() {
+        let is_reverted =
+            matches!(status, Status::Stuck(Hindrance::Reverted, _)) && member.stale.contains(input);
+        // The machine itself spares others after a revert, so no key is left in doubt.
+        if !keys.is_empty() || (is_reverted && finding.trying.is_none()) {
             finding.trying = Some(Halt {
                 by: member.controller.name(false),
                 started: member.now,
                 keys,
                 implied: BTreeSet::new(),
-                reason: "the value was replaced before it had worked".to_owned(),
+                reason: "its restart ended before it had worked".to_owned(),
                 provisional: false,
                 since: None,
             });

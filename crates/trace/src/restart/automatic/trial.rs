@@ -62,7 +62,7 @@ pub(super) struct Trial {
     is_forgotten: bool,
     /// The last restart for it that has not worked yet, as the halt that its failure would be.
     unproven: Option<(Place, Halt)>,
-    /// Such a restart whose value was withdrawn, perhaps because somebody saw it fail before any round did. Also a
+    /// Such a restart whose value or pods were withdrawn, perhaps because somebody saw it fail before any round did. Also a
     /// relapse that an earlier leader has recorded.
     abandoned: Option<(Place, Halt)>,
     pub(super) examined: Duration,
@@ -222,8 +222,11 @@ impl Trial {
         if self.failure.as_ref().is_some_and(|it| self.refutes(&it.1)) {
             (self.failure, self.is_forgotten) = (None, false);
         }
-        self.unproven.take_if(|it| it.0 == *place);
-        self.unproven = trying.map(|it| (place.clone(), it)).or(self.unproven.take());
+        match trying {
+            Some(halt) => self.unproven = Some((place.clone(), halt)),
+            // It has worked, or its workload is gone or has no pods.
+            None => self.abandon(place, |_| true),
+        }
         let has_worked = |it: &mut (Place, Halt)| it.1.keys.iter().all(|key| self.worked.contains_key(key));
         self.unproven.take_if(has_worked);
         self.abandoned.take_if(has_worked);
@@ -241,8 +244,14 @@ impl Trial {
     /// Keeps workloads with downtime from the keys of `halt` until they have worked.
     pub(super) fn doubt(&mut self, place: Place, halt: Halt) {
         if !halt.keys.is_empty() {
-            self.abandoned = Some((place, halt));
+            self.abandoned = Some((place, Halt { provisional: false, ..halt }));
         }
+    }
+
+    /// The restart that is trying some of the `changed` keys in `place`, as the halt that its failure would be.
+    pub(super) fn pending(&self, place: &Place, changed: &BTreeSet<String>) -> Option<Halt> {
+        let (_, halt) = self.unproven.as_ref().filter(|it| it.0 == *place)?;
+        Some(Halt { keys: &halt.keys & changed, ..halt.clone() }).filter(|it| !it.keys.is_empty())
     }
 
     pub(super) fn has_worked(&self, key: &str) -> bool {

@@ -183,3 +183,21 @@ async fn a_copy_that_arrives_during_the_delay_is_tried_without_downtime() {
     recreated.round_after(10).await;
     recreated.check(!recreated.has_restarted("a"), "the copy was tried with downtime");
 }
+
+#[tokio::test]
+async fn a_restart_that_ends_unseen_with_its_workload_stops_no_other() {
+    for has_new_leader in [false, true] {
+        let mut run = pair(None);
+        run.write("db", true);
+        run.rounds(2).await;
+        run.check(run.has_restarted("a") && !run.has_halt(), "a is not starting");
+        run.cluster.lock().workloads.remove("a");
+        if has_new_leader {
+            run.elect();
+        }
+        run.rounds(20).await;
+        run.check(!run.has_restarted("e"), "e has tried the value");
+        run.write("db", false);
+        run.settle(Run::is_finished, "the correction did not release e").await;
+    }
+}

@@ -125,7 +125,7 @@ impl Copies {
                 worked.extend(keys.iter().filter(has_worked).map(|key| (place.clone(), key.clone())));
                 let recorded = record.pending.get(input).filter(|_| !self.relapsed.contains(&share.place));
                 if let Some(halt) = recorded.and_then(|it| it.relapse_at(&change)) {
-                    trial.doubt(share.place.clone(), Halt { keys: share.names(&halt.keys), ..halt });
+                    trial.doubt(&share.place, &Halt { keys: share.names(&halt.keys), ..halt });
                 }
                 // A rolling workload may try it again.
                 let pending = trial.pending(&share.place, &names);

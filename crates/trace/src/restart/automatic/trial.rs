@@ -60,11 +60,11 @@ pub(super) struct Trial {
     failure: Option<(Place, Halt)>,
     /// Whether the place of that failure has had another content since, so that its records may have lost the halt.
     is_forgotten: bool,
-    /// The last restart for it that has not worked yet, as the halt that its failure would be.
-    unproven: Option<(Place, Halt)>,
+    /// The restart in each place that has not worked yet, as the halt that its failure would be.
+    unproven: BTreeMap<Place, Halt>,
     /// Such a restart whose value or pods were withdrawn, perhaps because somebody saw it fail before any round did. Also a
-    /// relapse that an earlier leader has recorded.
-    abandoned: Option<(Place, Halt)>,
+    /// relapse that an earlier leader has recorded. By key.
+    abandoned: BTreeMap<String, (Place, Halt)>,
     pub(super) examined: Duration,
 }
 
@@ -117,7 +117,7 @@ impl Trial {
             && self.worked.is_empty()
             && self.passed.is_empty()
             && self.failure.is_none()
-            && self.abandoned.is_none()
+            && self.abandoned.is_empty()
     }
 
     pub(super) fn admit(
@@ -153,10 +153,13 @@ impl Trial {
     /// was abandoned with one.
     pub(super) fn relapse(&self, place: &Place, changed: &BTreeSet<String>) -> Option<Halt> {
         let known = self.failure.as_ref().filter(|it| self.is_forgotten && it.0 == *place);
-        let (other, halt) = known.or(self.abandoned.as_ref())?;
+        let failed = known.into_iter().flat_map(|it| it.1.keys.iter().map(move |key| (key, it)));
+        let doubts =
+            BTreeMap::from_iter(self.abandoned.iter().chain(failed).filter(|it| changed.contains(it.0)));
+        let (other, halt) = doubts.values().next()?;
         let is_foreign = other != place && !halt.is_inherited();
         let by = if is_foreign { format!("{}:{}", other.namespace, halt.by) } else { halt.by.clone() };
-        Some(Halt { by, keys: &halt.keys & changed, ..halt.clone() }).filter(|it| !it.keys.is_empty())
+        Some(Halt { by, keys: doubts.keys().map(|it| (*it).clone()).collect(), ..halt.clone() })
     }
 
     /// Another place that can try one of the unproven keys without downtime. It has to receive those that are not `implied`.
@@ -223,34 +226,32 @@ impl Trial {
             (self.failure, self.is_forgotten) = (None, false);
         }
         match trying {
-            Some(halt) => self.unproven = Some((place.clone(), halt)),
+            Some(halt) => drop(self.unproven.insert(place.clone(), halt)),
             // It has worked, or its workload is gone or has no pods.
             None => self.abandon(place, |_| true),
         }
-        let has_worked = |it: &mut (Place, Halt)| it.1.keys.iter().all(|key| self.worked.contains_key(key));
-        self.unproven.take_if(has_worked);
-        self.abandoned.take_if(has_worked);
+        self.abandoned.retain(|key, _| !self.worked.contains_key(key));
         before != summary(self)
     }
 
     /// The object in `place` has lost the keys that are `replaced`, which a restart may have been trying.
     pub(super) fn abandon(&mut self, place: &Place, replaced: impl Fn(&String) -> bool) {
-        if let Some((place, mut halt)) = self.unproven.take_if(|it| it.0 == *place) {
+        if let Some(mut halt) = self.unproven.remove(place) {
             halt.keys.retain(replaced);
-            self.doubt(place, halt);
+            self.doubt(place, &halt);
         }
     }
 
     /// Keeps workloads with downtime from the keys of `halt` until they have worked.
-    pub(super) fn doubt(&mut self, place: Place, halt: Halt) {
-        if !halt.keys.is_empty() {
-            self.abandoned = Some((place, Halt { provisional: false, ..halt }));
+    pub(super) fn doubt(&mut self, place: &Place, halt: &Halt) {
+        for key in halt.keys.iter().filter(|it| !self.worked.contains_key(*it)) {
+            self.abandoned.insert(key.clone(), (place.clone(), Halt { provisional: false, ..halt.clone() }));
         }
     }
 
     /// The restart that is trying some of the `changed` keys in `place`, as the halt that its failure would be.
     pub(super) fn pending(&self, place: &Place, changed: &BTreeSet<String>) -> Option<Halt> {
-        let (_, halt) = self.unproven.as_ref().filter(|it| it.0 == *place)?;
+        let halt = self.unproven.get(place)?;
         Some(Halt { keys: &halt.keys & changed, ..halt.clone() }).filter(|it| !it.keys.is_empty())
     }
 
@@ -395,6 +396,13 @@ mod tests {
                 "{changed}, {implied}"
             );
         }
+    }
+
+    #[test]
+    fn the_success_of_one_key_leaves_the_doubt_about_another() {
+        let trying = |key| Finding { trying: Some(halt("Deployment/x", key, false)), ..rolling(None) };
+        let trial = after([trying("x"), Finding::default(), trying("y"), worked("y")]);
+        assert_eq!(trial.relapse(&at("a"), &keys("x y")).map(|it| it.keys), Some(keys("x")));
     }
 
     #[test]

@@ -29,7 +29,7 @@ use super::resume::Cleared;
 use super::standing::Standing;
 use super::write::Fetched;
 use super::{early, generic, placeholder, status, takeover, target};
-use crate::generator::{self, Delivery, Issuer, Run};
+use crate::generator::{self, Delivery, Issuer, Reserved, Run};
 use crate::generator_state::Holder;
 
 /// How one refresh ended, and what of it is told.
@@ -304,7 +304,9 @@ impl Controller {
         if standing.is_traced {
             run.trace();
         }
-        run.reserved.clone_from(&standing.reserved);
+        // Nothing replaces the pods of a token that was issued once, so a rename and its undoing must not end it.
+        let is_moved = !spec.is_periodic() && object.previous_target().is_some();
+        run.reserved = if is_moved { Reserved::All } else { standing.reserved.clone() };
         let earlier = self.remember(object, |memory| memory.undelivered.take());
         run.resume(
             earlier.map(|earlier| *earlier).unwrap_or_default(),

@@ -9,6 +9,7 @@ use coffer_model::secret::Secret;
 use coffer_resolver::managed;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_runtime::events::Severity;
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
@@ -150,7 +151,14 @@ impl Controller {
         {
             return failed(Ending::SweepFailed, error.message);
         }
-        End::written(&key.name)
+        let end = End::written(&key.name);
+        if cleared.0.record.as_ref().is_some_and(|it| it.is_revocable() && !it.is_by(object)) {
+            let doubt = "the secret has a token of an earlier ExternalSecret, which is revoked if the secret comes from a \
+                         backup; a new one would also replace the other generated values";
+            self.event(object, Severity::Warning, "TokenUnverified", doubt);
+            return end.saying(format!("; {doubt}"));
+        }
+        end
     }
 
     /// Records that an edit has stopped the periodic refresh. Otherwise the values would seem overdue to the edit

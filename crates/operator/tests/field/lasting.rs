@@ -463,3 +463,39 @@ async fn the_plan_shows_a_release_and_a_foreground_deletion() {
     world.api.delete_object(ES, "ns", "es");
     assert_eq!(plan().await, json!(["unknown", []]));
 }
+
+#[tokio::test]
+async fn undoing_a_typo_in_the_name_of_the_target_revokes_no_token() {
+    let mut world = setting();
+    let tokens = Tokens::install(&mut world);
+    world.api.put(ES, "ns", "es", once(generated("Token", "t", "1h")));
+    let operator = world.start("operator", |_| {}).await;
+    for name in ["typo", "es"] {
+        world.api.edit(ES, "ns", "es", |it| it["spec"]["target"] = json!({"name": name}));
+        world.pass_collecting(seconds(600)).await;
+    }
+    assert_eq!((tokens.0.lock().live.clone(), state(&world, "es").as_str()), (vec![1, 2, 3], SYNCED));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_restored_token_that_cannot_be_replaced_is_reported() {
+    let mut world = setting();
+    Tokens::install(&mut world);
+    let mut object =
+        password(json!({"template": {"data": {"t": "{{ .token }}", "p": "{{ b64enc .password }}"}}}));
+    let token = generated("Token", "t", "1h")["spec"]["dataFrom"][0].take();
+    object["spec"]["dataFrom"].as_array_mut().unwrap().push(token);
+    world.api.put(ES, "ns", "es", object.clone());
+    let operator = world.start("operator", |_| {}).await;
+    let (before, mut backup) = (world.secret("es"), world.api.get(SECRETS, "ns", "es").unwrap());
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(61)).await;
+    backup["metadata"]["ownerReferences"] = Json::Null;
+    world.api.put(SECRETS, "ns", "es", backup);
+    world.api.put(ES, "ns", "es", object);
+    world.pass(seconds(600)).await;
+    assert!(before.is_some() && world.secret("es") == before);
+    assert!(message(&world, "es").contains("is revoked if"), "{}", message(&world, "es"));
+    operator.end().await;
+}

@@ -70,7 +70,11 @@ pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
             Assignment::first(word).into_iter().flat_map(|it| [it.before, &word[..=it.before.len()]]),
         );
     }
-    values(old).into_iter().filter(|value| !kept.contains(value)).collect()
+    // On one line, as in JSON, the padding of a key can split the end of its PEM block from it.
+    let is_armour = |value: &[u8]| {
+        memmem::find(value, b"-----").is_some() && current.iter().any(|it| memmem::find(it, value).is_some())
+    };
+    values(old).into_iter().filter(|value| !kept.contains(value) && !is_armour(value)).collect()
 }
 
 /// The values that `old` assigns to the keys of `current`, as a `.env` file or an object does, and that those lack.

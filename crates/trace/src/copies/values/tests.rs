@@ -357,3 +357,15 @@ fn an_old_value_counts_unless_the_new_one_explains_it() {
         assert_eq!(!needles.search(&entries).old.is_empty(), is_old, "{texts:?}");
     }
 }
+
+#[test]
+fn the_end_of_a_pem_block_in_json_is_no_old_value() {
+    let file = |key: &str| {
+        let pem = format!("-----BEGIN PRIVATE KEY-----\n{key}\n-----END PRIVATE KEY-----\n");
+        serde_json::json!({"type": "service_account", "private_key": pem, "client_email": "a@b.test"})
+            .to_string()
+    };
+    let (old, new) = (file(&format!("{}\ne==", "b1".repeat(32))), file(&"c2".repeat(32)));
+    let replaced = crate::copies::fields::replaced(old.as_bytes(), &[new.as_bytes()]);
+    assert!(!replaced.is_empty() && replaced.iter().all(|it| memmem::find(new.as_bytes(), it).is_none()));
+}

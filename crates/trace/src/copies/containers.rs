@@ -80,7 +80,9 @@ pub(crate) async fn search(
         }
     }
     found.gaps.push(match (scope.has_given_value, scope.verifies) {
-        (true, true) => "the sources of copies that were corrected or deleted before the wait",
+        (true, true) => {
+            "the sources and API readers of copies that were corrected or deleted before the wait"
+        }
         _ => "the pods and sources of copies that were changed or deleted before the wait",
     });
     let has_files = drift

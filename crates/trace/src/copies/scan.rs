@@ -318,7 +318,7 @@ impl Scan {
     }
 
     /// The objects beside the `traced` Secret that need an absent Secret or key. That may have had the value, as after
-    /// a change of names. `needs` are those of custom resources.
+    /// a change of names. `needs` are those of custom resources and RBAC rules.
     pub(crate) fn stranded(
         &self,
         inventory: &Inventory,

@@ -86,7 +86,9 @@ pub(crate) fn search<'a>(
             searched.extend(results);
         }
         let mut matches = Matches { searched, gaps, ..searcher.matches.into_inner() };
-        searcher.grants.into_inner().resolve(wanted, &mut matches);
+        let grants = searcher.grants.into_inner();
+        matches.needs.extend(grants.readers_in(namespace).into_iter().filter(|_| searcher.revokes));
+        grants.resolve(wanted, &mut matches);
         matches.add_mentions(searcher.mentions.into_inner());
         matches
     })
@@ -286,7 +288,9 @@ impl Searcher<'_> {
     }
 
     async fn grants(&self, resource: Resource) -> Vec<Search> {
-        let mut visit = |object: Json| self.grants.lock().add(resource.kind, &object, self.wanted);
+        let any = Wanted { all_in: Some(self.namespace.to_owned()), ..Wanted::default() };
+        let wanted = if self.revokes { &any } else { self.wanted };
+        let mut visit = |object: Json| self.grants.lock().add(resource.kind, &object, wanted);
         list::everywhere(self.client, resource.plural, &resource, self.namespace, "", &mut visit).await
     }
 }

@@ -124,7 +124,7 @@ impl Wanted {
 #[derive(Default)]
 pub(crate) struct Matches {
     by_secret: BTreeMap<ObjectKey, BTreeSet<Match>>,
-    /// The sure references of custom resources to any Secret of the traced namespace. Only before a revocation.
+    /// The sure references of custom resources and RBAC rules to any Secret of the traced namespace. Only before a revocation.
     /// A name can be a misplaced value, so it is never reported.
     pub(crate) needs: Vec<(ObjectKey, Match)>,
     pub(crate) searched: Vec<Search>,

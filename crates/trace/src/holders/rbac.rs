@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use coffer_model::ObjectRef;
+use coffer_runtime::api::ObjectKey;
 use serde_json::Value as Json;
 
 use super::{Confidence, Holds, Match, Matches, Wanted};
@@ -56,6 +57,22 @@ impl Grants {
                 self.roles.entry(role).or_default().extend(names.map(str::to_owned));
             }
         }
+    }
+
+    /// The ServiceAccounts that may read a Secret of `namespace` by its name, each with that Secret.
+    pub(super) fn readers_in(&self, namespace: &str) -> Vec<(ObjectKey, Match)> {
+        let mut found = Vec::new();
+        for Binding { role, subjects, .. } in self.bindings.iter().filter(|it| it.namespace == namespace) {
+            for name in self.roles.get(role).into_iter().flatten() {
+                found.extend(subjects.iter().filter(|it| it.kind == "ServiceAccount").map(|it| {
+                    let (object, usage) = (it.clone(), role.to_string());
+                    let reader =
+                        Match { object, usage, confidence: Confidence::Likely, holds: Holds::Possibly };
+                    (ObjectKey::new(namespace, name), reader)
+                }));
+            }
+        }
+        found
     }
 
     pub(super) fn resolve(self, wanted: &Wanted, matches: &mut Matches) {

@@ -73,10 +73,17 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
     ingress(ns, "digest", "checksum/auth-secret", "0a1b2c3d");
     let far = json!({"spec": {"secretRef": {"name": "db-v1", "namespace": ns.name}}});
     app(&Namespace { name: "default", ..ns.clone() }, "far", far);
-    let report = revoke(ns, "--acknowledge *:App/* --acknowledge Ingress/*");
+    for (account, secret) in [("reader", "db-v1"), ("quiet", "present")] {
+        ns.kubectl(&format!("create role {account} --verb=get --resource=secrets --resource-name={secret}"));
+        ns.kubectl(&format!(
+            "create rolebinding {account} --role={account} --serviceaccount={}:{account}",
+            ns.name
+        ));
+    }
+    let report = revoke(ns, "--acknowledge *:App/* --acknowledge Ingress/* --acknowledge ServiceAccount/*");
     assert_eq!(
         rows(&report["uncheckedHolders"], &["object"]),
-        ["App.example.com/far", "App.example.com/git", "Ingress/web"]
+        ["App.example.com/far", "App.example.com/git", "Ingress/web", "ServiceAccount/reader"]
     );
 }
 

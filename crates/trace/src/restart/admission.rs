@@ -3,20 +3,26 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use coffer_runtime::api::{Api, ApiError, ObjectKey, SERVICE_ACCOUNTS};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SERVICE_ACCOUNTS};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::controller::{Obstacle, SKIP_POD_CHECKS};
 use super::member::Member;
 use super::pod_security::{self, Finding};
+use super::record::Method;
 use super::refusal::without_values;
 use super::stage::Hindrance;
 use super::{Controller, claims, placement, quota};
 use crate::Input;
-use crate::cluster::kinds::PODS;
+use crate::cluster::kinds::{DEPLOYMENTS, PODS};
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, string};
+use crate::consumers::pod::Pod;
+
+const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
+/// The seconds after its grace period from which a pod counts as stuck.
+const LINGERING: i64 = 10;
 
 /// The checks that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,9 +43,13 @@ impl fmt::Display for Skipped {
     }
 }
 
-pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<Skipped, (Hindrance, String)> {
+pub(super) async fn check(
+    api: &Api,
+    member: &Member<'_>,
+    method: Method,
+) -> Result<Skipped, (Hindrance, String)> {
     let mut skipped = Skipped::default();
-    let (hindrance, why) = match refusal(api, member, &mut skipped.checks).await {
+    let (hindrance, why) = match refusal(api, member, method, &mut skipped.checks).await {
         Ok(None) => return Ok(skipped),
         Ok(Some(why)) => {
             let stops_all = member.controller.has_downtime || member.controller.wanted == 1;
@@ -56,6 +66,7 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<Skipped, (Hi
 async fn refusal(
     api: &Api,
     member: &Member<'_>,
+    method: Method,
     skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
@@ -67,7 +78,18 @@ async fn refusal(
     if let Some(why) = found.as_ref().and_then(placement::misscheduled) {
         return Ok(Some(why));
     }
-    let Some(pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
+    let adds_replica_set = controller.resource == DEPLOYMENTS && method == Method::Template;
+    let recreates =
+        adds_replica_set && found.as_ref().is_some_and(|it| it.spec["strategy"]["type"] == "Recreate");
+    let lingers =
+        |pod: &&&Pod| pod.silence.is_some() || pod.deadline.is_some_and(|end| end + LINGERING < member.now);
+    if let Some(pod) = member.pods.iter().filter(|pod| recreates && !pod.finished).find(lingers) {
+        return Ok(Some(format!(
+            "Recreate waits for pod {}, which does not terminate or is on a lost node",
+            pod.name
+        )));
+    }
+    let Some(mut pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
         return Ok(None);
     };
     // An evicted pod then returns in its own revision, for which it has to stand.
@@ -82,20 +104,43 @@ async fn refusal(
         if let Some(spec) = earlier["spec"].as_object_mut() {
             spec.retain(|field, _| !["nodeName", "ephemeralContainers"].contains(&field.as_str()));
         }
-        if let Some(why) = refusal_of(api, member, (&earlier, false), skipped).await? {
+        if let Some(why) = refusal_of(api, member, (&mut earlier, false), skipped).await? {
             return Ok(Some(format!("its pods return in an earlier revision; {why}")));
         }
     }
-    let why = refusal_of(api, member, (&pod, true), skipped).await;
+    let why = match refusal_of(api, member, (&mut pod, true), skipped).await? {
+        None => shortage(api, member, (&pod["spec"], adds_replica_set), skipped).await,
+        why => Ok(why),
+    };
     let mut seen = BTreeSet::new();
     skipped.retain(|it| seen.insert(*it));
     why
 }
 
+async fn shortage(
+    api: &Api,
+    member: &Member<'_>,
+    (spec, adds_replica_set): (&Json, bool),
+    skipped: &mut Vec<&'static str>,
+) -> Result<Option<String>, ApiError> {
+    let (path, mut quotas) = (QUOTAS.path(&member.controller.key().namespace, "", ""), Vec::new());
+    match list::each(api.client(), &path, &mut |it: Object| quotas.push(it)).await.map_err(ApiError::from) {
+        Err(error) if error.code == 403 => skipped.push("its quotas (Coffer may not list them)"),
+        Err(error) if !error.is_not_found() => return Err(error),
+        _ => {}
+    }
+    let old = if quotas.is_empty() { Vec::new() } else { claims::specs(api, member).await? };
+    Ok(quotas.iter().find_map(|it| {
+        let resource = quota::shortage(it, spec, &old, adds_replica_set)?;
+        Some(format!("the quota {} has too little {resource} left", it.metadata.name))
+    }))
+}
+
+/// A `pod` that is admitted gets the defaults of admission.
 async fn refusal_of(
     api: &Api,
     member: &Member<'_>,
-    (pod, has_template): (&Json, bool),
+    (pod, has_template): (&mut Json, bool),
     skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
     let (controller, namespace) = (member.controller, member.controller.key().namespace);
@@ -111,7 +156,13 @@ async fn refusal_of(
         .header("content-type", "application/json")
         .body(pod.to_string().into_bytes())
         .map_err(|error| ApiError::unreachable(error.to_string()))?;
-    let Err(error) = api.request::<IgnoredAny>(request).await else { return Ok(None) };
+    let error = match api.request(request).await {
+        Ok(admitted) => {
+            *pod = admitted;
+            return Ok(None);
+        }
+        Err(error) => error,
+    };
     match answer(&error) {
         Answer::Full => {
             let message = without_values(&error.message);

@@ -1,23 +1,49 @@
-//! Whether a quota that rejects one more pod has room for all new pods once the old ones are gone. Pure.
+//! Whether a quota has room for all new pods once the old ones are gone. Pure.
 
 use std::collections::BTreeMap;
 
 use coffer_types::codec::quantity::Fixed as Quantity;
 use serde_json::Value as Json;
 
-use crate::cluster::object::{items, string};
+use crate::cluster::object::{Object, items, members, string};
 
 /// Whether `wanted` new pods fit, according to the `message` that has refused one, without the pods with the specs `old`.
 /// `None` if the message does not tell.
 pub(super) fn has_room(message: &str, old: &[Json], wanted: usize) -> Option<bool> {
     let (requested, rest) = message.split_once(", requested: ")?.1.split_once(", used: ")?;
     let (used, limited) = rest.split_once(", limited: ")?;
-    let (used, limited, wanted) = (amounts(used)?, amounts(limited)?, i128::try_from(wanted).ok()?);
-    amounts(requested)?.into_iter().try_fold(true, |fits, (name, requested)| {
-        let kept = old.iter().map(|spec| usage(spec, name)).fold(*used.get(name)?, Quantity::minus);
-        let room = limited.get(name)?.minus(kept.max(Quantity::of(0)));
-        Some(fits && requested.thousandths().saturating_mul(wanted) <= room.thousandths())
+    let (used, limited) = (amounts(used)?, amounts(limited)?);
+    amounts(requested)?.into_iter().try_fold(true, |all, (name, requested)| {
+        Some(all && fits(name, [requested, *used.get(name)?, *limited.get(name)?], old, wanted))
     })
+}
+
+/// The resource of which `quota` lacks enough to replace the pods with the specs `old` by as many with the spec `new`.
+/// A refusal names only one quota, and is about one pod. A quota with scopes may not count these pods.
+pub(super) fn shortage<'q>(
+    quota: &'q Object,
+    new: &Json,
+    old: &[Json],
+    adds_replica_set: bool,
+) -> Option<&'q str> {
+    let is_scoped = !items(&quota.spec["scopes"]).is_empty() || quota.spec["scopeSelector"].is_object();
+    let amount = |it: &Json| Quantity::parse(string(it)).ok();
+    members(&quota.status["hard"]).filter(|_| !is_scoped).find_map(|(name, limited)| {
+        let (limited, used) = (amount(limited)?, amount(&quota.status["used"][name])?);
+        let is_short = match (name.as_str(), usage(new, name)) {
+            ("count/replicasets.apps", _) => adds_replica_set && limited <= used,
+            (_, requested) => {
+                Quantity::of(0) < requested && !fits(name, [requested, used, limited], old, old.len())
+            }
+        };
+        is_short.then_some(name.as_str())
+    })
+}
+
+fn fits(name: &str, [requested, used, limited]: [Quantity; 3], old: &[Json], wanted: usize) -> bool {
+    let kept = old.iter().map(|spec| usage(spec, name)).fold(used, Quantity::minus);
+    let room = limited.minus(kept.max(Quantity::of(0)));
+    requested.thousandths().saturating_mul(wanted.try_into().unwrap_or(i128::MAX)) <= room.thousandths()
 }
 
 /// Reads `NAME=AMOUNT,...`, which has at least one entry.
@@ -79,6 +105,26 @@ mod tests {
             );
             let old = Vec::from_iter(old.into_iter().cloned());
             assert_eq!(has_room(&message, &old, wanted), Some(expected), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_quota_must_have_room_for_every_new_pod_and_the_replica_set() {
+        let pod = |cpu: &str| json!({"containers": [{"resources": {"requests": {"cpu": cpu}}}]});
+        let scoped = json!({"scopes": ["Terminating"]});
+        for (name, [used, hard], spec, [old, new], expected) in [
+            ("requests.cpu", ["3", "3"], json!({}), ["1", "1"], false),
+            ("requests.cpu", ["0", "1"], json!({}), ["0", "1"], true),
+            ("requests.cpu", ["0", "1"], scoped, ["0", "1"], false),
+            ("requests.cpu", ["9", "1"], json!({}), ["0", "0"], false),
+            ("secrets", ["9", "1"], json!({}), ["1", "1"], false),
+            ("count/replicasets.apps", ["2", "3"], json!({}), ["1", "1"], false),
+            ("count/replicasets.apps", ["3", "3"], json!({}), ["1", "1"], true),
+        ] {
+            let quota = json!({"spec": spec, "status": {"hard": {name: hard}, "used": {name: used}}});
+            let quota = serde_json::from_value(quota).unwrap();
+            let found = shortage(&quota, &pod(new), &[pod(old), pod(old), pod(old)], true);
+            assert_eq!(found, expected.then_some(name), "{name} {used} {hard} {new}");
         }
     }
 

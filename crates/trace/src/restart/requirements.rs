@@ -93,7 +93,7 @@ pub(super) async fn check<'a>(
     partition::check(&api, member).await?;
     let stops_first = controller.has_downtime || controller.stops_first || method != Method::Template;
     let mut skipped = match stops_first && !controller.skips_pod_checks && member.live().next().is_some() {
-        true => admission::check(&api, member).await?,
+        true => admission::check(&api, member, method).await?,
         false => Skipped::default(),
     };
     skipped.recreated = recreated;

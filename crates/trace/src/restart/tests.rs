@@ -72,7 +72,15 @@ async fn skipped(
     pod: &Value,
     answers: &[(&'static str, (u16, Value))],
 ) -> Result<Skipped, (Hindrance, String)> {
-    let mut answers = answers.to_vec();
+    outcome(workload, &[pod], answers).await
+}
+
+async fn outcome(
+    workload: &Value,
+    pods: &[&Value],
+    answers: &[(&'static str, (u16, Value))],
+) -> Result<Skipped, (Hindrance, String)> {
+    let (mut answers, pod) = (answers.to_vec(), pods[0]);
     answers.extend([
         ("?fieldSelector=metadata.name", list(workload)),
         ("/pods?label", list(pod)),
@@ -84,9 +92,10 @@ async fn skipped(
             http::Response::builder().status(*code).body(Body::from(body.to_string().into_bytes()));
         std::future::ready(Ok::<_, Infallible>(response.unwrap()))
     });
-    let (controller, pod) = parse(workload, pod);
+    let (controller, pods) =
+        (parse(workload, pod).0, Vec::from_iter(pods.iter().map(|it| parse(workload, it).1)));
     let mut member = Member::new(&controller, NOW);
-    member.pods.push(&pod);
+    member.pods.extend(&pods);
     requirements::check(&kube::Client::new(service, "n"), &member, Method::Template)
         .await
         .map(|it| it.skipped)
@@ -137,6 +146,28 @@ async fn the_event_of_a_restart_names_a_dry_run_that_was_forbidden() {
     let (reason, message) = news(&Member::new(&parse(&workload, &pod).0, NOW), &status, true).unwrap();
     assert_eq!(reason, Reason::Restarted);
     assert!(message.contains("; not checked: the admission of a new pod"), "{message}");
+}
+
+#[tokio::test]
+async fn recreate_is_blocked_by_a_pod_that_does_not_terminate() {
+    for (deadline, expected) in [(NOW + 20, None), (NOW - 70, Some(Hindrance::Blocked))] {
+        let (workload, serving, mut stuck) =
+            (workload(&json!({}), &json!({})), pod(&Value::Null), pod(&Value::Null));
+        stuck["metadata"]["deletionTimestamp"] = time(deadline).into();
+        let found = outcome(&workload, &[&serving, &stuck], &[]).await.err();
+        assert_eq!(found.map(|it| it.0), expected, "{deadline}");
+    }
+}
+
+#[tokio::test]
+async fn a_full_quota_of_replica_sets_blocks_a_restart() {
+    let full = json!({"count/replicasets.apps": "3"});
+    let answers = [(
+        "/resourcequotas",
+        list(&json!({"metadata": {"name": "q"}, "status": {"hard": full, "used": full}})),
+    )];
+    let (_, why) = check(&workload(&json!({}), &json!({})), &pod(&Value::Null), &answers).await.unwrap();
+    assert!(why.contains("the quota q has too little count/replicasets.apps left"), "{why}");
 }
 
 #[tokio::test]

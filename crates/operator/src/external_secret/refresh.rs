@@ -305,7 +305,8 @@ impl Controller {
             run.trace();
         }
         // Nothing replaces the pods of a token that was issued once, so a rename and its undoing must not end it.
-        let is_moved = !spec.is_periodic() && object.previous_target().is_some();
+        let is_moved =
+            !spec.is_periodic() && spec.target.manifest.is_none() && object.previous_target().is_some();
         run.reserved = if is_moved { Reserved::All } else { standing.reserved.clone() };
         let earlier = self.remember(object, |memory| memory.undelivered.take());
         run.resume(

@@ -83,7 +83,7 @@ pub(crate) async fn search(
         (true, true) => {
             "the sources and API readers of copies that were corrected or deleted before the wait"
         }
-        _ => "the pods and sources of copies that were changed or deleted before the wait",
+        _ => "the pods, sources and API readers of copies that were changed or deleted before the wait",
     });
     let has_files = drift
         .uses()

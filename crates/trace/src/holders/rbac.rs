@@ -59,12 +59,16 @@ impl Grants {
         }
     }
 
-    /// The ServiceAccounts that may read a Secret of `namespace` by its name, each with that Secret.
+    /// The subjects that may read a Secret of `namespace` by its name, each with that Secret. A ClusterRoleBinding
+    /// does not say where the Secret is, so it counts for the ServiceAccounts of that namespace.
     pub(super) fn readers_in(&self, namespace: &str) -> Vec<(ObjectKey, Match)> {
         let mut found = Vec::new();
-        for Binding { role, subjects, .. } in self.bindings.iter().filter(|it| it.namespace == namespace) {
+        for Binding { namespace: scope, role, subjects } in &self.bindings {
+            let applies = |it: &&ObjectRef| {
+                scope == namespace || scope.is_empty() && it.namespace.as_deref() == Some(namespace)
+            };
             for name in self.roles.get(role).into_iter().flatten() {
-                found.extend(subjects.iter().filter(|it| it.kind == "ServiceAccount").map(|it| {
+                found.extend(subjects.iter().filter(applies).map(|it| {
                     let (object, usage) = (it.clone(), role.to_string());
                     let reader =
                         Match { object, usage, confidence: Confidence::Likely, holds: Holds::Possibly };

@@ -91,6 +91,17 @@ pub(super) enum Kept {
     Paired,
 }
 
+impl Record {
+    /// This receipt while a write replaces its value, whose result may get lost. It matches no settings.
+    pub(super) fn unsettled(&self) -> Option<Self> {
+        let requests = self.recipe.as_ref()?.split(' ').skip(1);
+        Some(Self {
+            recipe: Some(Vec::from_iter(["-"].into_iter().chain(requests)).join(" ")),
+            ..self.clone()
+        })
+    }
+}
+
 impl Survey<'_> {
     /// Notes the remote secrets among `items` that keep a property which may have been rotated.
     pub(super) async fn find_rotated(&mut self, remote: &Remote, items: &[Item<'_>]) -> Result<(), String> {

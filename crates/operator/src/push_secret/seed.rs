@@ -68,6 +68,16 @@ pub(super) async fn standing(
     (policy, input, found): (UpdatePolicy, &Input, Found),
 ) -> Result<Standing, String> {
     let standing = record.standing_at(policy, input, found);
+    // An interrupted first write can leave only the marker. Its value would be equal while the source is the same.
+    let is_plain = survey.object.spec.as_ref().is_ok_and(|spec| spec.template.is_none());
+    let is_comparable = is_plain && !input.secret.is_empty() && remote.shows_changes();
+    if standing == Standing::Intended
+        && is_comparable
+        && record.input.as_ref() == Some(input)
+        && differs(found)
+    {
+        return Ok(Standing::Skipped);
+    }
     if standing != Standing::Equal || !differs(found) {
         return Ok(standing);
     }

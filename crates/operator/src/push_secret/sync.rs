@@ -95,7 +95,7 @@ pub(super) struct Item<'s> {
 /// A write that has passed all checks.
 struct Due<'i> {
     item: &'i Item<'i>,
-    /// Present if the value is absent. It has to be in the status before the write.
+    /// Present if the value is absent, or was written under an interval of 0. It has to be in the status before the write.
     intent: Option<Record>,
     receipt: Record,
     /// Whether the receipt needs the store's version after the write.
@@ -532,6 +532,7 @@ impl<'a> Attempt<'a> {
         let earlier_due = earlier.and_then(|origin| origin.due);
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = known.as_ref().map(|known| known.standing);
+        let unsettled = known.as_ref().and_then(Record::unsettled).filter(|it| it.key() == record.key());
         let (controller, object) = (self.controller, self.survey.object);
         // A Kubernetes Secret has no history, so its deletion would also destroy the keys that others have added.
         let is_secret = guards::may_be_kubernetes_secret(self.survey.view, location);
@@ -625,7 +626,7 @@ impl<'a> Attempt<'a> {
             }
             Step::Write(standing) => standing,
         };
-        let intent = (step == Step::Create).then(|| record.clone());
+        let intent = (step == Step::Create).then(|| record.clone()).or(unsettled);
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let needs_version = is_watched || version.is_some();
@@ -653,7 +654,7 @@ impl<'a> Attempt<'a> {
                 Ok(location) => receipt.location = location.clone().or(receipt.location),
                 Err(error) => {
                     // An intent that outlived its write would claim whatever someone else creates there later.
-                    if let Some(intent) = intent
+                    if let Some(intent) = intent.filter(|it| it.standing == Standing::Intended)
                         && remote.inspect(source, write).await == Ok(Found::Absent)
                     {
                         self.survey.ledger.remove(&intent);

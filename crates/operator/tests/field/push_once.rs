@@ -3,7 +3,8 @@
 use serde_json::{Value as Json, json};
 
 use crate::push_world::{Pushing, entries, push_secret};
-use crate::world::{SECRETS, STORES, encode, with};
+use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::writable::{Fault, Verb};
 
 type Edit = fn(&mut Json);
 
@@ -114,4 +115,47 @@ async fn a_rotated_value_outlasts_the_change_from_a_whole_entry_to_properties() 
         assert_eq!(test.backends.shown(), "main/k#a=rotated main/k#b=2", "{versions}");
         assert!(test.finalize("p").await.contains("main/k#a=rotated"), "{versions}");
     }
+}
+
+/// Each write takes effect and fails, and no read succeeds after the first.
+fn lose_a_write(test: &Pushing) {
+    let mut has_written = false;
+    test.backends.fail(move |call| match call.verb {
+        _ if has_written => Fault::Unavailable,
+        Verb::Write => {
+            has_written = true;
+            Fault::Lost
+        }
+        _ => Fault::None,
+    });
+}
+
+#[tokio::test]
+async fn undoing_an_edit_whose_write_was_lost_is_no_plain_success() {
+    for (versions, value, message) in
+        [(json!("all"), "main/k=1x", "except for"), (Json::Null, "main/k=1", "synced")]
+    {
+        let test = pushed(&versions).await;
+        lose_a_write(&test);
+        edit(&test, |it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}x"}})).await;
+        edit(&test, |it| drop(it["spec"].as_object_mut().unwrap().remove("template"))).await;
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(600)).await;
+        assert_eq!(test.backends.shown(), value);
+        test.expect_message("p", message);
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_first_write_claims_no_value_that_somebody_has_written_since() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true, "versions": "all"}));
+    test.start().await;
+    lose_a_write(&test);
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.set("main/k", "", "theirs");
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(600)).await;
+    test.expect_message("p", "was not written by this PushSecret");
+    assert_eq!(test.finalize("p").await, "main/k=theirs");
 }

@@ -109,7 +109,10 @@ async fn refusal(
         }
     }
     let why = match refusal_of(api, member, (&mut pod, true), skipped).await? {
-        None => shortage(api, member, (&pod["spec"], adds_replica_set), skipped).await,
+        None => {
+            let spec = live.first().map_or(&pod["spec"], |it| &it.spec);
+            shortage(api, member, (spec, adds_replica_set), skipped).await
+        }
         why => Ok(why),
     };
     let mut seen = BTreeSet::new();

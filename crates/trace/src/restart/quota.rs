@@ -28,9 +28,14 @@ pub(super) fn shortage<'q>(
 ) -> Option<&'q str> {
     let is_scoped = !items(&quota.spec["scopes"]).is_empty() || quota.spec["scopeSelector"].is_object();
     let amount = |it: &Json| Quantity::parse(string(it)).ok();
+    // Without the defaults of admission, `new` lacks the amounts that come from a limit or a LimitRange.
+    let requested = |name: &str| {
+        let mut all = [new].into_iter().chain(old.first()).map(|spec| usage(spec, name));
+        all.find(|it| Quantity::of(0) < *it).unwrap_or(Quantity::of(0))
+    };
     members(&quota.status["hard"]).filter(|_| !is_scoped).find_map(|(name, limited)| {
         let (limited, used) = (amount(limited)?, amount(&quota.status["used"][name])?);
-        let is_short = match (name.as_str(), usage(new, name)) {
+        let is_short = match (name.as_str(), requested(name)) {
             ("count/replicasets.apps", _) => adds_replica_set && limited <= used,
             (_, requested) => {
                 Quantity::of(0) < requested && !fits(name, [requested, used, limited], old, old.len())
@@ -117,6 +122,7 @@ mod tests {
             ("requests.cpu", ["0", "1"], json!({}), ["0", "1"], true),
             ("requests.cpu", ["0", "1"], scoped, ["0", "1"], false),
             ("requests.cpu", ["9", "1"], json!({}), ["0", "0"], false),
+            ("requests.cpu", ["3", "1"], json!({}), ["1", "0"], true),
             ("secrets", ["9", "1"], json!({}), ["1", "1"], false),
             ("count/replicasets.apps", ["2", "3"], json!({}), ["1", "1"], false),
             ("count/replicasets.apps", ["3", "3"], json!({}), ["1", "1"], true),

@@ -58,7 +58,6 @@ impl Status {
         let ListedSecret { row, missing, failing_pods: failing, unready_pods: unready, .. } = listed;
         let expiry = secret.and_then(|secret| secret.certificate_expiry);
         let is_orphaned = row.sync.is_empty()
-            && 0 < row.pods + row.references
             && secret.is_some_and(|it| it.was_synced && it.edited.is_some())
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
         Self {

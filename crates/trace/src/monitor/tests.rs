@@ -552,16 +552,16 @@ fn a_label_does_not_bring_a_mirror_up_to_date() {
 }
 
 #[test]
-fn a_secret_in_use_that_has_lost_its_external_secret_is_a_sync_problem() {
+fn a_secret_that_has_lost_its_external_secret_is_a_sync_problem() {
     let (mut cluster, mut orphan) = (Cluster::new(Settings::default()), secret(0));
     orphan["metadata"]["labels"][coffer_model::annotations::MANAGED_LABEL] = "true".into();
     orphan["metadata"]["annotations"][coffer_model::annotations::HASH_ANNOTATION] = "0".repeat(56).into();
     cluster.put_secret("ns", "pushed", orphan.clone());
     cluster.put(&PODS, "q", with_variable("pushed", "a"));
     orphan["metadata"]["managedFields"][0]["manager"] = coffer_model::hash::field_manager("db").into();
-    cluster.put_secret("ns", "db", orphan);
     assert_eq!(cluster.series(NOW, "secret_sync_problem"), [""; 0]);
-    cluster.put(&PODS, "p", with_variable("db", "a"));
+    // A custom resource may use it, which the monitor does not see.
+    cluster.put_secret("ns", "db", orphan);
     assert_eq!(cluster.series(NOW, "secret_sync_problem"), ["ns db orphaned=1"]);
 }
 

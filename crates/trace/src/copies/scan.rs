@@ -25,7 +25,7 @@ use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::Pod;
 use crate::holders::literals::{self, Parts};
-use crate::holders::{Confidence, Holds, Match};
+use crate::holders::{Confidence, Holds, Match, Need};
 use crate::secret::{Outline, Secret};
 use crate::{InputKind, Options, Search, SearchResult};
 
@@ -319,22 +319,23 @@ impl Scan {
 
     /// The objects beside the `traced` Secret that need an absent Secret or key. That may have had the value, as after
     /// a change of names. `needs` are those of custom resources and RBAC rules.
-    pub(crate) fn stranded(
-        &self,
-        inventory: &Inventory,
-        needs: &[(ObjectKey, Match)],
-        traced: &ObjectKey,
-    ) -> Vec<Match> {
+    pub(crate) fn stranded(&self, inventory: &Inventory, needs: &[Need], traced: &ObjectKey) -> Vec<Match> {
         // Such as a certificate that has yet to be issued.
         let written =
-            BTreeSet::from_iter(needs.iter().filter(|it| it.1.holds == Holds::Nothing).map(|it| &it.0));
+            BTreeSet::from_iter(needs.iter().filter(|it| it.by.holds == Holds::Nothing).map(|it| &it.secret));
         let is_absent = |key: &ObjectKey| {
             key != traced && !written.contains(key) && matches!(self.drift.shape(key), Some(None))
         };
-        let mut found = Vec::from_iter(needs.iter().filter(|it| is_absent(&it.0)).map(|(_, it)| Match {
-            usage: format!("{} names an absent Secret, which may have had the value", it.usage),
+        let lacks_key = |Need { secret, key, .. }: &Need| {
+            let shape = self.drift.shape(secret).flatten();
+            shape.zip(key.as_ref()).is_some_and(|(shape, key)| !shape.keys.contains(key))
+        };
+        let unmet =
+            needs.iter().filter(|it| is_absent(&it.secret) || it.by.holds != Holds::Nothing && lacks_key(it));
+        let mut found = Vec::from_iter(unmet.map(|Need { by, .. }| Match {
+            usage: format!("{} names an absent Secret or key, which may have had the value", by.usage),
             confidence: Confidence::Possible,
-            ..it.clone()
+            ..by.clone()
         }));
         for key in inventory.expected().iter().filter(|it| it.namespace == traced.namespace && *it != traced)
         {

@@ -11,7 +11,7 @@ use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 
 use super::table::{FieldRule, Role};
-use super::{Confidence, Holds, Match, Wanted, words};
+use super::{Confidence, Holds, Match, Need, Wanted, words};
 use crate::cluster::object::{filled, items, members, string};
 use crate::copies::manifests::LAST_APPLIED;
 
@@ -53,6 +53,8 @@ pub(super) struct Candidate<'a> {
     /// Empty if it can be any.
     pub(super) namespace: String,
     pub(super) name: String,
+    /// The key that a selector names.
+    key: Option<String>,
     steps: Vec<Step>,
     shape: Shape,
     rule: Option<&'a FieldRule>,
@@ -134,6 +136,7 @@ impl Walk<'_, '_> {
                 object,
                 namespace,
                 name,
+                key: None,
                 steps,
                 shape,
                 rule: None,
@@ -183,6 +186,7 @@ impl Walk<'_, '_> {
                     object: self.object.clone(),
                     namespace: namespace.to_owned(),
                     name: name.clone(),
+                    key: filled(&parent["key"]).filter(|_| field == "name").map(str::to_owned),
                     steps: self.steps.clone(),
                     shape: shape(field, parent),
                     rule,
@@ -254,7 +258,7 @@ impl Candidate<'_> {
     }
 
     /// The reference if it is sure enough to count without its Secret. That of a writer holds nothing.
-    pub(super) fn need(&self, schema: &Json) -> Option<(ObjectKey, Match)> {
+    pub(super) fn need(&self, schema: &Json) -> Option<Need> {
         let rated = self.rate(schema).filter(|it| Confidence::Likely <= it.confidence)?;
         let holds = match self.rule {
             Some(rule) if rule.role == Role::Writes => Holds::Nothing,
@@ -264,7 +268,8 @@ impl Candidate<'_> {
             None if self.may_be_literal(schema) => return None,
             _ => Holds::Possibly,
         };
-        Some((ObjectKey::new(&self.namespace, &self.name), Match { holds, ..rated }))
+        let secret = ObjectKey::new(&self.namespace, &self.name);
+        Some(Need { secret, key: self.key.clone(), by: Match { holds, ..rated } })
     }
 
     /// The description of a `clientSecret` has the word "secret" also if the field has the value itself.
@@ -405,7 +410,7 @@ mod tests {
             let found =
                 candidates(&Resource::namespaced("a.example", "v1", "as", "A"), &object, &[], &wanted);
             let needs = found.iter().filter(|it| it.may_be_needed()).filter_map(|it| it.need(&Json::Null));
-            assert_eq!(String::from_iter(needs.map(|(key, _)| key.name)), expected, "{spec}");
+            assert_eq!(String::from_iter(needs.map(|it| it.secret.name)), expected, "{spec}");
         }
     }
 
@@ -446,7 +451,7 @@ mod tests {
                 json!({"properties": {"spec": {"additionalProperties": {"description": description}}}});
             let found = candidates(&resource, &object, &table.fields_of(&resource), &wanted);
             let needs = found.iter().filter(|it| it.may_be_needed()).filter_map(|it| it.need(&schema));
-            assert_eq!(String::from_iter(needs.map(|(key, _)| key.to_string())), expected, "{spec}");
+            assert_eq!(String::from_iter(needs.map(|it| it.secret.to_string())), expected, "{spec}");
         }
     }
 }

@@ -217,7 +217,10 @@ impl Searcher<'_> {
                 if self.revokes && !has_ended {
                     self.note_mentions(&fields::reference(&resource, &object), &Texts::of_custom(&object));
                     let all = fields::candidates(&resource, &object, &rules, &any);
-                    needs.extend(all.into_iter().filter(fields::Candidate::may_be_needed));
+                    let copies = fields::candidates(&resource, &object, &rules, self.wanted);
+                    let all =
+                        all.into_iter().chain(copies.into_iter().filter(|it| it.namespace != self.namespace));
+                    needs.extend(all.filter(fields::Candidate::may_be_needed));
                 }
             }
             for values @ OldValues { key, .. } in self.values {

@@ -120,13 +120,20 @@ impl Wanted {
     }
 }
 
+/// A reference that is sure enough to count without its Secret.
+pub(crate) struct Need {
+    pub(crate) secret: ObjectKey,
+    pub(crate) key: Option<String>,
+    pub(crate) by: Match,
+}
+
 /// The result of [`search`].
 #[derive(Default)]
 pub(crate) struct Matches {
     by_secret: BTreeMap<ObjectKey, BTreeSet<Match>>,
-    /// The sure references of custom resources and RBAC rules to any Secret of the traced namespace. Only before a revocation.
+    /// The sure references of custom resources and RBAC rules to any Secret of the traced namespace, and to copies. Only before a revocation.
     /// A name can be a misplaced value, so it is never reported.
-    pub(crate) needs: Vec<(ObjectKey, Match)>,
+    pub(crate) needs: Vec<Need>,
     pub(crate) searched: Vec<Search>,
     /// The groups of objects that were not searched completely.
     pub(crate) gaps: Vec<String>,

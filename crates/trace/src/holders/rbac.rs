@@ -6,7 +6,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::ObjectKey;
 use serde_json::Value as Json;
 
-use super::{Confidence, Holds, Match, Matches, Wanted};
+use super::{Confidence, Holds, Match, Matches, Need, Wanted};
 use crate::cluster::object::{filled, items, string};
 
 /// Roles and bindings, which arrive in any order.
@@ -59,9 +59,9 @@ impl Grants {
         }
     }
 
-    /// The subjects that may read a Secret of `namespace` by its name, each with that Secret. A ClusterRoleBinding
+    /// The subjects that may read a Secret of `namespace` by its name. A ClusterRoleBinding
     /// does not say where the Secret is, so it counts for the ServiceAccounts of that namespace.
-    pub(super) fn readers_in(&self, namespace: &str) -> Vec<(ObjectKey, Match)> {
+    pub(super) fn readers_in(&self, namespace: &str) -> Vec<Need> {
         let mut found = Vec::new();
         for Binding { namespace: scope, role, subjects } in &self.bindings {
             let applies = |it: &&ObjectRef| {
@@ -72,7 +72,7 @@ impl Grants {
                     let (object, usage) = (it.clone(), role.to_string());
                     let reader =
                         Match { object, usage, confidence: Confidence::Likely, holds: Holds::Possibly };
-                    (ObjectKey::new(namespace, name), reader)
+                    Need { secret: ObjectKey::new(namespace, name), key: None, by: reader }
                 }));
             }
         }

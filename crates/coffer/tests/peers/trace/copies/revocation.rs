@@ -68,6 +68,10 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
         "quiet",
         json!({"spec": {"secretRef": {"name": "present"}, "writeConnectionSecretToRef": {"name": "new"}}}),
     );
+    for (name, key) in [("job", "earlier"), ("job-with-key", "a")] {
+        let variable = json!({"name": "P", "valueFrom": {"secretKeyRef": {"name": "db", "key": key}}});
+        app(ns, name, json!({"spec": {"template": {"spec": {"containers": [{"env": [variable]}]}}}}));
+    }
     ingress(ns, "web", "haproxy.org/auth-secret", "db-v1");
     ingress(ns, "quiet", "example.com/client-secret", "a-literal");
     ingress(ns, "digest", "checksum/auth-secret", "0a1b2c3d");
@@ -83,7 +87,13 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
     let report = revoke(ns, "--acknowledge *:App/* --acknowledge Ingress/* --acknowledge ServiceAccount/*");
     assert_eq!(
         rows(&report["uncheckedHolders"], &["object"]),
-        ["App.example.com/far", "App.example.com/git", "Ingress/web", "ServiceAccount/reader"]
+        [
+            "App.example.com/far",
+            "App.example.com/git",
+            "App.example.com/job",
+            "Ingress/web",
+            "ServiceAccount/reader"
+        ]
     );
 }
 

@@ -91,17 +91,6 @@ pub(super) enum Kept {
     Paired,
 }
 
-impl Record {
-    /// This receipt while a write replaces its value, whose result may get lost. It matches no settings.
-    pub(super) fn unsettled(&self) -> Option<Self> {
-        let requests = self.recipe.as_ref()?.split(' ').skip(1);
-        Some(Self {
-            recipe: Some(Vec::from_iter(["-"].into_iter().chain(requests)).join(" ")),
-            ..self.clone()
-        })
-    }
-}
-
 impl Survey<'_> {
     /// Notes the remote secrets among `items` that keep a property which may have been rotated.
     pub(super) async fn find_rotated(&mut self, remote: &Remote, items: &[Item<'_>]) -> Result<(), String> {
@@ -156,6 +145,17 @@ impl Survey<'_> {
         };
         let paired = self.rotated.withholds(&source.name, location).then_some(Kept::Paired);
         Ok(if is_unchanged { paired } else { Some(Kept::Rotated) })
+    }
+
+    /// The receipt `known` while a write with other settings replaces its value. It matches no settings, so that an
+    /// undone edit does not hide a write whose result was lost.
+    pub(super) fn unsettled(&self, known: &Record, entry: &Entry, source: &SourceSecret) -> Option<Record> {
+        self.edit_since(known, entry, source).filter(|it| *it == Edit::Value)?;
+        let requests = known.recipe.as_ref()?.split(' ').skip(1);
+        Some(Record {
+            recipe: Some(Vec::from_iter(["-"].into_iter().chain(requests)).join(" ")),
+            ..known.clone()
+        })
     }
 
     /// `None` unless `record` is a receipt that covers `entry`, and nobody has asked to overwrite its value since.

@@ -95,7 +95,7 @@ pub(super) struct Item<'s> {
 /// A write that has passed all checks.
 struct Due<'i> {
     item: &'i Item<'i>,
-    /// Present if the value is absent, or was written under an interval of 0. It has to be in the status before the write.
+    /// Present if the value is absent, or an edit replaces it under an interval of 0. It has to be in the status before the write.
     intent: Option<Record>,
     receipt: Record,
     /// Whether the receipt needs the store's version after the write.
@@ -532,7 +532,8 @@ impl<'a> Attempt<'a> {
         let earlier_due = earlier.and_then(|origin| origin.due);
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = known.as_ref().map(|known| known.standing);
-        let unsettled = known.as_ref().and_then(Record::unsettled).filter(|it| it.key() == record.key());
+        let own = known.as_ref().filter(|it| it.key() == record.key());
+        let unsettled = own.and_then(|it| self.survey.unsettled(it, &write.entry, source));
         let (controller, object) = (self.controller, self.survey.object);
         // A Kubernetes Secret has no history, so its deletion would also destroy the keys that others have added.
         let is_secret = guards::may_be_kubernetes_secret(self.survey.view, location);

@@ -159,3 +159,15 @@ async fn an_interrupted_first_write_claims_no_value_that_somebody_has_written_si
     test.expect_message("p", "was not written by this PushSecret");
     assert_eq!(test.finalize("p").await, "main/k=theirs");
 }
+
+#[tokio::test]
+async fn the_retry_of_a_refused_write_reverts_no_rotation() {
+    let test = pushed(&Json::Null).await;
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Rejected } else { Fault::None });
+    test.source("3");
+    edit(&test, |it| it["metadata"]["annotations"]["owner"] = "team-a".into()).await;
+    test.backends.set("main/k", "", "rotated");
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(600)).await;
+    assert_eq!(test.backends.shown(), "main/k=rotated");
+}

@@ -109,10 +109,8 @@ async fn refusal(
         }
     }
     let why = match refusal_of(api, member, (&mut pod, true), skipped).await? {
-        None => {
-            let spec = live.first().map_or(&pod["spec"], |it| &it.spec);
-            shortage(api, member, (spec, adds_replica_set), skipped).await
-        }
+        // Pods that return in their own revisions need what they free.
+        None if live.is_empty() => shortage(api, member, (&pod["spec"], adds_replica_set), skipped).await,
         why => Ok(why),
     };
     let mut seen = BTreeSet::new();

@@ -27,7 +27,7 @@ use crate::consumers::pod::Pod;
 use crate::holders::literals::{self, Parts};
 use crate::holders::{Confidence, Holds, Match, Need};
 use crate::secret::{Outline, Secret};
-use crate::{InputKind, Options, Search, SearchResult};
+use crate::{InputKind, Options, Search, SearchResult, UseKind};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
@@ -341,6 +341,17 @@ impl Scan {
         {
             let Some(shape) = self.drift.shape(key) else { continue };
             let name = &key.name;
+            // Admission adds the pull credentials of a ServiceAccount, which no template shows.
+            for pod in inventory.users_of(InputKind::Secret, key).into_iter().filter(|it| !it.finished) {
+                let pulls =
+                    pod.uses_of(InputKind::Secret, name).iter().any(|it| it.kind == UseKind::PullCredential);
+                found.extend((pulls && shape.is_none()).then(|| Match {
+                    object: inventory.workload(&pod.workload).clone(),
+                    usage: format!("it needs the absent Secret {name}, which may have had the value"),
+                    confidence: Confidence::Possible,
+                    holds: Holds::Possibly,
+                }));
+            }
             for Referrer { object, usage, missing, .. } in inventory.references(key, shape.as_ref()) {
                 let counts =
                     matches!(usage, Usage::PodTemplate(..) | Usage::Pushed(_) | Usage::Credential(_))

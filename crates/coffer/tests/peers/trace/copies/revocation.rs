@@ -72,6 +72,9 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
         let variable = json!({"name": "P", "valueFrom": {"secretKeyRef": {"name": "db", "key": key}}});
         app(ns, name, json!({"spec": {"template": {"spec": {"containers": [{"env": [variable]}]}}}}));
     }
+    let mut spec = variable(&[], "a");
+    spec["imagePullSecrets"] = json!([{"name": "db-v1"}]);
+    ns.pod(json!({"name": "puller"}), &spec);
     ingress(ns, "web", "haproxy.org/auth-secret", "db-v1");
     ingress(ns, "quiet", "example.com/client-secret", "a-literal");
     ingress(ns, "digest", "checksum/auth-secret", "0a1b2c3d");
@@ -84,7 +87,10 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
             ns.name
         ));
     }
-    let report = revoke(ns, "--acknowledge *:App/* --acknowledge Ingress/* --acknowledge ServiceAccount/*");
+    let report = revoke(
+        ns,
+        "--acknowledge *:App/* --acknowledge Ingress/* --acknowledge ServiceAccount/* --acknowledge Pod/*",
+    );
     assert_eq!(
         rows(&report["uncheckedHolders"], &["object"]),
         [
@@ -92,9 +98,11 @@ fn objects_that_name_a_deleted_predecessor(ns: &Namespace<'_>) {
             "App.example.com/git",
             "App.example.com/job",
             "Ingress/web",
+            "Pod/puller",
             "ServiceAccount/reader"
         ]
     );
+    ns.kubectl("delete pod puller --force");
 }
 
 fn annotations_and_texts_that_name_the_secret(ns: &Namespace<'_>) {

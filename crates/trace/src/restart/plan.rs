@@ -15,7 +15,7 @@ use crate::cluster::kinds::{self, JOBS, PODS};
 use crate::cluster::references::Referrer;
 use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
-use crate::{Input, Options, State, UseKind, Verdict, Workload};
+use crate::{Evidence, Input, Options, State, UseKind, Verdict, Workload};
 
 /// The decision on one workload.
 pub(crate) struct Decision<'a> {
@@ -90,7 +90,11 @@ impl Planner<'_> {
             let message = obstacle.map_or(reason.clone(), |obstacle| format!("{reason}; {obstacle}"));
             return Decision { obstacle, fix, ..decision(action, &message) };
         }
-        let updates_itself = |it: &Holder<'_>| it.kind == UseKind::File && !self.options.files_read_once;
+        let updates_itself = |it: &Holder<'_>| {
+            // Without evidence, as on a lost node or one that caches an immutable predecessor, nothing shows an update.
+            let may_be_stuck = it.consumer.evidence == Evidence::None && !it.pod.terminating;
+            it.kind == UseKind::File && !self.options.files_read_once && !may_be_stuck
+        };
         let open = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
         let (action, message) = match open.min_by_key(|it| updates_itself(it)) {
             None => (Action::NotNeeded, "current"),

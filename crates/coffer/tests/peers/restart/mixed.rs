@@ -4,7 +4,7 @@ use coffer_sim::peers::until;
 use serde_json::json;
 
 use super::kubelet::{BAD, UNREADY};
-use super::namespace::{NEW, Namespace, OLD, next_second};
+use super::namespace::{NEW, Namespace, OLD, mount, next_second};
 use super::programs::auto;
 
 pub(super) fn the_controller_delivers_no_value_that_a_command_has_withheld(ns: &Namespace<'_>) {
@@ -65,4 +65,15 @@ pub(super) fn a_second_command_waits_for_what_the_first_delivers_besides(ns: &Na
     ns.restart("secret/db", 0);
     assert_eq!(ns.actions("secret/api", 1), ["Deployment/b blocked"]);
     assert_eq!(ns.restarted(), ["a"]);
+}
+
+pub(super) fn the_files_of_an_immutable_successor_are_no_success(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", &[], mount(json!({})));
+    ns.settle();
+    ns.patch("secrets/db", &json!({"immutable": true}));
+    next_second();
+    ns.delete("secrets/db");
+    ns.add("secrets/db", json!({"immutable": true, "stringData": {"a": NEW}}));
+    assert_eq!(ns.actions("secret/db --wait", 4), ["Deployment/a unknown"]);
 }

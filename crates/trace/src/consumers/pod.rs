@@ -120,6 +120,11 @@ impl Pod {
         is_scheduled.then(|| ObjectRef::new(CRON_JOBS.kind, &self.namespace, name))
     }
 
+    /// Whether it is left 10 s after its grace period.
+    pub(crate) fn lingers(&self, now: i64) -> bool {
+        self.deadline.is_some_and(|end| end + 10 < now)
+    }
+
     /// The state of a container, if the node has reported it.
     pub(crate) fn run(&self, container: &str) -> Option<Run> {
         self.containers.iter().find(|(name, _)| name == container).map(|(_, run)| *run)

@@ -18,11 +18,9 @@ use crate::Input;
 use crate::cluster::kinds::{DEPLOYMENTS, PODS};
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, string};
-use crate::consumers::pod::Pod;
 
 const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
-/// The seconds after its grace period from which a pod counts as stuck.
-const LINGERING: i64 = 10;
+const LIMIT_RANGES: Resource = Resource::namespaced("", "v1", "limitranges", "LimitRange");
 
 /// The checks that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -81,12 +79,9 @@ async fn refusal(
     let adds_replica_set = controller.resource == DEPLOYMENTS && method == Method::Template;
     let recreates =
         adds_replica_set && found.as_ref().is_some_and(|it| it.spec["strategy"]["type"] == "Recreate");
-    let lingers =
-        |pod: &&&Pod| pod.silence.is_some() || pod.deadline.is_some_and(|end| end + LINGERING < member.now);
-    if let Some(pod) = member.pods.iter().filter(|pod| recreates && !pod.finished).find(lingers) {
+    if recreates && let Some(pod) = placement::stuck(api, member).await? {
         return Ok(Some(format!(
-            "Recreate waits for pod {}, which does not terminate or is on a lost node",
-            pod.name
+            "Recreate waits for pod {pod}, which does not terminate or is on a lost node"
         )));
     }
     let Some(mut pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
@@ -124,16 +119,30 @@ async fn shortage(
     (spec, adds_replica_set): (&Json, bool),
     skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
-    let (path, mut quotas) = (QUOTAS.path(&member.controller.key().namespace, "", ""), Vec::new());
-    match list::each(api.client(), &path, &mut |it: Object| quotas.push(it)).await.map_err(ApiError::from) {
-        Err(error) if error.code == 403 => skipped.push("its quotas (Coffer may not list them)"),
-        Err(error) if !error.is_not_found() => return Err(error),
-        _ => {}
+    let mut read = async |resource: Resource, check: &'static str| {
+        let (path, mut all) = (resource.path(&member.controller.key().namespace, "", ""), Vec::new());
+        match list::each(api.client(), &path, &mut |it: Object| all.push(it)).await.map_err(ApiError::from) {
+            Err(error) if error.code == 403 => {
+                skipped.push(check);
+                Ok(None)
+            }
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(Some(all)),
+        }
+    };
+    let quotas = read(QUOTAS, "its quotas (Coffer may not list them)").await?.unwrap_or_default();
+    if quotas.is_empty() {
+        return Ok(None);
     }
-    let old = if quotas.is_empty() { Vec::new() } else { claims::specs(api, member).await? };
+    let ranges = read(LIMIT_RANGES, "the defaults of LimitRanges (Coffer may not list them)").await?;
+    let spec = quota::with_defaults(spec, ranges.as_deref().unwrap_or_default());
+    let old = claims::specs(api, member).await?;
     Ok(quotas.iter().find_map(|it| {
-        let resource = quota::shortage(it, spec, &old, adds_replica_set)?;
-        Some(format!("the quota {} has too little {resource} left", it.metadata.name))
+        let name = &it.metadata.name;
+        let unstated = quota::unstated(it, &spec, &old).filter(|_| ranges.is_some());
+        let short = || quota::shortage(it, &spec, &old, adds_replica_set);
+        (unstated.map(|resource| format!("the quota {name} requires {resource} of each container")))
+            .or_else(|| Some(format!("the quota {name} has too little {} left", short()?)))
     }))
 }
 

@@ -20,6 +20,27 @@ pub(super) fn misscheduled(workload: &Object) -> Option<String> {
     Some(format!("it has {pods} on nodes that would not take a new one, as after a new taint"))
 }
 
+/// A pod that would not go away, because it is overdue already or on a lost node.
+pub(super) async fn stuck<'a>(api: &Api, member: &Member<'a>) -> Result<Option<&'a str>, ApiError> {
+    for pod in member.pods.iter().filter(|pod| !pod.finished) {
+        let mut is_stuck = pod.silence.is_some() || pod.lingers(member.now);
+        // The status of a pod that was not ready before shows no loss.
+        if !is_stuck && !pod.node.is_empty() && (pod.terminating || pod.health.is_down()) {
+            let path = format!("{}?fieldSelector=metadata.name%3D{}", NODES.path("", "", ""), pod.node);
+            let mut visit = |node: Object| is_stuck |= node.condition("Ready")["status"] == "Unknown";
+            match list::each(api.client(), &path, &mut visit).await.map_err(ApiError::from) {
+                // The check of its placement names the missing permission.
+                Err(error) if error.code != 403 => return Err(error),
+                _ => {}
+            }
+        }
+        if is_stuck {
+            return Ok(Some(&pod.name));
+        }
+    }
+    Ok(None)
+}
+
 /// Why the node of one of its pods would not take a pod with this `spec`, if no other node would either.
 pub(super) async fn refusal(api: &Api, member: &Member<'_>, spec: &Json) -> Result<Option<String>, ApiError> {
     let is_placed = member.controller.resource == DAEMON_SETS || filled(&spec["nodeName"]).is_some();

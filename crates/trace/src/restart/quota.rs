@@ -7,6 +7,8 @@ use serde_json::Value as Json;
 
 use crate::cluster::object::{Object, items, members, string};
 
+const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
+
 /// Whether `wanted` new pods fit, according to the `message` that has refused one, without the pods with the specs `old`.
 /// `None` if the message does not tell.
 pub(super) fn has_room(message: &str, old: &[Json], wanted: usize) -> Option<bool> {
@@ -26,14 +28,13 @@ pub(super) fn shortage<'q>(
     old: &[Json],
     adds_replica_set: bool,
 ) -> Option<&'q str> {
-    let is_scoped = !items(&quota.spec["scopes"]).is_empty() || quota.spec["scopeSelector"].is_object();
     let amount = |it: &Json| Quantity::parse(string(it)).ok();
-    // Without the defaults of admission, `new` lacks the amounts that come from a limit or a LimitRange.
+    // Without the changes of admission, `new` can lack amounts.
     let requested = |name: &str| {
         let mut all = [new].into_iter().chain(old.first()).map(|spec| usage(spec, name));
         all.find(|it| Quantity::of(0) < *it).unwrap_or(Quantity::of(0))
     };
-    members(&quota.status["hard"]).filter(|_| !is_scoped).find_map(|(name, limited)| {
+    limits(quota).find_map(|(name, limited)| {
         let (limited, used) = (amount(limited)?, amount(&quota.status["used"][name])?);
         let is_short = match (name.as_str(), requested(name)) {
             ("count/replicasets.apps", _) => adds_replica_set && limited <= used,
@@ -43,6 +44,48 @@ pub(super) fn shortage<'q>(
         };
         is_short.then_some(name.as_str())
     })
+}
+
+/// A resource that `quota` requires of each container, and that `new` does not state. A webhook may add it, unless the
+/// `old` pods lack it too.
+pub(super) fn unstated<'q>(quota: &'q Object, new: &Json, old: &[Json]) -> Option<&'q str> {
+    let lacks = |spec: &Json, name: &str| {
+        let (field, resource) = name.split_once('.').unwrap_or(("requests", name));
+        let is_absent = |it: &Json| it["resources"][field][resource].is_null();
+        matches!((field, resource), ("requests" | "limits", "cpu" | "memory"))
+            && !spec["resources"].is_object()
+            && CONTAINERS.iter().flat_map(|list| items(&spec[*list])).any(is_absent)
+    };
+    limits(quota)
+        .map(|it| it.0.as_str())
+        .find(|name| lacks(new, name) && old.iter().all(|it| lacks(it, name)))
+}
+
+/// `spec` with the requests and limits that its containers get from their own limits and from LimitRanges.
+pub(super) fn with_defaults(spec: &Json, ranges: &[Object]) -> Json {
+    let mut spec = spec.clone();
+    let rules = ranges.iter().flat_map(|it| items(&it.spec["limits"])).filter(|it| it["type"] == "Container");
+    for list in CONTAINERS {
+        for container in spec.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten() {
+            let own = container["resources"]["limits"].clone();
+            let defaults = rules
+                .clone()
+                .flat_map(|it| [("limits", &it["default"]), ("requests", &it["defaultRequest"])]);
+            for (field, amounts) in [("requests", &own)].into_iter().chain(defaults) {
+                for (resource, amount) in members(amounts) {
+                    if container["resources"][field][resource].is_null() {
+                        container["resources"][field][resource] = amount.clone();
+                    }
+                }
+            }
+        }
+    }
+    spec
+}
+
+fn limits(quota: &Object) -> impl Iterator<Item = (&String, &Json)> {
+    let is_scoped = !items(&quota.spec["scopes"]).is_empty() || quota.spec["scopeSelector"].is_object();
+    members(&quota.status["hard"]).filter(move |_| !is_scoped)
 }
 
 fn fits(name: &str, [requested, used, limited]: [Quantity; 3], old: &[Json], wanted: usize) -> bool {
@@ -131,6 +174,28 @@ mod tests {
             let quota = serde_json::from_value(quota).unwrap();
             let found = shortage(&quota, &pod(new), &[pod(old), pod(old), pod(old)], true);
             assert_eq!(found, expected.then_some(name), "{name} {used} {hard} {new}");
+        }
+    }
+
+    #[test]
+    fn a_quota_requires_the_amounts_that_no_default_gives() {
+        let object = |json: Json| serde_json::from_value::<Object>(json).unwrap();
+        let quota = object(json!({"status": {"hard": {"pods": "9", "requests.cpu": "1"}}}));
+        let pod = |resources: Json| json!({"containers": [{"resources": resources}]});
+        let range =
+            || object(json!({"spec": {"limits": [{"type": "Container", "defaultRequest": {"cpu": "1"}}]}}));
+        let (bare, cpu) = (pod(json!({})), json!({"cpu": "1"}));
+        for (new, ranges, old, expected) in [
+            (&bare, vec![], &bare, Some("requests.cpu")),
+            (&bare, vec![range()], &bare, None),
+            (&pod(json!({"limits": cpu})), vec![], &bare, None),
+            (&bare, vec![], &pod(json!({"requests": cpu})), None),
+        ] {
+            assert_eq!(
+                unstated(&quota, &with_defaults(new, &ranges), std::slice::from_ref(old)),
+                expected,
+                "{new} {old}"
+            );
         }
     }
 

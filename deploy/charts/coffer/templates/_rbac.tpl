@@ -85,7 +85,7 @@ subjects:
 - {apiGroups: [""], resources: [pods], verbs: [list{{ if .checkAdmission }}, create{{ end }}]}
 - {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
-- {apiGroups: [""], resources: [resourcequotas], verbs: [list]}
+- {apiGroups: [""], resources: [resourcequotas, limitranges], verbs: [list]}
 - {apiGroups: [""], resources: [namespaces], verbs: [get]}
 - {apiGroups: [apps], resources: [replicasets], verbs: [list]}
 - {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, watch, patch]}

@@ -25,6 +25,9 @@ pub(super) fn of<'a>(
     matter: impl Fn(&Input) -> bool,
     onsets: &mut Onsets,
 ) -> Option<(Stage<'a>, Exposure)> {
+    if let Some(imminent) = imminent(member, &matter) {
+        return Some(imminent);
+    }
     let (mut inputs, mut troubled) = (BTreeSet::new(), BTreeMap::new());
     for (input, change) in member.changes.iter().chain(&member.incidental) {
         if !matter(input) || Some(change.changed) < member.proven(input) {
@@ -68,4 +71,19 @@ pub(super) fn of<'a>(
     let has_failed = since + limit <= member.now && pod.health.is_down();
     let stage = if has_failed { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
+}
+
+/// A workload whose pods all terminate is down already, and its next pod gets the changes.
+fn imminent<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Exposure)> {
+    let is_between = 0 < member.controller.wanted && member.live().next().is_none();
+    let pod = member
+        .pods
+        .iter()
+        .find(|pod| is_between && !pod.finished && pod.terminating && !pod.lingers(member.now))?;
+    let changes = member.changes.iter().chain(&member.incidental);
+    let lacked = changes.filter(|(input, it)| matter(input) && pod.created <= it.changed);
+    let inputs = Some(BTreeSet::from_iter(lacked.map(|it| it.0.clone()))).filter(|it| !it.is_empty())?;
+    let state = format!("pod {} is terminating, and its successor gets the change", pod.name);
+    let attempt = Attempt::new(member.now, member.controller.method, inputs);
+    Some((Stage::Rolling(state, None), Exposure { attempt, doubt: None }))
 }

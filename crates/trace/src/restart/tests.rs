@@ -159,6 +159,38 @@ async fn recreate_is_blocked_by_a_pod_that_does_not_terminate() {
     }
 }
 
+#[test]
+fn a_workload_that_is_between_two_pods_is_trying_the_value() {
+    for (deadline, changed, expected) in
+        [(NOW + 20, NOW - 2, true), (NOW - 70, NOW - 2, false), (NOW + 20, NOW - 9, false)]
+    {
+        let mut leaving = pod(&Value::Null);
+        leaving["metadata"]["deletionTimestamp"] = time(deadline).into();
+        let (controller, pod) = parse(&workload(&json!({}), &json!({})), &leaving);
+        let mut member = Member::new(&controller, NOW);
+        member.pods.push(&pod);
+        let change = super::record::KeyChange { changed, keys: ["a".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(Input::new(InputKind::Secret, "db"), change);
+        let found = super::exposure::of(&member, |_| true, &mut super::onset::Onsets::default());
+        assert_eq!(
+            matches!(found, Some((super::stage::Stage::Rolling(..), _))),
+            expected,
+            "{deadline} {changed}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn recreate_is_blocked_by_an_unready_pod_on_a_lost_node() {
+    let mut unready = pod(&Value::Null);
+    unready["status"]["conditions"][0]["status"] = "False".into();
+    for (status, expected) in [("True", None), ("Unknown", Some(Hindrance::Blocked))] {
+        let node = list(&json!({"status": {"conditions": [{"type": "Ready", "status": status}]}}));
+        let found = check(&workload(&json!({}), &json!({})), &unready, &[("/nodes?", node)]).await;
+        assert_eq!(found.map(|it| it.0), expected, "{status}");
+    }
+}
+
 #[tokio::test]
 async fn a_full_quota_of_replica_sets_blocks_a_restart() {
     let full = json!({"count/replicasets.apps": "3"});

@@ -104,8 +104,10 @@ async fn refusal(
         }
     }
     let why = match refusal_of(api, member, (&mut pod, true), skipped).await? {
-        // Pods that return in their own revisions need what they free.
-        None if live.is_empty() => shortage(api, member, (&pod["spec"], adds_replica_set), skipped).await,
+        None => {
+            let template = live.is_empty().then_some(&pod["spec"]);
+            shortage(api, member, (template, adds_replica_set), skipped).await
+        }
         why => Ok(why),
     };
     let mut seen = BTreeSet::new();
@@ -113,10 +115,11 @@ async fn refusal(
     why
 }
 
+/// Without a `template`, the pods return with their own specs.
 async fn shortage(
     api: &Api,
     member: &Member<'_>,
-    (spec, adds_replica_set): (&Json, bool),
+    (template, adds_replica_set): (Option<&Json>, bool),
     skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
     let mut read = async |resource: Resource, check: &'static str| {
@@ -131,19 +134,30 @@ async fn shortage(
         }
     };
     let quotas = read(QUOTAS, "its quotas (Coffer may not list them)").await?.unwrap_or_default();
-    if quotas.is_empty() {
+    let ranges = read(LIMIT_RANGES, "its LimitRanges (Coffer may not list them)").await?;
+    let (has_ranges, ranges) = (ranges.is_some(), ranges.unwrap_or_default());
+    if quotas.is_empty() && ranges.is_empty() {
         return Ok(None);
     }
-    let ranges = read(LIMIT_RANGES, "the defaults of LimitRanges (Coffer may not list them)").await?;
-    let spec = quota::with_defaults(spec, ranges.as_deref().unwrap_or_default());
     let old = claims::specs(api, member).await?;
-    Ok(quotas.iter().find_map(|it| {
-        let name = &it.metadata.name;
-        let unstated = quota::unstated(it, &spec, &old).filter(|_| ranges.is_some());
-        let short = || quota::shortage(it, &spec, &old, adds_replica_set);
-        (unstated.map(|resource| format!("the quota {name} requires {resource} of each container")))
-            .or_else(|| Some(format!("the quota {name} has too little {} left", short()?)))
-    }))
+    let obstacle = |spec: &Json| {
+        // A webhook may correct the amounts, unless the old pods have them too.
+        let is_uncorrected = old.iter().all(|it| quota::out_of_range(it, &ranges).is_some());
+        if let Some(resource) = quota::out_of_range(spec, &ranges).filter(|_| is_uncorrected) {
+            return Some(format!("a LimitRange does not allow the {resource} of one of its containers"));
+        }
+        let spec = quota::with_defaults(spec, &ranges);
+        quotas.iter().find_map(|it| {
+            let name = &it.metadata.name;
+            let unstated = quota::unstated(it, &spec, &old).filter(|_| has_ranges);
+            let short = || quota::shortage(it, &spec, &old, adds_replica_set);
+            (unstated.map(|resource| format!("the quota {name} requires {resource} of each container")))
+                .or_else(|| Some(format!("the quota {name} has too little {} left", short()?)))
+        })
+    };
+    // Each spec stands for all pods, so one that is larger than the others proves nothing.
+    let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
+    Ok(specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
 }
 
 /// A `pod` that is admitted gets the defaults of admission.

@@ -72,15 +72,33 @@ pub(super) fn with_defaults(spec: &Json, ranges: &[Object]) -> Json {
                 .clone()
                 .flat_map(|it| [("limits", &it["default"]), ("requests", &it["defaultRequest"])]);
             for (field, amounts) in [("requests", &own)].into_iter().chain(defaults) {
-                for (resource, amount) in members(amounts) {
-                    if container["resources"][field][resource].is_null() {
-                        container["resources"][field][resource] = amount.clone();
-                    }
-                }
+                let mut all = amounts.as_object().cloned().unwrap_or_default();
+                all.extend(container["resources"][field].as_object().cloned().unwrap_or_default());
+                let mut resources = container["resources"].as_object().cloned().unwrap_or_default();
+                resources.insert(field.to_owned(), all.into());
+                container.as_object_mut().and_then(|it| it.insert("resources".to_owned(), resources.into()));
             }
         }
     }
     spec
+}
+
+/// A resource whose amounts in a container of `spec`, with the defaults, the `ranges` or the API server would refuse.
+pub(super) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
+    let (spec, amount) = (with_defaults(spec, ranges), |it: &Json| Quantity::parse(string(it)).ok());
+    let exceeds =
+        |one: &Json, other: &Json| amount(one).zip(amount(other)).is_some_and(|(one, other)| other < one);
+    let rules = ranges.iter().flat_map(|it| items(&it.spec["limits"])).filter(|it| it["type"] == "Container");
+    CONTAINERS.iter().flat_map(|list| items(&spec[*list])).find_map(|container| {
+        let (requests, limits) = (&container["resources"]["requests"], &container["resources"]["limits"]);
+        let is_refused = |(name, amount): &(&String, &Json)| {
+            exceeds(&requests[name], &limits[name])
+                || rules
+                    .clone()
+                    .any(|it| exceeds(amount, &it["max"][name]) || exceeds(&it["min"][name], amount))
+        };
+        members(requests).chain(members(limits)).find(is_refused).map(|it| it.0.clone())
+    })
 }
 
 fn limits(quota: &Object) -> impl Iterator<Item = (&String, &Json)> {
@@ -196,6 +214,23 @@ mod tests {
                 expected,
                 "{new} {old}"
             );
+        }
+    }
+
+    #[test]
+    fn a_limit_range_bounds_the_amounts_and_its_default_can_contradict_a_request() {
+        for (rule, resources, expected) in [
+            (json!({"max": {"memory": "2Gi"}}), json!({"limits": {"memory": "4Gi"}}), true),
+            (json!({"max": {"memory": "4Gi"}}), json!({"limits": {"memory": "4Gi"}}), false),
+            (json!({"min": {"memory": "2Gi"}}), json!({"requests": {"memory": "1Gi"}}), true),
+            (json!({"default": {"memory": "2Gi"}}), json!({"requests": {"memory": "4Gi"}}), true),
+            (json!({"default": {"memory": "2Gi"}}), json!({"requests": ["odd"]}), false),
+        ] {
+            let mut range = json!({"spec": {"limits": [rule]}});
+            range["spec"]["limits"][0]["type"] = "Container".into();
+            let spec = json!({"containers": [{"resources": resources}, "odd"]});
+            let found = out_of_range(&spec, &[serde_json::from_value(range).unwrap()]);
+            assert_eq!(found.is_some(), expected, "{spec}");
         }
     }
 

@@ -84,6 +84,8 @@ pub(crate) struct Controller {
     pub(super) is_releasing: bool,
     /// Whether its controller reports that every pod has the present template.
     pub(super) is_updated: bool,
+    /// Whether its controller has seen its present spec.
+    pub(super) is_observed: bool,
     pub(super) deadline: i64,
     /// When its controller gave up waiting for progress.
     pub(super) stalled_at: Option<i64>,
@@ -158,6 +160,7 @@ impl Controller {
                 && (1..present).contains(&updated)
                 && progress["reason"] != "ProgressDeadlineExceeded",
             is_updated: replicas.are_updated(),
+            is_observed,
             deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
             stalled_at: second(&progress["lastUpdateTime"])
                 .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),

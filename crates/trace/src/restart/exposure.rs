@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use super::member::Member;
 use super::onset::Onsets;
-use super::progress::GRACE;
+use super::progress::{GRACE, SLOW, START_UP};
 use super::record::Attempt;
 use super::stage::Stage;
+use crate::consumers::pod::Pod;
 use crate::{Input, Verdict};
 
 pub(super) struct Exposure {
@@ -73,17 +74,30 @@ pub(super) fn of<'a>(
     Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
 }
 
-/// A workload whose pods all terminate is down already, and its next pod gets the changes.
+/// A workload without a started pod is down already, and its next pod gets the changes. Each step on the way has a
+/// time limit, so that a workload which cannot start holds no other for long.
 fn imminent<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Exposure)> {
-    let is_between = 0 < member.controller.wanted && member.live().next().is_none();
-    let pod = member
-        .pods
-        .iter()
-        .find(|pod| is_between && !pod.finished && pod.terminating && !pod.lingers(member.now))?;
+    let (controller, now) = (member.controller, member.now);
+    let is_coming = |pod: &Pod| {
+        let fails = pod.health.trouble(now, Duration::ZERO).is_some_and(|it| it.0 == Verdict::Stale);
+        !pod.health.has_images()
+            && !fails
+            && now < pod.created + if pod.node.is_empty() { SLOW } else { START_UP }
+    };
+    if controller.wanted == 0 || !member.live().all(is_coming) {
+        return None;
+    }
+    let is_next = |changed: i64| match member.pods.iter().rfind(|pod| !pod.finished) {
+        _ if member.live().next().is_some() => true,
+        Some(leaving) => leaving.created <= changed && !leaving.lingers(now),
+        None => controller.is_observed && controller.refusal.is_none() && now < changed + START_UP,
+    };
     let changes = member.changes.iter().chain(&member.incidental);
-    let lacked = changes.filter(|(input, it)| matter(input) && pod.created <= it.changed);
+    let lacked = changes.filter(|(input, it)| matter(input) && is_next(it.changed));
     let inputs = Some(BTreeSet::from_iter(lacked.map(|it| it.0.clone()))).filter(|it| !it.is_empty())?;
-    let state = format!("pod {} is terminating, and its successor gets the change", pod.name);
-    let attempt = Attempt::new(member.now, member.controller.method, inputs);
-    Some((Stage::Rolling(state, None), Exposure { attempt, doubt: None }))
+    let state = "its next pod gets the change, and has yet to start".to_owned();
+    Some((
+        Stage::Rolling(state, None),
+        Exposure { attempt: Attempt::new(now, controller.method, inputs), doubt: None },
+    ))
 }

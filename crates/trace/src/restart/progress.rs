@@ -28,9 +28,9 @@ pub(super) const GRACE: i64 = 30;
 /// The default time for which the first new pod has to stay ready.
 pub(super) const PROBATION: Duration = Duration::from_secs(30);
 /// Seconds after which a new pod that is not ready is in doubt.
-const SLOW: i64 = 10;
+pub(super) const SLOW: i64 = 10;
 /// Seconds after which a pod that is not ready no longer passes for one that is starting.
-const START_UP: i64 = 120;
+pub(super) const START_UP: i64 = 120;
 
 pub(super) enum Progress<'a> {
     Complete,

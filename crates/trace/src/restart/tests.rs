@@ -180,6 +180,25 @@ fn a_workload_that_is_between_two_pods_is_trying_the_value() {
     }
 }
 
+#[test]
+fn so_is_one_whose_pod_is_being_created_for_a_limited_time() {
+    for (reason, age, expected) in
+        [("ContainerCreating", 60, true), ("ContainerCreating", 200, false), ("ImagePullBackOff", 5, false)]
+    {
+        let mut coming = pod(&Value::Null);
+        coming["metadata"]["creationTimestamp"] = time(NOW - age).into();
+        coming["status"]["containerStatuses"][0]["state"] = json!({"waiting": {"reason": reason}});
+        let (controller, pod) = parse(&workload(&json!({}), &json!({})), &coming);
+        let mut member = Member::new(&controller, NOW);
+        member.pods.push(&pod);
+        let change =
+            super::record::KeyChange { changed: 0, keys: ["a".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(Input::new(InputKind::Secret, "db"), change);
+        let found = super::exposure::of(&member, |_| true, &mut super::onset::Onsets::default());
+        assert_eq!(found.is_some(), expected, "{reason} {age}");
+    }
+}
+
 #[tokio::test]
 async fn recreate_is_blocked_by_an_unready_pod_on_a_lost_node() {
     let mut unready = pod(&Value::Null);

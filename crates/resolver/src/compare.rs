@@ -53,6 +53,8 @@ pub struct Comparison {
     pub blocked: bool,
     /// The current version of each remote key, where the store has versions.
     pub versions: BTreeMap<String, String>,
+    /// The values that a template gets from the stores. The Secret can have them in any form.
+    pub templated: SecretMap,
 }
 
 /// Reads the stores of `owner` and compares the result with a Secret.
@@ -152,6 +154,9 @@ async fn compare(
     let mut found =
         Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
     let (template, is_partial) = (spec.target.template.as_deref(), !found.absent_entries.is_empty());
+    if template.is_some() {
+        found.templated.clone_from(&fetched.data);
+    }
     if template.is_some() && spec.has_generators() {
         found.incomparable.extend(secret.data.keys().filter(|_| spec.reads_stores()).cloned());
         return Ok(found);

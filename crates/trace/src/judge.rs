@@ -200,15 +200,19 @@ impl Judge<'_> {
             );
             found.skipped("newer versions of pinned values");
         }
-        let has = match source.entries.iter().find_map(|entry| entry.newest) {
-            Some(Verdict::Stale) => "has",
-            Some(Verdict::Unknown) => "could not be read for",
+        let pins = |has: &str| format!("the store {has} newer values than the versions that {external} pins");
+        let message = match source.entries.iter().find_map(|entry| entry.newest) {
+            _ if source.entries.iter().any(|entry| entry.renders_old_value) => {
+                format!("the store still gives the old value to the template of {external}")
+            }
+            Some(Verdict::Stale) => pins("has"),
+            Some(Verdict::Unknown) => pins("could not be read for"),
             Some(Verdict::Current) | None => return,
         };
         if !facts.acknowledged.covers(external) {
             let namespace = &self.subject.key.namespace;
             found.gap(Gap {
-                message: format!("the store {has} newer values than the versions that {external} pins"),
+                message,
                 flag: format!("--acknowledge {}", text::quote(&format!("{namespace}:{external}"))),
             });
         }

@@ -227,6 +227,9 @@ pub struct Entry {
     /// For a pinned one in a wait, whether the Secret would be the same without the pins.
     #[serde(skip)]
     pub(crate) newest: Option<Verdict>,
+    /// Whether the template of its ExternalSecret gets a value that a person gave as old.
+    #[serde(skip)]
+    pub(crate) renders_old_value: bool,
     /// Its position in the ExternalSecret.
     #[serde(skip)]
     pub(crate) position: Option<EntryPath>,

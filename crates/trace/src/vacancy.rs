@@ -9,7 +9,7 @@ use std::fmt;
 use coffer_model::ObjectRef;
 
 use crate::InputKind;
-use crate::cluster::references::{Referrer, Usage};
+use crate::cluster::references::{Referrer, Stated, Usage};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::Use;
@@ -73,9 +73,15 @@ pub(crate) fn find<'a>(
 /// Whether a pod's `usage` is what its template has `stated`. Admission can have added to it, so an override counts
 /// only while the workload has pods of another template.
 fn follows(usage: &Use, stated: &Usage, timeline: Option<&Timeline>) -> bool {
-    let Usage::PodTemplate(kind, place, keys, later) = stated else { return false };
+    let Usage::PodTemplate(stated) = stated else { return false };
+    let Stated { kind, place, keys, mount, later } = &**stated;
+    let has_mount = |(container, path): &(String, String)| {
+        !usage.container.is_empty()
+            && (later.is_none() || usage.container != *container || usage.mount_path == *path)
+    };
     usage.kind == *kind
         && usage.place() == *place
+        && mount.as_deref().is_none_or(has_mount)
         && keys.iter().all(|key| usage.named_keys().any(|it| it == *key))
         && later.as_ref().zip(timeline).is_none_or(|(later, it)| !usage.is_overridden_beyond(later, &it.keys))
 }

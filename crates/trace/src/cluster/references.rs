@@ -57,9 +57,7 @@ impl From<&Referrer<'_>> for Reference {
 /// What an object uses a Secret for.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// With the container or volume, which a pull credential lacks, its [`uses::Use::named_keys`], and its
-    /// [`uses::Use::later_parts`] while the workload has pods of another template.
-    PodTemplate(UseKind, String, Box<[(String, String)]>, Option<Box<[uses::Part]>>),
+    PodTemplate(Box<Stated>),
     /// A ServiceAccount's `imagePullSecrets`.
     PullCredential,
     /// A ServiceAccount's `secrets`.
@@ -76,6 +74,20 @@ pub(crate) enum Usage {
     Pushed(Arc<Push>),
     /// Only the field, annotation or parameter that names it is known.
     Field(String),
+}
+
+/// A use as a pod template states it.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Stated {
+    pub(crate) kind: UseKind,
+    /// The container or volume, which a pull credential lacks.
+    pub(crate) place: String,
+    /// Its [`uses::Use::named_keys`].
+    pub(crate) keys: Box<[(String, String)]>,
+    /// The container that mounts a whole volume, and where.
+    pub(crate) mount: Option<Box<(String, String)>>,
+    /// Its [`uses::Use::later_parts`], while the workload has pods of another template.
+    pub(crate) later: Option<Box<[uses::Part]>>,
 }
 
 /// What a PushSecret has pushed.
@@ -170,7 +182,7 @@ impl Push {
 impl fmt::Display for Usage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PodTemplate(kind, place, ..) => write!(formatter, "pod template: {}", kind.at(place)),
+            Self::PodTemplate(it) => write!(formatter, "pod template: {}", it.kind.at(&it.place)),
             Self::PullCredential => formatter.write_str(UseKind::PullCredential.name()),
             Self::Mountable => formatter.write_str("mountable Secret"),
             Self::Certificate => formatter.write_str("TLS certificate"),
@@ -323,7 +335,10 @@ impl Finder<'_> {
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let keys = usage.named_keys().collect();
             let later = is_updating.then(|| usage.later_parts().cloned().collect());
-            let stated = Usage::PodTemplate(usage.kind, usage.place(), keys, later);
+            let is_mounted = usage.kind == UseKind::File && !usage.container.is_empty();
+            let mount = is_mounted.then(|| Box::new((usage.container.clone(), usage.mount_path.clone())));
+            let stated = Stated { kind: usage.kind, place: usage.place(), keys, mount, later };
+            let stated = Usage::PodTemplate(Box::new(stated));
             let mention = self.mention(None, &usage.secret, stated);
             self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });
         }

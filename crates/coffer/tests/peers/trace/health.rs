@@ -94,6 +94,18 @@ pub(super) fn the_removal_of_an_override_lasts_as_long(ns: &Namespace<'_>) {
     ns.expect("trace db", 0, &[]);
 }
 
+pub(super) fn so_does_the_switch_of_a_mount(ns: &Namespace<'_>) {
+    ["db", "db2"].iter().for_each(|name| ns.secret(name));
+    next_second();
+    let volumes = ["db", "db2"].map(|name| json!({"name": name, "secret": {"secretName": name}}));
+    let container = json!({"name": "c", "image": "app", "volumeMounts": [{"name": "db", "mountPath": "/p"}]});
+    ns.deployment("web", json!({}), &json!({"containers": [container], "volumes": volumes}));
+    ns.expect("trace db2", 0, &[]);
+    let patch = json!([{"op": "replace", "path": "/spec/template/spec/containers/0/volumeMounts/0/name", "value": "db2"}]);
+    ns.kubectl(&format!("patch deployment web --type=json -p {patch}"));
+    ns.expect("trace db2", 4, &["Deployment/web has 1 pod of another template"]);
+}
+
 pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     ns.secret("db");
     next_second();

@@ -40,12 +40,13 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     };
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(shared.operator("--install-crds"));
-    let scenarios: [(&str, Scenario); 19] = [
+    let scenarios: [(&str, Scenario); 20] = [
         ("rotation", consumers::a_rotation_is_traced_per_key),
         ("hostile", consumers::cluster_text_injects_nothing),
         ("crashing", health::crashing_pods_are_not_current_and_are_not_restarted),
         ("starting", health::waiting_lasts_until_the_pods_are_ready),
         ("override", health::the_removal_of_an_override_lasts_as_long),
+        ("remount", health::so_does_the_switch_of_a_mount),
         ("switch", health::a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone),
         ("optional", health::an_optional_secret_is_neutral_unless_it_existed),
         ("waited", health::a_sub_path_that_waited_for_its_secret_is_presumed_current),

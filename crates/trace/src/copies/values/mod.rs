@@ -444,6 +444,11 @@ impl ValueSearch {
         self.given.iter().any(Given::is_unfound)
     }
 
+    /// Whether `value` is one that a person gave.
+    pub(crate) fn is_given(&self, value: &SecretBytes) -> bool {
+        Needle::new(value.expose()).is_ok_and(|value| self.given.iter().any(|it| it.value.0.contains(&value)))
+    }
+
     /// Notes the given values that `text` has.
     pub(crate) fn note(&self, text: &[u8]) {
         if self.has_unfound_value() {

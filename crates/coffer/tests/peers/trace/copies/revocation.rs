@@ -199,6 +199,18 @@ fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
     drop(ns.wait(&format!("db {old}"), "--acknowledge Secret/copy"));
     revoke(ns, "--acknowledge Secret/copy");
     ns.kubectl("delete externalsecret copy");
+
+    // The new value was written to another remote key, and the template hides the old one.
+    backend("stored-001");
+    synced(ns, "db", "stored", "k", "STORED-001");
+    let template = json!({"spec": {"target": {"template": {"data": {"a": "{{.a|upper}}"}}}}});
+    ns.kubectl(&format!("patch externalsecret db --type=merge -p {template}"));
+    ns.expect(
+        &format!("trace db {old} --wait --timeout 1s"),
+        124,
+        &["still gives the old value to the template"],
+    );
+    ns.kubectl("delete externalsecret db");
 }
 
 fn a_found_value_needs_its_own_acknowledgement(ns: &Namespace<'_>) {

@@ -11,6 +11,7 @@ use super::member::{self, Member};
 use super::onset::Onsets;
 use super::progress::{self, Progress};
 use super::record::{self, Attempt, Record};
+use super::stage::Stage;
 use super::tried::{Times, Tried};
 use super::{exposure, plan};
 use crate::Input;
@@ -80,16 +81,19 @@ impl<'m, 'a> Witness<'m, 'a> {
             !member.live().any(|pod| it.started <= pod.created && member.reservation(pod).is_none())
         };
         let crashes = plan::crash(member.live(), member.now).is_some();
-        let used = member.uses().filter(|_| crashes).map(|usage| usage.input());
+        let is_down =
+            0 < member.controller.wanted && member.live().all(|pod| member.reservation(pod).is_some());
+        let used = member.uses().filter(|_| crashes || is_down).map(|usage| usage.input());
         used.chain(self.attempt.filter(unproven).into_iter().flat_map(|it| it.inputs.clone())).collect()
     }
 
-    /// Those of the last changes of the keys of `input` that it has tried without success.
-    pub(super) fn doubted(&self, input: &Input, times: &Times) -> BTreeMap<String, i64> {
+    /// Those of the last changes of the keys of `input` that it has tried without success, and those that it is
+    /// trying without a restart, as in a release of its own.
+    pub(super) fn doubted(&self, input: &Input, times: &Times) -> [BTreeMap<String, i64>; 2] {
         let uses = self.member.uses().filter(|usage| usage.is_of(input.kind, &input.name));
         let changes = uses.flat_map(|usage| member::key_changes(usage, &times.presumed));
         let changes = BTreeMap::from_iter(changes.map(|it| (it.keys.clone(), it)));
-        let (mut member, mut doubted) = (self.member.clone(), BTreeMap::new());
+        let (mut member, mut doubted, mut trying) = (self.member.clone(), BTreeMap::new(), BTreeMap::new());
         for (keys, change) in changes {
             let changed = change.changed;
             member.changes = BTreeMap::from([(input.clone(), change)]);
@@ -97,12 +101,15 @@ impl<'m, 'a> Witness<'m, 'a> {
                 && member.proven(input) <= Some(changed);
             let exposure = exposure::of(&member, |_| true, &mut Onsets::default());
             let crashes = plan::crash(member.takers(input), member.now).is_some();
-            if is_abandoned || exposure.is_some_and(|(_, it)| it.doubt.is_some() || crashes) {
-                doubted
-                    .extend(keys.into_iter().filter_map(|key| times.last.get(&key).map(|last| (key, *last))));
-            }
+            let found = match exposure {
+                _ if is_abandoned => &mut doubted,
+                Some((Stage::Rolling(..), it)) if it.doubt.is_none() && !crashes => &mut trying,
+                Some(_) => &mut doubted,
+                None => continue,
+            };
+            found.extend(keys.into_iter().filter_map(|key| times.last.get(&key).map(|last| (key, *last))));
         }
-        doubted
+        [doubted, trying]
     }
 }
 

@@ -511,7 +511,7 @@ fn a_bad_value_that_returns_is_kept_from_pods_that_are_newer_than_its_failure() 
     {
         let [last, presumed] = [last, presumed].map(|time| [("pw".to_owned(), time)].into());
         let times = Times { last, presumed, present: ["pw".to_owned()].into() };
-        let doubted = Witness::new(&failed, &revisions).doubted(&input, &times);
+        let [doubted, _] = Witness::new(&failed, &revisions).doubted(&input, &times);
         assert_eq!([is_held(Some(&times)), suspects::would_get(&other, &input, &doubted)], [expected; 2]);
     }
     assert!(is_held(None));

@@ -77,3 +77,19 @@ pub(super) fn the_files_of_an_immutable_successor_are_no_success(ns: &Namespace<
     ns.add("secrets/db", json!({"immutable": true, "stringData": {"a": NEW}}));
     assert_eq!(ns.actions("secret/db --wait", 4), ["Deployment/a unknown"]);
 }
+
+pub(super) fn a_narrower_command_waits_for_a_release_that_tries_the_value(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", &["secrets/db/a"], json!({"metadata": {"labels": {"team": "a"}}}));
+    ns.workload("deployments/b", &["secrets/db/a"], json!({}));
+    ns.settle();
+    ns.rotate(UNREADY);
+    next_second();
+    ns.delete("pods?labelSelector=app=b");
+    until("the new pod", || {
+        let pod = ns.get("pods?labelSelector=app=b")["items"][0].take();
+        (pod["status"]["containerStatuses"][0]["ready"] == false).then_some(())
+    });
+    ns.restart("secret/db -l team=a --timeout=3s", 1);
+    assert!(ns.restarted().is_empty());
+}

@@ -91,6 +91,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("besides", mixed::a_second_command_waits_for_what_the_first_delivers_besides),
     ("unplaced", admission::no_pod_is_stopped_whose_successor_no_node_would_take),
     ("uncached", mixed::the_files_of_an_immutable_successor_are_no_success),
+    ("released", mixed::a_narrower_command_waits_for_a_release_that_tries_the_value),
     ("resumed", automatic::the_command_resumes_a_halted_change),
     ("independent", automatic::a_halted_change_delays_no_other),
     ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),

@@ -184,12 +184,13 @@ impl Command<'_> {
         found
     }
 
-    /// The workloads that a restart would give a value with which another has not worked, each with both.
+    /// The workloads that a restart would give a value with which another has not worked, each with both. Those
+    /// whose value another is still trying are added to `waiting`.
     pub(super) async fn doubted<'e>(
         &self,
         evidence: &'e Evidence,
         members: &BTreeMap<&'e ObjectRef, Member<'e>>,
-        compared: &mut Comparisons,
+        (compared, waiting): (&mut Comparisons, &mut BTreeSet<&'e ObjectRef>),
     ) -> BTreeMap<&'e ObjectRef, (Input, &'e ObjectRef)> {
         let mut witnesses = BTreeMap::<_, Vec<_>>::new();
         for member in members.values().filter(|it| !self.excludes(&it.controller.object)) {
@@ -216,7 +217,12 @@ impl Command<'_> {
             for witness in witnesses {
                 let times =
                     compared.times(self.client, evidence.named(), &input, witness.tried(&input)).await;
-                let doubted = times.as_ref().map(|times| witness.doubted(&input, times));
+                let (doubted, trying) =
+                    times.as_ref().map(|times| witness.doubted(&input, times).into()).unzip();
+                let others = users.iter().filter(|it| it.controller.object != *witness.workload());
+                let early =
+                    others.filter(|it| trying.iter().any(|keys| suspects::would_get(it, &input, keys)));
+                waiting.extend(early.map(|it| &it.controller.object));
                 let gets = |it: &&&Member<'e>| {
                     doubted.as_ref().is_none_or(|keys| suspects::would_get(it, &input, keys))
                 };

@@ -447,12 +447,12 @@ impl Command<'_> {
         let mut members = self.members(evidence);
         let foreign = |test| self.foreign(evidence, &members, test);
         let suspects = foreign(|member, attempt| progress::doubt(member, attempt).is_some());
-        let untried = foreign(progress::is_untried);
-        let mut doubted = self.doubted(evidence, &members, &mut tally.compared).await;
+        let mut untried = BTreeSet::from_iter(foreign(progress::is_untried).into_keys());
+        let mut doubted = self.doubted(evidence, &members, (&mut tally.compared, &mut untried)).await;
         members.retain(|workload, _| self.selects(inventory, workload));
         for (workload, member) in &mut members {
             let found = suspects.get(workload).cloned().or_else(|| doubted.remove(workload));
-            member.is_early = untried.contains_key(workload);
+            member.is_early = untried.contains(workload);
             let found = found.map(|(input, by)| (input, by.to_string()));
             let block = failures.blocked.get(*workload).and_then(|it| it.last());
             member.suspect = found.or_else(|| block.cloned());

@@ -140,12 +140,11 @@ async fn shortage(
         return Ok(None);
     }
     let old = claims::specs(api, member).await?;
+    let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
+    if let Some(resource) = specs.iter().find_map(|it| quota::out_of_range(it, &ranges)) {
+        return Ok(Some(format!("a LimitRange does not allow the {resource} of its pods")));
+    }
     let obstacle = |spec: &Json| {
-        // A webhook may correct the amounts, unless the old pods have them too.
-        let is_uncorrected = old.iter().all(|it| quota::out_of_range(it, &ranges).is_some());
-        if let Some(resource) = quota::out_of_range(spec, &ranges).filter(|_| is_uncorrected) {
-            return Some(format!("a LimitRange does not allow the {resource} of one of its containers"));
-        }
         let spec = quota::with_defaults(spec, &ranges);
         quotas.iter().find_map(|it| {
             let name = &it.metadata.name;
@@ -156,7 +155,6 @@ async fn shortage(
         })
     };
     // Each spec stands for all pods, so one that is larger than the others proves nothing.
-    let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
     Ok(specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
 }
 

@@ -83,21 +83,34 @@ pub(super) fn with_defaults(spec: &Json, ranges: &[Object]) -> Json {
     spec
 }
 
-/// A resource whose amounts in a container of `spec`, with the defaults, the `ranges` or the API server would refuse.
+/// A resource whose amounts in `spec`, with the defaults, the `ranges` or the API server would refuse.
 pub(super) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
     let (spec, amount) = (with_defaults(spec, ranges), |it: &Json| Quantity::parse(string(it)).ok());
-    let exceeds =
-        |one: &Json, other: &Json| amount(one).zip(amount(other)).is_some_and(|(one, other)| other < one);
-    let rules = ranges.iter().flat_map(|it| items(&it.spec["limits"])).filter(|it| it["type"] == "Container");
+    let exceeds = |one: Option<Quantity>, other: Option<Quantity>| {
+        one.zip(other).is_some_and(|(one, other)| other < one)
+    };
+    let is_refused = |kind: &str, name: &str, [request, limit]: [Option<Quantity>; 2]| {
+        let mut rules =
+            ranges.iter().flat_map(|it| items(&it.spec["limits"])).filter(|it| it["type"] == kind);
+        rules.any(|rule| {
+            let [min, max, ratio] = ["min", "max", "maxLimitRequestRatio"].map(|it| amount(&rule[it][name]));
+            let is_uneven = ratio.zip(request.zip(limit)).is_some_and(|(ratio, (request, limit))| {
+                ratio.thousandths().saturating_mul(request.thousandths())
+                    < limit.thousandths().saturating_mul(1000)
+            });
+            is_uneven || [request, limit].into_iter().any(|it| exceeds(it, max) || exceeds(min, it))
+        })
+    };
     CONTAINERS.iter().flat_map(|list| items(&spec[*list])).find_map(|container| {
-        let (requests, limits) = (&container["resources"]["requests"], &container["resources"]["limits"]);
-        let is_refused = |(name, amount): &(&String, &Json)| {
-            exceeds(&requests[name], &limits[name])
-                || rules
-                    .clone()
-                    .any(|it| exceeds(amount, &it["max"][name]) || exceeds(&it["min"][name], amount))
-        };
-        members(requests).chain(members(limits)).find(is_refused).map(|it| it.0.clone())
+        let fields = ["requests", "limits"];
+        let mut names = fields.iter().flat_map(|it| members(&container["resources"][*it])).map(|it| it.0);
+        let found = names.find(|name| {
+            let own = fields.map(|it| amount(&container["resources"][it][*name]));
+            let total = fields
+                .map(|it| Some(usage(&spec, &format!("{it}.{name}"))).filter(|it| Quantity::of(0) < *it));
+            exceeds(own[0], own[1]) || is_refused("Container", name, own) || is_refused("Pod", name, total)
+        });
+        found.cloned()
     })
 }
 
@@ -219,15 +232,19 @@ mod tests {
 
     #[test]
     fn a_limit_range_bounds_the_amounts_and_its_default_can_contradict_a_request() {
+        let ratio = json!({"maxLimitRequestRatio": {"cpu": "4"}});
         for (rule, resources, expected) in [
             (json!({"max": {"memory": "2Gi"}}), json!({"limits": {"memory": "4Gi"}}), true),
             (json!({"max": {"memory": "4Gi"}}), json!({"limits": {"memory": "4Gi"}}), false),
             (json!({"min": {"memory": "2Gi"}}), json!({"requests": {"memory": "1Gi"}}), true),
             (json!({"default": {"memory": "2Gi"}}), json!({"requests": {"memory": "4Gi"}}), true),
             (json!({"default": {"memory": "2Gi"}}), json!({"requests": ["odd"]}), false),
+            (ratio.clone(), json!({"requests": {"cpu": "100m"}, "limits": {"cpu": "2"}}), true),
+            (ratio, json!({"requests": {"cpu": "500m"}, "limits": {"cpu": "2"}}), false),
+            (json!({"type": "Pod", "max": {"memory": "2Gi"}}), json!({"limits": {"memory": "4Gi"}}), true),
         ] {
             let mut range = json!({"spec": {"limits": [rule]}});
-            range["spec"]["limits"][0]["type"] = "Container".into();
+            range["spec"]["limits"][0]["type"] = rule["type"].as_str().unwrap_or("Container").into();
             let spec = json!({"containers": [{"resources": resources}, "odd"]});
             let found = out_of_range(&spec, &[serde_json::from_value(range).unwrap()]);
             assert_eq!(found.is_some(), expected, "{spec}");

@@ -286,8 +286,9 @@ pub(crate) async fn check<'a>(
             (time, Ok(comparison)) => {
                 source.compared = text::time(time.as_second());
                 apply(&mut source, comparison);
-                let is_old = |value| options.value_search.as_ref().is_some_and(|it| it.is_given(value));
-                let renders_old_value = comparison.templated.values().any(is_old);
+                let mut searches = options.value_search.iter().zip(secret);
+                let renders_old_value =
+                    searches.any(|(it, secret)| it.is_hidden(&comparison.templated, &secret.data));
                 source.entries.iter_mut().for_each(|it| it.renders_old_value = renders_old_value);
             }
             (_, Err(why)) => {

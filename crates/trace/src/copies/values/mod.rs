@@ -444,9 +444,14 @@ impl ValueSearch {
         self.given.iter().any(Given::is_unfound)
     }
 
-    /// Whether `value` is one that a person gave.
-    pub(crate) fn is_given(&self, value: &SecretBytes) -> bool {
-        Needle::new(value.expose()).is_ok_and(|value| self.given.iter().any(|it| it.value.0.contains(&value)))
+    /// Whether `inputs` have a value that a person gave, and that the `output` of their template does not show.
+    pub(crate) fn is_hidden(&self, inputs: &SecretMap, output: &SecretMap) -> bool {
+        self.given.iter().any(|given| {
+            let is_in = |data| Views::of(data).iter().any(|(_, views)| given.value.is_in(views));
+            let is_hidden = is_in(inputs) && !is_in(output);
+            given.was_found.fetch_or(is_hidden, Ordering::Relaxed);
+            is_hidden
+        })
     }
 
     /// Notes the given values that `text` has.

@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use crate::cluster::object::{Object, items, members, string};
 
 const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
+const BOUNDS: [&str; 3] = ["min", "max", "maxLimitRequestRatio"];
 
 /// Whether `wanted` new pods fit, according to the `message` that has refused one, without the pods with the specs `old`.
 /// `None` if the message does not tell.
@@ -28,7 +29,6 @@ pub(super) fn shortage<'q>(
     old: &[Json],
     adds_replica_set: bool,
 ) -> Option<&'q str> {
-    let amount = |it: &Json| Quantity::parse(string(it)).ok();
     // Without the changes of admission, `new` can lack amounts.
     let requested = |name: &str| {
         let mut all = [new].into_iter().chain(old.first()).map(|spec| usage(spec, name));
@@ -85,33 +85,47 @@ pub(super) fn with_defaults(spec: &Json, ranges: &[Object]) -> Json {
 
 /// A resource whose amounts in `spec`, with the defaults, the `ranges` or the API server would refuse.
 pub(super) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
-    let (spec, amount) = (with_defaults(spec, ranges), |it: &Json| Quantity::parse(string(it)).ok());
-    let exceeds = |one: Option<Quantity>, other: Option<Quantity>| {
-        one.zip(other).is_some_and(|(one, other)| other < one)
+    const FIELDS: [&str; 2] = ["requests", "limits"];
+    let mut spec = with_defaults(spec, ranges);
+    // Only a quota counts it.
+    spec.as_object_mut().and_then(|it| it.remove("overhead"));
+    let containers = || CONTAINERS.iter().flat_map(|list| items(&spec[*list]));
+    let own = |container: &Json, name: &str| FIELDS.map(|it| amount(&container["resources"][it][name]));
+    let total = |name: &str| {
+        FIELDS.map(|it| Some(usage(&spec, &format!("{it}.{name}"))).filter(|it| Quantity::of(0) < *it))
     };
-    let is_refused = |kind: &str, name: &str, [request, limit]: [Option<Quantity>; 2]| {
-        let mut rules =
-            ranges.iter().flat_map(|it| items(&it.spec["limits"])).filter(|it| it["type"] == kind);
-        rules.any(|rule| {
-            let [min, max, ratio] = ["min", "max", "maxLimitRequestRatio"].map(|it| amount(&rule[it][name]));
-            let is_uneven = ratio.zip(request.zip(limit)).is_some_and(|(ratio, (request, limit))| {
-                ratio.thousandths().saturating_mul(request.thousandths())
-                    < limit.thousandths().saturating_mul(1000)
-            });
-            is_uneven || [request, limit].into_iter().any(|it| exceeds(it, max) || exceeds(min, it))
+    let contradicted = containers().flat_map(|container| {
+        members(&container["resources"]["requests"]).map(|it| it.0).filter(
+            move |name| matches!(own(container, name), [Some(request), Some(limit)] if limit < request),
+        )
+    });
+    let refused = ranges.iter().flat_map(|it| items(&it.spec["limits"])).flat_map(|rule| {
+        let names = BOUNDS.iter().flat_map(|it| members(&rule[*it])).map(|it| it.0);
+        names.filter(|name| match string(&rule["type"]) {
+            "Container" => containers().any(|it| breaks(rule, name, own(it, name))),
+            "Pod" => breaks(rule, name, total(name)),
+            _ => false,
+        })
+    });
+    contradicted.chain(refused).next().cloned()
+}
+
+/// Whether a request and a limit break the `rule` of a LimitRange. Each bound needs the amount that it is about.
+fn breaks(rule: &Json, name: &str, [request, limit]: [Option<Quantity>; 2]) -> bool {
+    let [min, max, ratio] = BOUNDS.map(|it| amount(&rule[it][name]));
+    let is_uneven = |ratio: Quantity| {
+        request.zip(limit).is_none_or(|(request, limit)| {
+            ratio.thousandths().saturating_mul(request.thousandths())
+                < limit.thousandths().saturating_mul(1000)
         })
     };
-    CONTAINERS.iter().flat_map(|list| items(&spec[*list])).find_map(|container| {
-        let fields = ["requests", "limits"];
-        let mut names = fields.iter().flat_map(|it| members(&container["resources"][*it])).map(|it| it.0);
-        let found = names.find(|name| {
-            let own = fields.map(|it| amount(&container["resources"][it][*name]));
-            let total = fields
-                .map(|it| Some(usage(&spec, &format!("{it}.{name}"))).filter(|it| Quantity::of(0) < *it));
-            exceeds(own[0], own[1]) || is_refused("Container", name, own) || is_refused("Pod", name, total)
-        });
-        found.cloned()
-    })
+    min.is_some_and(|min| request.is_none_or(|it| it < min))
+        || max.is_some_and(|max| limit.is_none_or(|it| max < it) || Some(max) < request)
+        || ratio.is_some_and(is_uneven)
+}
+
+fn amount(json: &Json) -> Option<Quantity> {
+    Quantity::parse(string(json)).ok()
 }
 
 fn limits(quota: &Object) -> impl Iterator<Item = (&String, &Json)> {
@@ -141,7 +155,7 @@ fn usage(spec: &Json, name: &str) -> Quantity {
         Some((field @ ("requests" | "limits"), resource)) => (field, resource),
         _ => ("requests", name),
     };
-    let (amount, none) = (|it: &Json| Quantity::parse(string(it)).ok(), Quantity::of(0));
+    let none = Quantity::of(0);
     let of = |it: &Json| amount(&it["resources"][field][resource]);
     let (mut sidecars, mut peak) = (none, none);
     for container in items(&spec["initContainers"]) {
@@ -240,12 +254,14 @@ mod tests {
             (json!({"default": {"memory": "2Gi"}}), json!({"requests": {"memory": "4Gi"}}), true),
             (json!({"default": {"memory": "2Gi"}}), json!({"requests": ["odd"]}), false),
             (ratio.clone(), json!({"requests": {"cpu": "100m"}, "limits": {"cpu": "2"}}), true),
+            (ratio.clone(), json!({"requests": {"cpu": "1"}}), true),
+            (json!({"type": "Pod", "max": {"memory": "2Gi"}}), json!({"limits": {"memory": "2Gi"}}), false),
             (ratio, json!({"requests": {"cpu": "500m"}, "limits": {"cpu": "2"}}), false),
             (json!({"type": "Pod", "max": {"memory": "2Gi"}}), json!({"limits": {"memory": "4Gi"}}), true),
         ] {
             let mut range = json!({"spec": {"limits": [rule]}});
             range["spec"]["limits"][0]["type"] = rule["type"].as_str().unwrap_or("Container").into();
-            let spec = json!({"containers": [{"resources": resources}, "odd"]});
+            let spec = json!({"containers": [{"resources": resources}], "overhead": {"memory": "1Gi"}});
             let found = out_of_range(&spec, &[serde_json::from_value(range).unwrap()]);
             assert_eq!(found.is_some(), expected, "{spec}");
         }

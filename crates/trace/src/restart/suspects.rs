@@ -77,13 +77,19 @@ impl<'m, 'a> Witness<'m, 'a> {
     /// Those that [`Self::doubted`] may find a key of.
     pub(super) fn inputs(&self) -> BTreeSet<Input> {
         let member = self.member;
+        let is_down =
+            0 < member.controller.wanted && member.live().all(|pod| member.reservation(pod).is_some());
+        member.uses().filter(|_| is_down).map(|usage| usage.input()).chain(self.suspected()).collect()
+    }
+
+    /// Those of them that it may have failed on, even if they cannot be read.
+    pub(super) fn suspected(&self) -> BTreeSet<Input> {
+        let member = self.member;
         let unproven = |it: &&Attempt| {
             !member.live().any(|pod| it.started <= pod.created && member.reservation(pod).is_none())
         };
         let crashes = plan::crash(member.live(), member.now).is_some();
-        let is_down =
-            0 < member.controller.wanted && member.live().all(|pod| member.reservation(pod).is_some());
-        let used = member.uses().filter(|_| crashes || is_down).map(|usage| usage.input());
+        let used = member.uses().filter(|_| crashes).map(|usage| usage.input());
         used.chain(self.attempt.filter(unproven).into_iter().flat_map(|it| it.inputs.clone())).collect()
     }
 

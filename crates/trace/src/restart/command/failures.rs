@@ -223,8 +223,9 @@ impl Command<'_> {
                 let early =
                     others.filter(|it| trying.iter().any(|keys| suspects::would_get(it, &input, keys)));
                 waiting.extend(early.map(|it| &it.controller.object));
-                let gets = |it: &&&Member<'e>| {
-                    doubted.as_ref().is_none_or(|keys| suspects::would_get(it, &input, keys))
+                let gets = |it: &&&Member<'e>| match &doubted {
+                    Some(keys) => suspects::would_get(it, &input, keys),
+                    None => witness.suspected().contains(&input),
                 };
                 found.extend(
                     users

@@ -446,12 +446,13 @@ impl ValueSearch {
 
     /// Whether `inputs` have a value that a person gave, and that the `output` of their template does not show.
     pub(crate) fn is_hidden(&self, inputs: &SecretMap, output: &SecretMap) -> bool {
-        self.given.iter().any(|given| {
+        let hidden = self.given.iter().filter(|given| {
             let is_in = |data| Views::of(data).iter().any(|(_, views)| given.value.is_in(views));
             let is_hidden = is_in(inputs) && !is_in(output);
             given.was_found.fetch_or(is_hidden, Ordering::Relaxed);
             is_hidden
-        })
+        });
+        0 < hidden.count()
     }
 
     /// Notes the given values that `text` has.

@@ -89,7 +89,7 @@ impl<'m, 'a> Witness<'m, 'a> {
             !member.live().any(|pod| it.started <= pod.created && member.reservation(pod).is_none())
         };
         let crashes = plan::crash(member.live(), member.now).is_some();
-        let used = member.uses().filter(|_| crashes).map(|usage| usage.input());
+        let used = member.uses().filter(|_| crashes || progress::is_out(member)).map(|usage| usage.input());
         used.chain(self.attempt.filter(unproven).into_iter().flat_map(|it| it.inputs.clone())).collect()
     }
 

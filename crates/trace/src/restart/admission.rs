@@ -21,6 +21,8 @@ use crate::cluster::object::{Object, filled, items, string};
 
 const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
 const LIMIT_RANGES: Resource = Resource::namespaced("", "v1", "limitranges", "LimitRange");
+const FORBIDDEN: &str = "the admission of a new pod (Coffer may not create pods)";
+const NO_DRY_RUN: &str = "the admission of a new pod (a webhook takes no dry runs)";
 
 /// The checks that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -122,6 +124,8 @@ async fn shortage(
     (template, adds_replica_set): (Option<&Json>, bool),
     skipped: &mut Vec<&'static str>,
 ) -> Result<Option<String>, ApiError> {
+    // A dry run has met the LimitRanges after the webhooks, even if a quota has then refused it.
+    let is_untried = skipped.iter().any(|it| [FORBIDDEN, NO_DRY_RUN].contains(it));
     let mut read = async |resource: Resource, check: &'static str| {
         let (path, mut all) = (resource.path(&member.controller.key().namespace, "", ""), Vec::new());
         match list::each(api.client(), &path, &mut |it: Object| all.push(it)).await.map_err(ApiError::from) {
@@ -141,7 +145,9 @@ async fn shortage(
     }
     let old = claims::specs(api, member).await?;
     let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
-    if let Some(resource) = specs.iter().find_map(|it| quota::out_of_range(it, &ranges)) {
+    if let Some(resource) =
+        specs.iter().filter(|_| is_untried).find_map(|it| quota::out_of_range(it, &ranges))
+    {
         return Ok(Some(format!("a LimitRange does not allow the {resource} of its pods")));
     }
     let obstacle = |spec: &Json| {
@@ -198,8 +204,8 @@ async fn refusal_of(
         Answer::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
         Answer::NotAsked => {
             skipped.push(match error.code {
-                403 => "the admission of a new pod (Coffer may not create pods)",
-                _ => "the admission of a new pod (a webhook takes no dry runs)",
+                403 => FORBIDDEN,
+                _ => NO_DRY_RUN,
             });
             let finding = match has_template {
                 true => pod_security::check(api, controller).await?,

@@ -211,6 +211,18 @@ async fn recreate_is_blocked_by_an_unready_pod_on_a_lost_node() {
 }
 
 #[tokio::test]
+async fn a_limit_range_is_applied_only_in_place_of_a_dry_run() {
+    let range = list(&json!({"spec": {"limits": [{"type": "Pod", "max": {"memory": "1Gi"}}]}}));
+    let mut forbidden = failure(403);
+    forbidden.1["message"] = "User \"coffer\" cannot create resource \"pods\"".into();
+    for (dry_run, expected) in [(forbidden, Some(Hindrance::Blocked)), ((201, json!({"spec": {}})), None)] {
+        let answers = [("/limitranges", range.clone()), ("dryRun", dry_run)];
+        let found = check(&workload(&json!({}), &json!({})), &pod(&Value::Null), &answers).await;
+        assert_eq!(found.map(|it| it.0), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_full_quota_of_replica_sets_blocks_a_restart() {
     let full = json!({"count/replicasets.apps": "3"});
     let answers = [(

@@ -198,18 +198,14 @@ fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
     store(ns, "stored", json!({"vault": {"server": "http://127.0.0.1:1"}}));
     drop(ns.wait(&format!("db {old}"), "--acknowledge Secret/copy"));
     revoke(ns, "--acknowledge Secret/copy");
-    ns.kubectl("delete externalsecret copy");
+    ns.kubectl("delete externalsecret/copy secret/copy");
 
     // The new value was written to another remote key, and the template hides the old one.
     backend("stored-001");
     synced(ns, "db", "stored", "k", "STORED-001");
     let template = json!({"spec": {"target": {"template": {"data": {"a": "{{.a|upper}}"}}}}});
     ns.kubectl(&format!("patch externalsecret db --type=merge -p {template}"));
-    ns.expect(
-        &format!("trace db {old} --wait --timeout 1s"),
-        124,
-        &["still gives the old value to the template"],
-    );
+    ns.expect(&format!("trace db {old}"), 4, &["still gives the old value to the template"]);
     ns.kubectl("delete externalsecret db");
 }
 

@@ -233,8 +233,9 @@ impl Searcher<'_> {
             list::everywhere(self.client, name, &resource, self.namespace, "", &mut visit).await;
         let mut definition = Json::Null;
         if found.iter().chain(&needs).any(fields::Candidate::needs_schema) {
-            let read =
-                list::get(self.client, &DEFINITIONS.path("", name, "")).await.map(|it| definition = it);
+            // The server's cache has the definition of a kind that it serves, and costs it a third of a read from etcd.
+            let path = DEFINITIONS.path("", name, "") + "?resourceVersion=0";
+            let read = list::get(self.client, &path).await.map(|it| definition = it);
             // An aggregated API has no definition.
             searches.extend(Some(Search::new(DEFINITIONS.plural, "", read)).filter(Search::is_incomplete));
         }

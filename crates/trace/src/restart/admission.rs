@@ -15,21 +15,29 @@ use super::refusal::without_values;
 use super::stage::Hindrance;
 use super::{Controller, claims, placement, quota};
 use crate::Input;
-use crate::cluster::kinds::{DEPLOYMENTS, PODS};
+use crate::cluster::kinds::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::cluster::list;
 use crate::cluster::object::{Object, filled, items, string};
 
 const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
 const LIMIT_RANGES: Resource = Resource::namespaced("", "v1", "limitranges", "LimitRange");
-const FORBIDDEN: &str = "the admission of a new pod (Coffer may not create pods)";
-const NO_DRY_RUN: &str = "the admission of a new pod (a webhook takes no dry runs)";
 
 /// The checks that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Skipped {
     checks: Vec<&'static str>,
+    /// Whether one of them is the dry run of a pod.
+    lacks_dry_run: bool,
     /// The stale inputs whose predecessor may have been immutable.
     pub(super) recreated: BTreeSet<Input>,
+}
+
+impl Skipped {
+    fn push(&mut self, check: &'static str) {
+        if !self.checks.contains(&check) {
+            self.checks.push(check);
+        }
+    }
 }
 
 impl fmt::Display for Skipped {
@@ -49,7 +57,7 @@ pub(super) async fn check(
     method: Method,
 ) -> Result<Skipped, (Hindrance, String)> {
     let mut skipped = Skipped::default();
-    let (hindrance, why) = match refusal(api, member, method, &mut skipped.checks).await {
+    let (hindrance, why) = match refusal(api, member, method, &mut skipped).await {
         Ok(None) => return Ok(skipped),
         Ok(Some(why)) => {
             let stops_all = member.controller.has_downtime || member.controller.wanted == 1;
@@ -67,7 +75,7 @@ async fn refusal(
     api: &Api,
     member: &Member<'_>,
     method: Method,
-    skipped: &mut Vec<&'static str>,
+    skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
     let (ObjectKey { namespace, name }, mut found) = (controller.key(), None);
@@ -81,10 +89,19 @@ async fn refusal(
     let adds_replica_set = controller.resource == DEPLOYMENTS && method == Method::Template;
     let recreates =
         adds_replica_set && found.as_ref().is_some_and(|it| it.spec["strategy"]["type"] == "Recreate");
-    if recreates && let Some(pod) = placement::stuck(api, member).await? {
-        return Ok(Some(format!(
-            "Recreate waits for pod {pod}, which does not terminate or is on a lost node"
-        )));
+    if recreates {
+        match placement::stuck(api, member).await {
+            Ok(Some(pod)) => {
+                let why =
+                    format!("Recreate waits for pod {pod}, which does not terminate or is on a lost node");
+                return Ok(Some(why));
+            }
+            Ok(None) => {}
+            Err(error) if error.code == 403 => {
+                skipped.push("whether a pod is on a lost node (Coffer may not list nodes)");
+            }
+            Err(error) => return Err(error),
+        }
     }
     let Some(mut pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
         return Ok(None);
@@ -105,16 +122,10 @@ async fn refusal(
             return Ok(Some(format!("its pods return in an earlier revision; {why}")));
         }
     }
-    let why = match refusal_of(api, member, (&mut pod, true), skipped).await? {
-        None => {
-            let template = live.is_empty().then_some(&pod["spec"]);
-            shortage(api, member, (template, adds_replica_set), skipped).await
-        }
-        why => Ok(why),
-    };
-    let mut seen = BTreeSet::new();
-    skipped.retain(|it| seen.insert(*it));
-    why
+    if let Some(why) = refusal_of(api, member, (&mut pod, true), skipped).await? {
+        return Ok(Some(why));
+    }
+    shortage(api, member, (live.is_empty().then_some(&pod["spec"]), adds_replica_set), skipped).await
 }
 
 /// Without a `template`, the pods return with their own specs.
@@ -122,10 +133,10 @@ async fn shortage(
     api: &Api,
     member: &Member<'_>,
     (template, adds_replica_set): (Option<&Json>, bool),
-    skipped: &mut Vec<&'static str>,
+    skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
     // A dry run has met the LimitRanges after the webhooks, even if a quota has then refused it.
-    let is_untried = skipped.iter().any(|it| [FORBIDDEN, NO_DRY_RUN].contains(it));
+    let is_untried = skipped.lacks_dry_run;
     let mut read = async |resource: Resource, check: &'static str| {
         let (path, mut all) = (resource.path(&member.controller.key().namespace, "", ""), Vec::new());
         match list::each(api.client(), &path, &mut |it: Object| all.push(it)).await.map_err(ApiError::from) {
@@ -150,6 +161,9 @@ async fn shortage(
     {
         return Ok(Some(format!("a LimitRange does not allow the {resource} of its pods")));
     }
+    if let Some(why) = rival(api, member.controller, &quotas).await? {
+        return Ok(Some(why));
+    }
     let obstacle = |spec: &Json| {
         let spec = quota::with_defaults(spec, &ranges);
         quotas.iter().find_map(|it| {
@@ -164,12 +178,28 @@ async fn shortage(
     Ok(specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
 }
 
+/// Describes another workload that is waiting for one of the `quotas`, and would race for what the old pods free.
+async fn rival(api: &Api, controller: &Controller, quotas: &[Object]) -> Result<Option<String>, ApiError> {
+    let mut found = None;
+    let mut visit = |set: Object| {
+        let owner = set.controller().unwrap_or_else(|| set.reference(REPLICA_SETS.kind));
+        if let Some(name) = quota::awaited(&set, quotas).filter(|_| owner != controller.object) {
+            found = Some(format!("{owner} is waiting for the quota {name}, and can take what its pods free"));
+        }
+    };
+    if !quotas.is_empty() {
+        let path = format!("{}?{}", REPLICA_SETS.path(&controller.key().namespace, "", ""), list::PAGED);
+        list::each(api.client(), &path, &mut visit).await?;
+    }
+    Ok(found)
+}
+
 /// A `pod` that is admitted gets the defaults of admission.
 async fn refusal_of(
     api: &Api,
     member: &Member<'_>,
     (pod, has_template): (&mut Json, bool),
-    skipped: &mut Vec<&'static str>,
+    skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
     let (controller, namespace) = (member.controller, member.controller.key().namespace);
     match placement::refusal(api, member, &pod["spec"]).await {
@@ -203,9 +233,10 @@ async fn refusal_of(
         Answer::Unknown if error.code == 0 => Err(error),
         Answer::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
         Answer::NotAsked => {
+            skipped.lacks_dry_run = true;
             skipped.push(match error.code {
-                403 => FORBIDDEN,
-                _ => NO_DRY_RUN,
+                403 => "the admission of a new pod (Coffer may not create pods)",
+                _ => "the admission of a new pod (a webhook takes no dry runs)",
             });
             let finding = match has_template {
                 true => pod_security::check(api, controller).await?,

@@ -22,19 +22,17 @@ pub(super) fn misscheduled(workload: &Object) -> Option<String> {
 
 /// A pod that would not go away, because it is overdue already or on a lost node.
 pub(super) async fn stuck<'a>(api: &Api, member: &Member<'a>) -> Result<Option<&'a str>, ApiError> {
-    for pod in member.pods.iter().filter(|pod| !pod.finished) {
-        let mut is_stuck = pod.silence.is_some() || pod.lingers(member.now);
-        // The status of a pod that was not ready before shows no loss.
-        if !is_stuck && !pod.node.is_empty() && (pod.terminating || pod.health.is_down()) {
-            let path = format!("{}?fieldSelector=metadata.name%3D{}", NODES.path("", "", ""), pod.node);
-            let mut visit = |node: Object| is_stuck |= node.condition("Ready")["status"] == "Unknown";
-            match list::each(api.client(), &path, &mut visit).await.map_err(ApiError::from) {
-                // The check of its placement names the missing permission.
-                Err(error) if error.code != 403 => return Err(error),
-                _ => {}
-            }
-        }
-        if is_stuck {
+    let pods = || member.pods.iter().filter(|pod| !pod.finished);
+    if let Some(pod) = pods().find(|pod| pod.silence.is_some() || pod.lingers(member.now)) {
+        return Ok(Some(&pod.name));
+    }
+    // The status of a pod that was not ready before shows no loss.
+    for pod in pods().filter(|pod| !pod.node.is_empty() && (pod.terminating || pod.health.is_down())) {
+        let path = format!("{}?fieldSelector=metadata.name%3D{}", NODES.path("", "", ""), pod.node);
+        let mut is_lost = false;
+        let mut visit = |node: Object| is_lost |= node.condition("Ready")["status"] == "Unknown";
+        list::each(api.client(), &path, &mut visit).await?;
+        if is_lost {
             return Ok(Some(&pod.name));
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coffer_types::codec::quantity::Fixed as Quantity;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use crate::cluster::object::{Object, items, members, string};
 
@@ -44,6 +44,15 @@ pub(super) fn shortage<'q>(
         };
         is_short.then_some(name.as_str())
     })
+}
+
+/// The name of the one among `quotas` that has refused a pod which `replica_set` still lacks.
+pub(super) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object]) -> Option<&'q str> {
+    let message = string(&replica_set.condition("ReplicaFailure")["message"]);
+    let (name, _) = message.split_once("exceeded quota: ")?.1.split_once(',')?;
+    let is_short = replica_set.status["replicas"].as_u64() < replica_set.spec["replicas"].as_u64();
+    let unscoped = quotas.iter().filter(|it| limits(it).next().is_some());
+    unscoped.map(|it| it.metadata.name.as_str()).find(|it| is_short && *it == name)
 }
 
 /// A resource that `quota` requires of each container, and that `new` does not state. A webhook may add it, unless the
@@ -99,6 +108,14 @@ pub(super) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
             move |name| matches!(own(container, name), [Some(request), Some(limit)] if limit < request),
         )
     });
+    // The containers have to fit into the amounts of the whole pod.
+    let parts = json!({"initContainers": spec["initContainers"], "containers": spec["containers"]});
+    let names = FIELDS.iter().flat_map(|it| members(&spec["resources"][*it])).map(|it| it.0);
+    let overflowing = names.filter(|name| {
+        let ([request, limit], sum) = (own(&spec, name), usage(&parts, &format!("requests.{name}")));
+        request.or(limit).is_some_and(|it| it < sum)
+            || limit.is_some_and(|limit| containers().any(|it| Some(limit) < own(it, name)[1]))
+    });
     let refused = ranges.iter().flat_map(|it| items(&it.spec["limits"])).flat_map(|rule| {
         let names = BOUNDS.iter().flat_map(|it| members(&rule[*it])).map(|it| it.0);
         names.filter(|name| match string(&rule["type"]) {
@@ -107,7 +124,7 @@ pub(super) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
             _ => false,
         })
     });
-    contradicted.chain(refused).next().cloned()
+    contradicted.chain(overflowing).chain(refused).next().cloned()
 }
 
 /// Whether a request and a limit break the `rule` of a LimitRange. Each bound needs the amount that it is about.
@@ -171,8 +188,6 @@ fn usage(spec: &Json, name: &str) -> Quantity {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -264,6 +279,42 @@ mod tests {
             let spec = json!({"containers": [{"resources": resources}], "overhead": {"memory": "1Gi"}});
             let found = out_of_range(&spec, &[serde_json::from_value(range).unwrap()]);
             assert_eq!(found.is_some(), expected, "{spec}");
+        }
+    }
+
+    /// The results are those of kube-apiserver 1.37.
+    #[test]
+    fn the_defaults_of_the_containers_have_to_fit_into_the_pod() {
+        let rule =
+            json!({"type": "Container", "default": {"memory": "2Gi"}, "defaultRequest": {"memory": "1Gi"}});
+        for (resources, containers, expected) in [
+            (json!({"limits": {"memory": "1536Mi"}}), 1, true),
+            (json!({"limits": {"memory": "2Gi"}}), 2, false),
+            (json!({"limits": {"memory": "3Gi"}}), 4, true),
+            (json!({"requests": {"memory": "1536Mi"}}), 1, false),
+            (json!({"requests": {"memory": "1536Mi"}}), 2, true),
+            (json!({"limits": {"cpu": "1"}}), 4, false),
+        ] {
+            let spec = json!({"resources": resources, "containers": vec![json!({}); containers]});
+            let range = serde_json::from_value(json!({"spec": {"limits": [rule]}})).unwrap();
+            assert_eq!(out_of_range(&spec, &[range]).is_some(), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn a_replica_set_awaits_the_quota_that_has_refused_its_missing_pod() {
+        let object = |json: Json| serde_json::from_value::<Object>(json).unwrap();
+        let quotas = [object(json!({"metadata": {"name": "q"}, "status": {"hard": {"pods": "2"}}}))];
+        for (message, wanted, expected) in [
+            ("pods \"a\" is forbidden: exceeded quota: q, requested: pods=1", 2, Some("q")),
+            ("pods \"a\" is forbidden: exceeded quota: q, requested: pods=1", 1, None),
+            ("pods \"a\" is forbidden: exceeded quota: gone, requested: pods=1", 2, None),
+            ("serviceaccount \"a\" not found", 2, None),
+        ] {
+            let status =
+                json!({"replicas": 1, "conditions": [{"type": "ReplicaFailure", "message": message}]});
+            let set = object(json!({"spec": {"replicas": wanted}, "status": status}));
+            assert_eq!(awaited(&set, &quotas), expected, "{message} {wanted}");
         }
     }
 

@@ -254,7 +254,9 @@ impl Engine {
                 exposure::of(member, |it| is_open(it) && (matter(it) || watched.contains(it)), &mut onsets)
                     .unzip();
             self.onsets.lock().extend(onsets.into_next().map(|it| (controller.uid.clone(), it)));
-            let is_mixed = exposure.iter().flat_map(|it| &it.attempt.inputs).any(|it| member.is_mixed(it));
+            let is_mixed = exposure
+                .as_ref()
+                .is_some_and(|it| it.is_behind || it.attempt.inputs.iter().any(|it| member.is_mixed(it)));
             let stage = match (stage, exposed.filter(|_| attempt.is_none())) {
                 // It has the value already, and only a restart shows whether that is the cause.
                 (Stage::Due { method, deferral, .. }, Some(_)) if is_mixed => {

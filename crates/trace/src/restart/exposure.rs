@@ -18,6 +18,8 @@ pub(super) struct Exposure {
     pub(super) attempt: Attempt,
     /// Describes one that crashes. A slow one is no doubt, because drains and autoscalers often remove those.
     pub(super) doubt: Option<String>,
+    /// Whether one is in trouble with an earlier value, and has yet to read the last.
+    pub(super) is_behind: bool,
 }
 
 /// Only the inputs that `matter` are considered.
@@ -29,7 +31,7 @@ pub(super) fn of<'a>(
     if let Some(imminent) = imminent(member, &matter) {
         return Some(imminent);
     }
-    let (mut inputs, mut troubled) = (BTreeSet::new(), BTreeMap::new());
+    let (mut inputs, mut troubled, mut behind) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
     for (input, change) in member.changes.iter().chain(&member.incidental) {
         if !matter(input) || Some(change.changed) < member.proven(input) {
             continue;
@@ -38,10 +40,18 @@ pub(super) fn of<'a>(
             let is_old = pod.created < change.changed;
             // The start of a run would move with each crash.
             let reached = if is_old { change.changed + 1 } else { pod.created };
-            if (is_old && onsets.was_failing(pod, change.changed, member.now))
-                || member.last_read(pod, input) < reached
-            {
+            let (first, read) = (
+                member.unproven_since.get(input).copied().unwrap_or(change.changed),
+                member.last_read(pod, input),
+            );
+            if pod.created < first && onsets.was_failing(pod, first, member.now) {
                 continue;
+            }
+            if read < reached {
+                if read <= first || pod.health.trouble(member.now, Duration::ZERO).is_none() {
+                    continue;
+                }
+                behind.insert(&pod.name);
             }
             // The removal of a key has no time, so a pod can be stale although it is newer than the last known change.
             if member.outdated.contains(&(pod.name.as_str(), input.clone()))
@@ -60,7 +70,9 @@ pub(super) fn of<'a>(
     let started = troubled.values().map(|(.., reached)| *reached).min()?;
     let (pod, verdict, symptom, reached) =
         troubled.into_values().max_by_key(|(pod, verdict, ..)| (*verdict, -pod.created))?;
-    let limit = if verdict == Verdict::Stale { GRACE } else { member.controller.deadline };
+    // The last value may be the correction, which a crashing container reads only after its back-off.
+    let is_final = verdict == Verdict::Stale && !behind.contains(&pod.name);
+    let limit = if is_final { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
     // A pod that has worked for long gets the same time for a passing fault. A second crash with the change is none,
@@ -71,7 +83,8 @@ pub(super) fn of<'a>(
     let since = pod.readiness_changed.filter(|_| !loops).map_or(reached, |it| it.max(reached));
     let has_failed = since + limit <= member.now && pod.health.is_down();
     let stage = if has_failed { Stage::Failed(state) } else { Stage::Rolling(state, None) };
-    Some((stage, Exposure { attempt: Attempt::new(started, member.controller.method, inputs), doubt }))
+    let attempt = Attempt::new(started, member.controller.method, inputs);
+    Some((stage, Exposure { attempt, doubt, is_behind: !behind.is_empty() }))
 }
 
 /// A workload without a started pod is down already, and its next pod gets the changes. Each step on the way has a
@@ -98,6 +111,6 @@ fn imminent<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<
     let state = "its next pod gets the change, and has yet to start".to_owned();
     Some((
         Stage::Rolling(state, None),
-        Exposure { attempt: Attempt::new(now, controller.method, inputs), doubt: None },
+        Exposure { attempt: Attempt::new(now, controller.method, inputs), doubt: None, is_behind: false },
     ))
 }

@@ -29,6 +29,8 @@ pub(super) struct Member<'a> {
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
     pub(super) incidental: BTreeMap<Input, KeyChange>,
+    /// The first change before the last of each input that another workload lacks, and with which no pod works.
+    pub(super) unproven_since: BTreeMap<Input, i64>,
     /// The changes that its pods lack without being stale for them, if the controller may restart it for another.
     pub(super) latent: BTreeSet<Input>,
     /// Another input that it uses, and the workload that has not worked with that.
@@ -100,6 +102,7 @@ impl<'a> Member<'a> {
             probation: Duration::ZERO,
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
+            unproven_since: BTreeMap::new(),
             latent: BTreeSet::new(),
             suspect: None,
             remedy: String::new(),
@@ -182,6 +185,15 @@ impl<'a> Member<'a> {
                     && !self.stale_pods.contains_key(pod.name.as_str())
                     && change.changed < self.last_read(pod, input)
             })
+        })
+    }
+
+    /// Whether a pod has received this key after `time`, and works.
+    pub(super) fn works_since(&self, input: &Input, key: &str, time: i64) -> bool {
+        self.live().any(|pod| {
+            time < self.last_read(pod, input)
+                && self.has_received(pod, input, key)
+                && self.reservation(pod).is_none()
         })
     }
 

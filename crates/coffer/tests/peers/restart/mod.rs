@@ -12,6 +12,7 @@ mod namespace;
 mod programs;
 mod rotate;
 mod twins;
+mod witnesses;
 
 use cluster::Cluster;
 use namespace::Namespace;
@@ -29,6 +30,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
+    ("unannotated", witnesses::a_workload_without_annotations_halts_the_value_that_it_fails_on),
+    ("hidden", witnesses::a_later_change_of_another_key_hides_no_failure),
     ("reverts", layers::an_earlier_bad_value_that_returns_stays_halted),
     ("reverts-asked", layers::an_earlier_bad_value_that_returns_still_blocks_a_command),
     ("withheld", mixed::the_controller_delivers_no_value_that_a_command_has_withheld),

@@ -202,7 +202,7 @@ struct State {
     open: Open,
 }
 
-/// Those that can be restarted or have a record, by namespace and UID.
+/// By namespace and UID. One that is never restarted can still be the first to get a value.
 type Workloads = HashMap<String, BTreeMap<String, Arc<Controller>>>;
 
 /// The inputs to examine, by namespace, each with the end of its delay.
@@ -270,9 +270,7 @@ impl Restarter {
             }
             workloads.retain(|it| {
                 !self.engine.record(it).is_empty()
-                    || changes.iter().any(|Proven { input, .. }| {
-                        survey::concerns(it, input, recorded.contains(input), self.settings.unannotated)
-                    })
+                    || changes.iter().any(|Proven { input, .. }| survey::concerns(it, input))
             });
         } else {
             workloads.clear();

@@ -134,10 +134,9 @@ pub(super) fn choice(
     }
 }
 
-/// Whether a round has to examine the workload for `input`. Once the change `has_begun`, any user may need its halt.
-pub(super) fn concerns(controller: &Controller, input: &Input, has_begun: bool, unannotated: bool) -> bool {
-    choice(controller, input, None, unannotated) != Choice::Excluded
-        || (has_begun && may_use(controller, input))
+/// Whether a round has to examine the workload for `input`. Any user can fail on its value, or need its halt.
+pub(super) fn concerns(controller: &Controller, input: &Input) -> bool {
+    may_use(controller, input) || choice(controller, input, None, false) != Choice::Excluded
 }
 
 fn may_use(controller: &Controller, input: &Input) -> bool {
@@ -225,10 +224,35 @@ pub(super) fn of<'a>(
             }
             member.changes.insert(input.clone(), last);
         }
+        note_unproven(&mut members, input, &seen.changed);
     }
     for member in &mut members {
         member.incidental.retain(|input, _| open.contains(input));
         member.latent.retain(|input| open.contains(input));
     }
     Survey { members, open }
+}
+
+/// A later change of another key must not hide a failure on an earlier one that a restart would deliver too.
+fn note_unproven(members: &mut [Member<'_>], input: &Input, changed: &BTreeMap<String, i64>) {
+    let lacks = |it: &Member<'_>, key: &str, time: i64| {
+        it.stale.contains(input) && it.asks_for(input, key) && it.live().any(|pod| pod.created <= time)
+    };
+    let mut unproven = changed.clone();
+    unproven.retain(|key, time| {
+        members.iter().any(|it| lacks(it, key, *time))
+            && !members.iter().any(|it| it.works_since(input, key, *time))
+    });
+    for member in members {
+        let Some(last) = member.change(input).cloned() else { continue };
+        let earlier =
+            unproven.iter().filter(|(key, time)| **time < last.changed && member.asks_for(input, key));
+        let (keys, times): (Vec<String>, Vec<i64>) = earlier.map(|(key, time)| (key.clone(), *time)).unzip();
+        let Some(first) = times.into_iter().min() else { continue };
+        member.unproven_since.insert(input.clone(), first);
+        let keys = last.all_keys().into_iter().chain(keys);
+        if let Some(own) = member.changes.get_mut(input).or(member.incidental.get_mut(input)) {
+            *own = last.with_earlier(keys);
+        }
+    }
 }

@@ -89,8 +89,7 @@ impl Restarter {
             if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid != old.uid)) {
                 self.engine.forget(&old.uid);
             }
-            let matters = |it: &Controller| self.settings.unannotated || has_record || it.policy.is_stated();
-            if let Some(new) = new.filter(|it| matters(it)) {
+            if let Some(new) = new {
                 // A change can arrive before the workload that it concerns.
                 let missed = (!was_known).then(|| ledger.inputs(&key.namespace)).into_iter().flatten();
                 for input in missed.filter(|it| self.choice(&new, it) != Choice::Excluded) {

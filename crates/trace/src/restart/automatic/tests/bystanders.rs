@@ -1,11 +1,9 @@
 //! A `Recreate` Deployment whose neighbour was to try a value, and has gone or was reverted.
 
-use std::collections::BTreeSet;
-
 use serde_json::Value;
 
 use super::cluster::{Strategy, Version};
-use super::{Run, TICK, copied, failing, sharing, side_by_side, survey};
+use super::{Run, TICK, copied, failing, sharing, side_by_side};
 use crate::{Input, InputKind};
 
 /// `a` and `e` use `db`. `e` stops all its pods, and also uses `tls`.
@@ -86,17 +84,6 @@ async fn a_repair_removes_the_halt_from_a_workload_without_restarting_it() {
     run.rounds(40).await;
     let is_clean = run.cluster.lock().workloads.values().all(|it| it.record.is_null());
     run.check(is_clean && !run.has_restarted("e"), "e was restarted, or a record is left");
-}
-
-#[tokio::test]
-async fn a_round_examines_every_user_of_a_change_that_has_begun() {
-    let (inventory, _) = pair(Some("tls")).observe();
-    let db = Input::new(InputKind::Secret, "db");
-    let examined = |has_begun| {
-        let all = inventory.controllers.values().filter(|it| survey::concerns(it, &db, has_begun, false));
-        String::from_iter(BTreeSet::from_iter(all.map(|it| &*it.object.name)))
-    };
-    assert_eq!([false, true].map(examined), ["a", "ae"]);
 }
 
 #[tokio::test]

@@ -1,0 +1,66 @@
+//! Workloads that fail on a value before the controller has restarted any.
+
+use coffer_sim::peers::until;
+use serde_json::{Value, json};
+
+use super::command::crash;
+use super::kubelet::BAD;
+use super::namespace::{NEW, Namespace, next_second};
+use super::programs::auto;
+
+fn recreated() -> Value {
+    let mut body = auto();
+    body["spec"]["strategy"]["type"] = "Recreate".into();
+    body
+}
+
+/// Gives `b` a pod that crashes on a bad value.
+fn drain(ns: &Namespace<'_>) {
+    ns.rotate(BAD);
+    ns.delete("pods?labelSelector=app=b");
+    until("the crash", || {
+        ns.get("pods?labelSelector=app=b").to_string().contains("CrashLoopBackOff").then_some(())
+    });
+}
+
+pub(super) fn a_workload_without_annotations_halts_the_value_that_it_fails_on(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    ns.workload("deployments/a", &["secrets/db/a"], recreated());
+    ns.workload("deployments/b", &["secrets/db/a"], json!({}));
+    let start = ns.settle();
+    drain(ns);
+    let operator = ns.operator("");
+    let message = until("the halt", || {
+        assert_eq!(ns.restarted(), [""; 0]);
+        ns.event("a", "RestartHalted")
+    });
+    assert!(message.contains("because Deployment/b failed"), "{message}");
+    assert!(ns.get("deployments/b")["metadata"]["annotations"]["coffer.dev/restart"].is_null());
+    ns.remove("b");
+    operator.catch_up();
+    assert_eq!(ns.fewest_ready("a", start), 1);
+    ns.rotate(NEW);
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_later_change_of_another_key_hides_no_failure(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), recreated()));
+    let start = ns.settle();
+    drain(ns);
+    crash(ns, "b", 1);
+    next_second();
+    ns.change("secrets/db", &[("c", NEW)]);
+    let operator = ns.operator("");
+    until("the halt", || {
+        assert_eq!(ns.fewest_ready("a", start), 1);
+        ns.get("deployments/a").to_string().contains("Deployment/b").then_some(())
+    });
+    operator.catch_up();
+    assert_eq!(ns.fewest_ready("a", start), 1);
+    ns.rotate(NEW);
+    ns.delete("pods?labelSelector=app=b");
+    until("the restart", || ns.restarted().contains(&"a".to_owned()).then_some(()));
+}

@@ -59,6 +59,7 @@ pub(super) fn seats<'s>(
             let attempt = attempt.as_ref().or(exposure.map(|it| &it.attempt));
             let mut seat = Seat {
                 name: controller.name(rules.spans_namespaces),
+                full_name: controller.name(true),
                 stage: stage.clone(),
                 wave: controller.schedule.wave.unwrap_or_default(),
                 has_downtime: progress::risks_downtime(member),

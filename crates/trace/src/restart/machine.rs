@@ -15,7 +15,8 @@
 //!
 //! A scout keeps its old pods if a value is bad, and rolls or will do so without anybody's help. It never waits for
 //! a workload that waits for a scout. A workload with downtime that is merely starting is no repair while another can
-//! try its newer value. A halt does not concern a workload whose pods have its values already.
+//! try its newer value. A halt does not concern a workload whose pods have its values already, nor a repair if a twin has
+//! inherited it from that very workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +38,8 @@ pub(super) enum Lane<'a> {
 pub(super) struct Seat<'a> {
     /// `KIND/NAME`.
     pub(super) name: String,
+    /// `NAMESPACE:KIND/NAME`, as in the halt that a twin inherits from it.
+    pub(super) full_name: String,
     pub(super) stage: Stage<'a>,
     pub(super) wave: i32,
     /// Whether a restart stops all its pods, and it is not down already. If it can, another workload tries a change first.
@@ -185,8 +188,9 @@ pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
         let has_passed =
             |lane: &Lane<'a>| halts.get(lane).is_some_and(|it| halts::has_passed(seats, seat, *lane, it));
         let ahead = || seat.lanes().filter(|lane| !has_passed(lane));
-        let halt = ahead().filter_map(|lane| halts.get(&lane)).find(|it| !it.provisional);
         let is_repair = is_repair(seat);
+        let is_echo = |halt: &Halt| is_repair && halt.by != seat.name && halt.by == seat.full_name;
+        let halt = ahead().filter_map(|lane| halts.get(&lane)).find(|it| !(it.provisional || is_echo(it)));
         orders[index] = match (&seat.stage, halt) {
             (Stage::Due { .. } | Stage::Rolling(_, Some(_)), Some(halt)) => Order::Halt(halt.clone()),
             // The halted change is the more likely cause.

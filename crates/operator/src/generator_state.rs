@@ -29,9 +29,9 @@ pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
 /// Present if a search has found no copy of the credential just before its Secret was deleted, and nothing delayed that.
 pub(crate) const UNCOPIED: &str = "coffer.dev/uncopied";
 /// Identifies the targets that were written from a destination while the credential was valid, with commas between them.
-pub(crate) const READERS: &str = "coffer.dev/readers";
+const READERS: &str = "coffer.dev/readers";
 /// Since when no destination has the credential, if other ExternalSecrets may have read it from one.
-pub(crate) const WITHDRAWN: &str = "coffer.dev/withdrawn";
+const WITHDRAWN: &str = "coffer.dev/withdrawn";
 /// The [`Term`] of a lease, which the operator renews.
 pub(crate) const TERM: &str = "coffer.dev/term";
 /// The API server shortens a `generateName` to this length too.
@@ -140,6 +140,11 @@ impl State {
             deadline: spec.garbage_collection_deadline.and_then(|time| time.parse().ok()),
         }
     }
+
+    /// The UID of its owner, or "".
+    pub(crate) fn issuer(&self) -> &str {
+        self.owner.as_ref().map_or("", |(_, uid)| uid)
+    }
 }
 
 pub(crate) fn keep(object: Object) -> Option<Kept<State>> {
@@ -185,6 +190,18 @@ pub(crate) fn deadline_patch(time: Timestamp) -> Json {
     let mut spec = StateSpec::default();
     spec.garbage_collection_deadline = Some(rfc3339(time));
     json!({"spec": spec})
+}
+
+/// Makes `patch` record these readers.
+pub(crate) fn with_readers(mut patch: Json, ids: &BTreeSet<String>) -> Json {
+    patch["metadata"]["annotations"][READERS] =
+        Vec::from_iter(ids.iter().map(String::as_str)).join(",").into();
+    patch
+}
+
+/// The patch which records that no destination has had a credential since `time`.
+pub(crate) fn withdrawal_patch(time: Timestamp) -> Json {
+    json!({"metadata": {"annotations": {WITHDRAWN: rfc3339(time)}}})
 }
 
 /// The path that lists the states of one generator entry.

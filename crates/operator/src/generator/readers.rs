@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 use crate::external_secret::machine::{self, Ending};
 use crate::generator_state::State;
-use crate::push_secret::guards;
+use crate::push_secret::{Copies, guards};
 use crate::view::View;
 
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
@@ -214,12 +214,30 @@ impl Reader {
 }
 
 /// The objects of all namespaces that may be readers.
-pub(super) struct Readers(Vec<Reader>);
+pub(crate) struct Readers(Vec<Reader>);
 
 impl Readers {
+    /// The readers of `secret` and its pushed copies, or without one, of what the `issuer` pushes or has pushed to its
+    /// `former` places.
+    pub(super) fn find(
+        view: &View,
+        copies: &Copies,
+        (namespace, issuer): (&str, &str),
+        secret: Option<&str>,
+        former: &[Place],
+        recorded: &BTreeSet<String>,
+    ) -> Self {
+        let mut places = copies.places(view, secret, issuer);
+        places.extend(secret.map(|name| Place::Secret(ObjectKey::new(namespace, name))));
+        places.extend_from_slice(former);
+        let mut readers = Self::of(view, &places, issuer, recorded);
+        readers.0.extend(secret.into_iter().flat_map(|secret| copies.renderers(secret)));
+        readers
+    }
+
     /// Leaves out the ExternalSecret with the UID `issuer`. A `recorded` Secret that no ExternalSecret has written
     /// any more, as after a rename or under `Orphan`, keeps what it has.
-    pub(super) fn of(view: &View, places: &[Place], issuer: &str, recorded: &BTreeSet<String>) -> Self {
+    pub(crate) fn of(view: &View, places: &[Place], issuer: &str, recorded: &BTreeSet<String>) -> Self {
         let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
         let mut readers = Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places)));
         let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
@@ -237,14 +255,9 @@ impl Readers {
         Self(readers)
     }
 
-    pub(super) fn with(mut self, more: impl Iterator<Item = Reader>) -> Self {
-        self.0.extend(more);
-        self
-    }
-
     /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
     /// moved push hides a reader and leaves its Secret as it is.
-    pub(super) fn ids(&self, state: Option<&State>) -> BTreeSet<String> {
+    pub(crate) fn ids(&self, state: Option<&State>) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();
         for reader in self.of_credential(state) {
             // Until it has refreshed, the Secret is as its earlier policy or its predecessor has left it.
@@ -271,6 +284,14 @@ impl Readers {
         // An earlier refresh may have shared a read from before the withdrawal.
         let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
         later.find(|it| !it.is_current || it.read <= fresh).map_or(Lag::None, |it| Lag::Behind(&it.target))
+    }
+}
+
+/// How to name `reader` in `namespace`, which must not learn the names in others.
+pub(super) fn describe(reader: &ObjectKey, namespace: &str) -> String {
+    match reader.namespace == namespace {
+        true => format!("the reader {}", reader.name),
+        false => "a target in another namespace".to_owned(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | passed | any | any | revoked and deleted |
 //! | none or ahead | alive | any | kept |
-//! | none or ahead | being deleted | gone, no ExternalSecret will create it, and no PushSecret has a copy | revoked |
+//! | none or ahead | being deleted | gone, no ExternalSecret will create it, and no PushSecret or reader has a copy | revoked |
 //! | none or ahead | being deleted | there or unknown | kept, with a condition |
 //!
 //! A credential that is retired when unused also needs that no pod uses its Secret, and the mark `coffer.dev/uncopied`.
@@ -29,6 +29,7 @@ use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::readers::{self, Lag, Readers};
 use super::{Resolved, implementation};
 use crate::expiry;
 use crate::external_secret::status::set_condition;
@@ -43,6 +44,15 @@ const HOLDER_POLL: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 
 /// Proof that no destination needs a credential.
 struct Unused(());
+
+/// Who may still need a credential.
+enum Need {
+    Holder,
+    /// This target, which was written from a destination.
+    Reader(ObjectKey),
+    /// There are readers. The state was changed to record them, and its event continues the work.
+    Noted,
+}
 
 enum Renewal {
     /// The state was changed, and its event continues the work.
@@ -191,18 +201,21 @@ impl Case<'_> {
         }
         let holder = note.map(|note| note.holder).or_else(|| self.holder_by_owner());
         match self.prove_unused(holder.as_ref()).await? {
-            Some(proof) => self.revoke(&resolved, proof).await,
-            None => self.wait_for(holder.as_ref()).await,
+            Ok(proof) => self.revoke(&resolved, proof).await,
+            Err(Need::Holder) => self.wait_for(holder.as_ref()).await,
+            Err(Need::Reader(reader)) => self.wait_for_reader(&reader).await,
+            Err(Need::Noted) => Ok(Outcome::Done),
         }
     }
 
-    async fn prove_unused(&self, holder: Option<&Holder>) -> Result<Option<Unused>, ApiError> {
+    async fn prove_unused(&self, holder: Option<&Holder>) -> Result<Result<Unused, Need>, ApiError> {
         let (api, key) = (&self.shared.api, |name: &str| ObjectKey::new(&self.key.namespace, name));
-        let unused = match holder {
-            _ if self.time_left() == Some(Duration::ZERO) => true,
+        let state = State::of(self.object);
+        let is_withdrawn = match holder {
+            _ if self.time_left() == Some(Duration::ZERO) => return Ok(Ok(Unused(()))),
             // It has no owner, so a person deleted it.
-            None => true,
-            Some(Holder::Stores) => false,
+            None => return Ok(Ok(Unused(()))),
+            Some(Holder::Stores) => state.withdrawn.is_some() && !state.left,
             Some(_) if self.may_be_copied() => false,
             Some(holder) if self.is_wanted(holder).await => false,
             Some(Holder::Secret(name)) => {
@@ -218,7 +231,34 @@ impl Case<'_> {
                 }
             }
         };
-        Ok(unused.then_some(Unused(())))
+        if !is_withdrawn {
+            return Ok(Err(Need::Holder));
+        }
+        let secret = match holder {
+            // The search for copies has covered the readers.
+            _ if state.is_traced => return Ok(Ok(Unused(()))),
+            Some(Holder::Secret(name)) => Some(name.as_str()),
+            _ => None,
+        };
+        Ok(self.need_of_readers(&state, secret).await?.map_or(Ok(Unused(())), Err))
+    }
+
+    /// `None` if no reader may have the credential, which neither `secret` nor any store has now.
+    async fn need_of_readers(&self, state: &State, secret: Option<&str>) -> Result<Option<Need>, ApiError> {
+        let copies = Copies::read(self.shared, &self.key.namespace).await?;
+        let issuer = (self.key.namespace.as_str(), state.issuer());
+        let readers = Readers::find(self.shared, &copies, issuer, secret, &[], &state.readers);
+        let ids = readers.ids(Some(state));
+        let patch = match readers.lag(state) {
+            Lag::None => return Ok(None),
+            Lag::Behind(reader) if ids.is_subset(&state.readers) => {
+                return Ok(Some(Need::Reader(reader.clone())));
+            }
+            Lag::Behind(_) => json!({}),
+            Lag::Undated => generator_state::withdrawal_patch(self.shared.clock.now()),
+        };
+        self.patch(generator_state::with_readers(patch, &(&ids | &state.readers))).await?;
+        Ok(Some(Need::Noted))
     }
 
     /// A PushSecret whose stores may have the values of `secret`.
@@ -270,6 +310,18 @@ impl Case<'_> {
         self.failed(&format!("could not cleanup generator state: {error}")).await
     }
 
+    async fn wait_for_reader(&self, reader: &ObjectKey) -> Result<Outcome, ApiError> {
+        if self.shared.is_terminating(&self.key.namespace).await
+            && !self.shared.is_terminating(&reader.namespace).await
+        {
+            return self
+                .abandon("its namespace was deleted, and a reader in another may still hold it")
+                .await;
+        }
+        let who = readers::describe(reader, &self.key.namespace);
+        self.wait(&format!("{who} may hold the credential until it is refreshed or deleted"), None).await
+    }
+
     async fn wait_for(&self, holder: Option<&Holder>) -> Result<Outcome, ApiError> {
         let Renewal::Wait(renewal) = self.renew().await? else { return Ok(Outcome::Done) };
         let holds = match holder {
@@ -298,6 +350,11 @@ impl Case<'_> {
             }
             _ => "the stores of its PushSecret still hold the credential".to_owned(),
         };
+        self.wait(&holds, renewal).await
+    }
+
+    /// Reports what `holds` the credential. `renewal` is the time until that of a lease.
+    async fn wait(&self, holds: &str, renewal: Option<Duration>) -> Result<Outcome, ApiError> {
         let message = format!(
             "{holds}. To revoke it anyway, set spec.garbageCollectionDeadline to a past time. \
              To keep it valid, remove the finalizer."

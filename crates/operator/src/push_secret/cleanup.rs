@@ -114,6 +114,10 @@ impl Attempt<'_> {
         let (controller, meta) = (self.controller, &self.survey.object.meta);
         if !stale.is_empty() {
             self.confirm().await?;
+            let noted = super::copies::note_readers(self.survey.view, self.survey.object, stale).await;
+            noted.map_err(|error| {
+                format!("could not record the readers of a generated credential: {error}")
+            })?;
         }
         let review = Review::new(&mut self.survey, &controller.cache, sources, stale).await;
         let review = review.map_err(|error| with_override(&error))?;

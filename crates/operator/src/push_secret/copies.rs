@@ -17,8 +17,8 @@ use super::ownership::Standing;
 use super::remote::destination;
 use super::review::is_rival;
 use super::{PUSH_SECRETS, PushSecret};
-use crate::generator::readers::{Place, READ_DELAY, Reader};
-use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State};
+use crate::generator::readers::{Place, READ_DELAY, Reader, Readers};
+use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State, with_readers};
 use crate::object::kept;
 use crate::shared::FIELD_MANAGER;
 use crate::view::View;
@@ -163,6 +163,45 @@ pub(super) async fn leave(view: &View, object: &PushSecret, records: &[&Record])
             let version = &found.metadata.resource_version;
             let patch =
                 json!({"metadata": {"resourceVersion": version, "annotations": {NOTE: note, LEFT: "true"}}});
+            let key = ObjectKey::new(namespace, name);
+            view.api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Records who has read credentials from the addresses of `records`, whose values `object` is about to delete.
+/// Nothing else would show those readers afterwards.
+pub(super) async fn note_readers(
+    view: &View,
+    object: &PushSecret,
+    records: &[Record],
+) -> Result<(), ApiError> {
+    let is_generated = |record: &Record| object.origin.is_some() || record.origin.is_some();
+    if !view.settings.generator_state
+        || view.caches.generator_states.is_empty()
+        || !records.iter().any(|record| is_generated(record) || is_copy(record))
+    {
+        return Ok(());
+    }
+    let namespace = &object.meta.namespace;
+    for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
+        let (state, name) = (State::of(&found), found.metadata.name.as_deref().unwrap_or_default());
+        let holds = |record: &&Record| match &state.holder {
+            Some(Holder::Secret(secret)) => {
+                record.source() == Some(secret) && may_have(object, record, name, &state)
+            }
+            _ => state.issuer() == object.meta.uid,
+        };
+        let places = places_of(view, object, records.iter().filter(holds));
+        if places.is_empty() || state.is_traced || state.deadline.is_some() {
+            continue;
+        }
+        let ids =
+            &Readers::of(view, &places, state.issuer(), &state.readers).ids(Some(&state)) | &state.readers;
+        if ids != state.readers {
+            let patch =
+                with_readers(json!({"metadata": {"resourceVersion": found.metadata.resource_version}}), &ids);
             let key = ObjectKey::new(namespace, name);
             view.api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await?;
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
-use crate::generators::Tokens;
+use crate::generators::{STATES, Tokens};
 use crate::push_world::{Pushing, entries, push_secret};
 use crate::world::{ES, SECRETS, STORES, data, external_secret, generated, ready, seconds, shown, with};
 
@@ -247,4 +247,64 @@ async fn a_token_stays_valid_while_a_push_has_rendered_it_into_a_store() {
     assert_eq!((test.backends.shown().as_str(), live(&tokens)), ("main/t=1", vec![1, 5, 6]));
     test.world.pass(seconds(22 * HOUR)).await;
     assert!(!live(&tokens).contains(&1));
+}
+
+async fn delete_issuer(test: &Pushing, route: Route) {
+    match route {
+        Route::Generated => test.delete("p").await,
+        _ => test.world.api.delete_object(ES, "ns", "es"),
+    }
+    test.backends.objects.lock().remove("ns/es");
+    test.world.pass_collecting(seconds(120)).await;
+}
+
+#[tokio::test]
+async fn a_deleted_issuer_revokes_its_token_only_after_the_readers_have_let_go() {
+    for route in [Route::Api, Route::Pushed, Route::Generated] {
+        for is_deleted in [true, false] {
+            let (test, tokens) = world(route, external_secret("r", "1h", &["token=es#token"])).await;
+            delete_issuer(&test, route).await;
+            test.world.pass(seconds(2 * HOUR)).await;
+            assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1]), "{route:?}");
+            match is_deleted {
+                true => test.world.api.delete_object(ES, "app", "reader"),
+                false => test.world.api.edit(ES, "app", "reader", |it| {
+                    it["spec"]["data"][0]["remoteRef"]["key"] = "other".into();
+                }),
+            }
+            test.world.pass_collecting(seconds(120)).await;
+            assert!(live(&tokens).is_empty(), "{route:?} {is_deleted}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reader_of_another_key_does_not_delay_the_revocation_of_a_deleted_issuer() {
+    for route in [Route::Api, Route::Pushed, Route::Generated] {
+        let (test, tokens) = world(route, external_secret("r", "24h", &["token=other#token"])).await;
+        delete_issuer(&test, route).await;
+        // The next push deletes the copy.
+        test.world.pass(seconds(HOUR + 120)).await;
+        assert!(live(&tokens).is_empty(), "{route:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_keeps_its_token_if_the_push_is_deleted_before_the_issuer() {
+    let (test, tokens) = world(Route::Pushed, external_secret("r", "24h", &["token=es#token"])).await;
+    test.delete("p").await;
+    delete_issuer(&test, Route::Pushed).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1]));
+}
+
+#[tokio::test]
+async fn a_reader_does_not_hold_up_the_deletion_of_another_namespace() {
+    let (test, tokens) = world(Route::Api, external_secret("r", "24h", &["token=es#token"])).await;
+    delete_issuer(&test, Route::Api).await;
+    let terminating = json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z", "finalizers": ["x"]},
+        "status": {"phase": "Terminating"}});
+    assert_eq!(test.world.api.count(STATES, "ns"), 1);
+    test.world.api.put("namespaces", "", "ns", terminating);
+    test.world.pass(seconds(120)).await;
+    assert_eq!((test.world.api.count(STATES, "ns"), live(&tokens)), (0, vec![1]));
 }

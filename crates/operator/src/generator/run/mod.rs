@@ -290,14 +290,20 @@ impl Run {
         self.discard_all().await;
     }
 
-    /// Has the credentials of `key` revoked now. The caller has removed them from all destinations.
+    /// Has the credentials of `key` revoked now, or once their readers have let go. The caller has recorded those, and
+    /// removed the credentials from all destinations.
     pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
-        self.patch_earlier(key, &generator_state::deadline_patch(self.shared.clock.now())).await
+        let now = self.shared.clock.now();
+        let patch = |state: &State| match state.readers.is_empty() {
+            true => generator_state::deadline_patch(now),
+            false => generator_state::withdrawal_patch(state.withdrawn.unwrap_or(now)),
+        };
+        self.patch_earlier(key, patch).await
     }
 
     /// Exempts the earlier credentials of `key` from retirement, because a former destination keeps one.
     pub(crate) async fn leave(&self, key: &str) -> Result<(), ApiError> {
-        self.patch_earlier(key, &json!({"metadata": {"annotations": {LEFT: "true"}}})).await
+        self.patch_earlier(key, |_| json!({"metadata": {"annotations": {LEFT: "true"}}})).await
     }
 
     /// The states of `key` that the owner has, read past the cache, which may not have the newest one yet.
@@ -325,7 +331,7 @@ impl Run {
     }
 
     /// Patches the states of `key` that are neither this run's, nor left in a store, nor already retired.
-    async fn patch_earlier(&self, key: &str, patch: &Json) -> Result<(), ApiError> {
+    async fn patch_earlier(&self, key: &str, patch: impl Fn(&State) -> Json) -> Result<(), ApiError> {
         let states = self.states(key).await?;
         let own =
             self.undelivered.issued.get(key).filter(|issued| !issued.exposed).and_then(Issued::state_name);
@@ -333,7 +339,7 @@ impl Run {
         for object in states {
             let (state, name) = (State::of(&object), object.metadata.name.as_deref().unwrap_or_default());
             if state.owner_key == owner_key && !state.left && state.deadline.is_none() && Some(name) != own {
-                self.patch(name, patch).await?;
+                self.patch(name, &patch(&state)).await?;
             }
         }
         Ok(())

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
-use coffer_types::time::{Timestamp, rfc3339};
-use serde_json::{Value as Json, json};
+use coffer_types::time::Timestamp;
+use serde_json::Value as Json;
 
 use super::{Issued, Run};
 use crate::expiry;
-use crate::generator::readers::{Lag, Place, Readers};
-use crate::generator_state::{self, Holder, READERS, State, WITHDRAWN};
+use crate::generator::readers::{self, Lag, Readers};
+use crate::generator_state::{self, Holder, State, with_readers};
 use crate::push_secret::Copies;
 
 /// The GeneratorStates that no delivery retires.
@@ -88,9 +88,7 @@ impl Run {
                 let deadline = now.checked_add(self.shared.settings.generator_gc_grace_period);
                 return Some(generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX)));
             }
-            Some(Lag::Undated) => {
-                patch = Some(json!({"metadata": {"annotations": {WITHDRAWN: rfc3339(now)}}}))
-            }
+            Some(Lag::Undated) => patch = Some(generator_state::withdrawal_patch(now)),
             Some(Lag::Behind(reader)) => self.report_lag(&earlier.name, reader),
             None => {}
         }
@@ -98,23 +96,14 @@ impl Run {
         if ids == state.readers { patch } else { Some(with_readers(patch.unwrap_or_default(), &ids)) }
     }
 
-    /// The readers of `secret` and its pushed copies, or without one, of what the owner pushes.
     fn readers(&self, copies: &Copies, secret: Option<&str>, recorded: &BTreeSet<String>) -> Readers {
-        let mut places = copies.places(&self.shared, secret, &self.owner.uid);
-        places.extend(secret.map(|name| Place::Secret(ObjectKey::new(&self.owner.namespace, name))));
-        places.extend_from_slice(&self.former_places);
-        let renderers = secret.into_iter().flat_map(|secret| copies.renderers(secret));
-        Readers::of(&self.shared, &places, &self.owner.uid, recorded).with(renderers)
+        let issuer = (self.owner.namespace.as_str(), self.owner.uid.as_str());
+        Readers::find(&self.shared, copies, issuer, secret, &self.former_places, recorded)
     }
 
-    /// The event does not reveal names from other namespaces.
     fn report_lag(&self, state: &str, reader: &ObjectKey) {
         tracing::info!(namespace = self.owner.namespace, state, %reader, "a replaced credential stays valid for a reader");
-        let who = if reader.namespace == self.owner.namespace {
-            format!("the reader {}", reader.name)
-        } else {
-            "a target in another namespace".to_owned()
-        };
+        let who = readers::describe(reader, &self.owner.namespace);
         let message = format!(
             "the credential of GeneratorState {state} stays valid, because {who} may have it and was not \
              refreshed since it was replaced"
@@ -178,10 +167,4 @@ fn secret_of(holder: &Holder) -> Option<&str> {
         Holder::Secret(name) => Some(name),
         _ => None,
     }
-}
-
-fn with_readers(mut patch: Json, ids: &BTreeSet<String>) -> Json {
-    patch["metadata"]["annotations"][READERS] =
-        Vec::from_iter(ids.iter().map(String::as_str)).join(",").into();
-    patch
 }

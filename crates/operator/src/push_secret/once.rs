@@ -13,7 +13,6 @@ use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::differs;
 use super::remote::{Remote, RemoteError};
-use super::seed::Seed;
 use super::survey::Survey;
 use super::sync::{Attempt, Item};
 use super::{PushSecret, interval, seed};
@@ -35,7 +34,7 @@ enum Edit {
     None,
     /// The entry's metadata, or the name of its source. The value may be the same.
     Surroundings,
-    /// The template or the source key, so that an earlier source no longer shows what was written.
+    /// The template or the source key, so that an earlier source may no longer show what was written.
     Value,
 }
 
@@ -128,20 +127,16 @@ impl Survey<'_> {
     ) -> Result<Option<Kept>, String> {
         let Some(edit) = self.edit_since(known, entry, source) else { return Ok(None) };
         let is_repeated = edit == Edit::None && self.has_read(known, source);
-        let is_unchanged = match (found, edit, &known.version) {
-            (Some(found), ..) if !differs(found) => {
+        let is_unchanged = match found {
+            Some(found) if !differs(found) && found != Found::Unknown => {
                 return Ok((edit == Edit::None && found != Found::Absent).then_some(Kept::Repeated));
             }
             // Another store may have another account.
             _ if is_repeated && (found.is_some() || known.store == remote.id) => {
                 return Ok(Some(Kept::Repeated));
             }
-            (None, ..) => edit == Edit::Value && !remote.has_versions(),
-            (_, Edit::None | Edit::Surroundings, _) => seed::is_unchanged(self, remote, known).await?,
-            (_, Edit::Value, Some(version)) if remote.has_versions() => {
-                remote.compare(&known.entry, version).await? == Seed::Ours
-            }
-            (_, Edit::Value, _) => true,
+            None | Some(Found::Unknown) => false,
+            Some(_) => seed::is_unchanged(self, remote, known, edit == Edit::Value).await?,
         };
         let paired = self.rotated.withholds(&source.name, location).then_some(Kept::Paired);
         Ok(if is_unchanged { paired } else { Some(Kept::Rotated) })

@@ -81,33 +81,44 @@ pub(super) async fn standing(
     if standing != Standing::Equal || !differs(found) {
         return Ok(standing);
     }
-    Ok(if is_unchanged(survey, remote, record).await? { standing } else { Standing::Skipped })
+    Ok(if is_unchanged(survey, remote, record, false).await? { standing } else { Standing::Skipped })
 }
 
 /// Whether the store's versions or the source's history show that the store still has the value of `record`.
+/// `may_be_plain` means that the template may have been added since.
 pub(super) async fn is_unchanged(
     survey: &Survey<'_>,
     remote: &Remote,
     record: &Record,
+    may_be_plain: bool,
 ) -> Result<bool, String> {
     let seed = match &record.version {
         Some(version) => remote.compare(&record.entry, version).await?,
         None => Seed::Unknown,
     };
     match seed {
-        Seed::Unknown => Box::pin(has_earlier_value(survey, remote, record)).await,
+        Seed::Unknown => {
+            let has = |renders| Box::pin(has_earlier_value(survey, remote, record, renders));
+            let has_template = survey.object.spec.as_ref().is_ok_and(|spec| spec.template.is_some());
+            Ok(has(true).await? || may_be_plain && has_template && has(false).await?)
+        }
         known => Ok(known == Seed::Ours),
     }
 }
 
 /// Whether the store has the value that the source gave for `record`, according to the API server's history.
-async fn has_earlier_value(survey: &Survey<'_>, remote: &Remote, record: &Record) -> Result<bool, String> {
+async fn has_earlier_value(
+    survey: &Survey<'_>,
+    remote: &Remote,
+    record: &Record,
+    renders: bool,
+) -> Result<bool, String> {
     let (view, meta, spec) = (survey.view, &survey.object.meta, survey.object.spec.clone()?);
     let Some(input) = record.input.as_ref().filter(|it| !it.secret.is_empty()) else { return Ok(false) };
     let _charge = Budget::current().temporary();
     let mut earlier =
         Vec::from_iter(source::earlier(view, &meta.namespace, input).await?.map(|(source, _)| source));
-    let is_rendered = source::render(view, meta, &spec, &mut earlier).await?.is_ok();
+    let is_rendered = !renders || source::render(view, meta, &spec, &mut earlier).await?.is_ok();
     let (true, Some(earlier), Some(store)) =
         (is_rendered, earlier.first(), view.store(&survey.key_of(&remote.id)))
     else {

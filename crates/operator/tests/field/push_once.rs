@@ -8,16 +8,16 @@ use crate::writable::{Fault, Verb};
 
 type Edit = fn(&mut Json);
 
-/// Each with whether a store without versions can show a rotation afterwards.
-const EDITS: [(Edit, bool); 8] = [
-    (|it| it["spec"]["secretStoreRefs"] = json!([{"name": "twin"}]), true),
-    (|it| it["spec"]["secretStoreRefs"] = json!([{"name": "s"}, {"name": "twin"}]), true),
-    (|it| it["spec"]["data"][0]["metadata"] = json!({"tags": {"team": "a"}}), true),
-    (|it| it["spec"]["selector"]["secret"]["name"] = "renamed".into(), true),
-    (|it| it["metadata"]["annotations"] = json!({"force-sync": "1", "owner": "team-a"}), true),
-    (|it| it["metadata"]["annotations"] = json!({}), true),
-    (|it| it["metadata"]["annotations"]["coffer.dev/adopt"] = "false".into(), true),
-    (|it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}", "added": "x"}}), false),
+const EDITS: [Edit; 9] = [
+    |it| it["spec"]["secretStoreRefs"] = json!([{"name": "twin"}]),
+    |it| it["spec"]["secretStoreRefs"] = json!([{"name": "s"}, {"name": "twin"}]),
+    |it| it["spec"]["data"][0]["metadata"] = json!({"tags": {"team": "a"}}),
+    |it| it["spec"]["selector"]["secret"]["name"] = "renamed".into(),
+    |it| it["metadata"]["annotations"] = json!({"force-sync": "1", "owner": "team-a"}),
+    |it| it["metadata"]["annotations"] = json!({}),
+    |it| it["metadata"]["annotations"]["coffer.dev/adopt"] = "false".into(),
+    |it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}", "added": "x"}}),
+    |it| it["spec"]["data"][0]["match"]["secretKey"] = "b".into(),
 ];
 
 async fn pushed(versions: &Json) -> Pushing {
@@ -41,8 +41,8 @@ async fn edit(test: &Pushing, change: impl FnOnce(&mut Json)) {
 
 #[tokio::test]
 async fn a_rotated_value_outlasts_every_edit_but_a_request() {
-    for (index, (change, needs_no_versions)) in EDITS.into_iter().enumerate() {
-        for versions in [json!("all")].into_iter().chain(needs_no_versions.then_some(Json::Null)) {
+    for (index, change) in EDITS.into_iter().enumerate() {
+        for versions in [json!("all"), Json::Null] {
             let test = pushed(&versions).await;
             test.backends.set("main/k", "", "rotated");
             edit(&test, change).await;
@@ -51,14 +51,15 @@ async fn a_rotated_value_outlasts_every_edit_but_a_request() {
             assert!(plan.unwrap().push_secrets[0].push.iter().all(|it| json!(it.action) == "skip"));
             assert_eq!(test.backends.shown(), "main/k=rotated", "{index} {versions}");
             edit(&test, |it| it["metadata"]["annotations"] = json!({"force-sync": "2"})).await;
-            assert_eq!(test.backends.shown(), "main/k=1", "{index} {versions}");
+            let expected = if index == 8 { "main/k=2" } else { "main/k=1" };
+            assert_eq!(test.backends.shown(), expected, "{index} {versions}");
         }
     }
 }
 
 #[tokio::test]
 async fn the_deletion_after_such_an_edit_removes_only_an_untouched_value() {
-    for (index, (change, _)) in EDITS.into_iter().enumerate() {
+    for (index, change) in EDITS.into_iter().enumerate() {
         for (is_rotated, expected) in [(false, ""), (true, "main/k=rotated")] {
             let test = pushed(&json!("all")).await;
             if is_rotated {
@@ -132,17 +133,15 @@ fn lose_a_write(test: &Pushing) {
 
 #[tokio::test]
 async fn undoing_an_edit_whose_write_was_lost_is_no_plain_success() {
-    for (versions, value, message) in
-        [(json!("all"), "main/k=1x", "except for"), (Json::Null, "main/k=1", "synced")]
-    {
+    for versions in [json!("all"), Json::Null] {
         let test = pushed(&versions).await;
         lose_a_write(&test);
         edit(&test, |it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}x"}})).await;
         edit(&test, |it| drop(it["spec"].as_object_mut().unwrap().remove("template"))).await;
         test.backends.fail(|_| Fault::None);
         test.world.pass(seconds(600)).await;
-        assert_eq!(test.backends.shown(), value);
-        test.expect_message("p", message);
+        assert_eq!(test.backends.shown(), "main/k=1x");
+        test.expect_message("p", "except for");
     }
 }
 
@@ -170,4 +169,38 @@ async fn the_retry_of_a_refused_write_reverts_no_rotation() {
     test.backends.fail(|_| Fault::None);
     test.world.pass(seconds(600)).await;
     assert_eq!(test.backends.shown(), "main/k=rotated");
+}
+
+#[tokio::test]
+async fn an_edit_of_the_value_waits_for_a_request_if_nothing_shows_the_value_unchanged() {
+    let template =
+        |text: &'static str| move |it: &mut Json| it["spec"]["template"] = json!({"data": {"a": text}});
+    for store in [json!({}), json!({"opaque": true})] {
+        let test = Pushing::new();
+        test.provider("readable", store.clone());
+        test.start().await;
+        let mut object = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
+        object["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"});
+        template("{{ .a }}x")(&mut object);
+        test.apply("p", object).await;
+        edit(&test, template("{{ .a }}y")).await;
+        assert_eq!(test.backends.shown(), "main/k=1x", "{store}");
+        test.expect_message("p", "except for");
+        edit(&test, |it| it["metadata"]["annotations"]["force-sync"] = "1".into()).await;
+        assert_eq!(test.backends.shown(), "main/k=1y", "{store}");
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_without_a_version_permits_no_overwrite_of_a_rotated_value() {
+    let test = pushed(&json!("all")).await;
+    test.backends.set("main/k", "", "rotated");
+    edit(&test, |it| {
+        let receipt = &mut it["status"]["syncedPushSecrets"]["SecretStore/s"]["k"]["metadata"]["coffer.dev/receipts"][0];
+        assert!(receipt.as_object_mut().unwrap().remove("version").is_some());
+    })
+    .await;
+    edit(&test, |it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}x"}})).await;
+    assert_eq!(test.backends.shown(), "main/k=rotated");
+    test.expect_message("p", "except for");
 }

@@ -55,7 +55,15 @@ impl Controller {
                 "syncWindows allows no refresh, because each schedule is invalid or never occurs. Correct the \
                  schedules, or stop refreshes with refreshPolicy OnChange",
             )
+        } else if self.suspects_token(object)
+            && let Some(end) = self.unverified_token(object, spec).await?
+        {
+            if machine::says(status, Ending::TokenUnverified) {
+                return Ok(());
+            }
+            end
         } else if (says_missing
+            || machine::says(status, Ending::TokenUnverified)
             || says_invalid_annotation(status)
             || status.conditions.iter().any(|it| it.message.contains(super::takeover::TOO_EARLY))
             || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))

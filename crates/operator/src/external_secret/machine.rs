@@ -226,6 +226,8 @@ pub(crate) enum Ending {
     TargetUnreadable,
     /// A credential in the Secret has expired, and no refresh replaces it.
     Expired,
+    /// The Secret keeps a token of an earlier ExternalSecret, and nothing shows that it is valid.
+    TokenUnverified,
     /// A rotation does not allow new values yet.
     Held,
     /// Somebody else wrote at the same time.
@@ -348,6 +350,13 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
         Ending::Expired => {
             row(false, EXPIRED, "a credential in the secret has expired", false, Next::AtInterval)
         }
+        Ending::TokenUnverified => row(
+            false,
+            "TokenUnverified",
+            "the secret keeps a token of an earlier ExternalSecret, which may have been revoked with it",
+            true,
+            Next::AtInterval,
+        ),
         Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }

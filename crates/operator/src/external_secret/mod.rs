@@ -28,4 +28,5 @@ pub(crate) mod takeover;
 pub(crate) mod target;
 mod triggers;
 mod unmarked;
+mod unverified;
 mod write;

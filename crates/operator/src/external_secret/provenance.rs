@@ -430,6 +430,23 @@ impl Provenance {
             && (is_older || !self.is_by(owner) && self.accounts_for(spec, secret))
     }
 
+    /// Whether it names credentials that get revoked, and that another ExternalSecret than `owner` has issued.
+    pub(super) fn is_inherited_by(&self, owner: &ExternalSecret) -> bool {
+        self.is_revocable() && !self.is_by(owner)
+    }
+
+    /// Whether `secret` has such credentials in place of those of `owner`. Only an immutable target keeps the record
+    /// under the name of its predecessor.
+    pub(super) fn inherited(secret: &Secret, owner: &ExternalSecret, spec: &Spec) -> bool {
+        let is_inherited = |record: &Self| record.is_inherited_by(owner) && record.is_in(secret);
+        match Self::of(secret, owner) {
+            Some(record) => is_inherited(&record),
+            None => {
+                spec.target.immutable && Self::of_others(secret, owner).iter().any(|(_, it)| is_inherited(it))
+            }
+        }
+    }
+
     pub(crate) fn is_by(&self, owner: &ExternalSecret) -> bool {
         self.uid == owner.uid
     }

@@ -58,6 +58,11 @@ impl End {
         Self { ending: Ending::ImmutableKept, ..Self::written(name) }
     }
 
+    /// The Secret `name` keeps a token that may have been revoked.
+    pub(super) fn unverified(name: &str) -> Self {
+        Self { ending: Ending::TokenUnverified, ..Self::written(name) }
+    }
+
     /// Adds `message` to the condition's message.
     pub(super) fn saying(self, message: impl Into<String>) -> Self {
         Self { message: message.into(), ..self }
@@ -133,6 +138,7 @@ impl Controller {
                     .filter(|_| why != Why::Drifted && standing.expiring(now).is_empty());
                 let resolver = &self.shared.resolver;
                 let evidence = self.evidence(object, spec, why).boxed().await?;
+                let is_inherited = evidence.has_inherited_token(object);
                 let end = match (evidence.completed, evidence.check(object, spec)) {
                     (_, Err(end)) => Some(*end),
                     (since @ Some(_), Ok(cleared)) => {
@@ -160,7 +166,17 @@ impl Controller {
                     }
                 };
                 let Some(end) = end else { return Ok((Outcome::Done, false)) };
-                end
+                let may_keep_token = match end.ending {
+                    Ending::Synced => is_inherited && end.delivery != Delivery::Complete,
+                    ending => ending == Ending::ImmutableKept,
+                };
+                match may_keep_token {
+                    true => match self.unverified_token(object, spec).boxed().await? {
+                        Some(unverified) => End { since: end.since, ..unverified },
+                        None => end,
+                    },
+                    false => end,
+                }
             }
         };
         let has_expired = standing.expires.is_some_and(|expires| expires <= self.shared.clock.now());

@@ -7,6 +7,7 @@ use coffer_runtime::informer;
 use kube::api::{DynamicObject, ListParams};
 
 use super::controller::{Controller, FINALIZER};
+use super::machine::{self, Ending};
 use super::takeover;
 use crate::object::{ADOPT, finalizer_patch, is_from_backup};
 use crate::shared::FIELD_MANAGER;
@@ -35,7 +36,7 @@ impl Controller {
     pub(super) async fn end_restore(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let Some(object) = self.alive(object) else { return Ok(()) };
         if let Ok(spec) = &object.spec
-            && object.status.ready() == "True"
+            && (object.status.ready() == "True" || machine::says(&object.status, Ending::TokenUnverified))
             && self.shared.caches.secrets.get(&object.target()).is_some()
             && is_new_copy(&self.shared.api, &object, spec).await?
             && let Some(patch) =

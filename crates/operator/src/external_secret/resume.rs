@@ -9,7 +9,6 @@ use coffer_model::secret::Secret;
 use coffer_resolver::managed;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
-use coffer_runtime::events::Severity;
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
@@ -151,14 +150,7 @@ impl Controller {
         {
             return failed(Ending::SweepFailed, error.message);
         }
-        let end = End::written(&key.name);
-        if cleared.0.record.as_ref().is_some_and(|it| it.is_revocable() && !it.is_by(object)) {
-            let doubt = "the secret has a token of an earlier ExternalSecret, which is revoked if the secret comes from a \
-                         backup; a new one would also replace the other generated values";
-            self.event(object, Severity::Warning, "TokenUnverified", doubt);
-            return end.saying(format!("; {doubt}"));
-        }
-        end
+        End::written(&key.name)
     }
 
     /// Records that an edit has stopped the periodic refresh. Otherwise the values would seem overdue to the edit
@@ -247,6 +239,11 @@ impl Evidence {
             keeps_values,
             ..Self::default()
         }
+    }
+
+    /// Whether the target has a token that an earlier ExternalSecret has issued.
+    pub(super) fn has_inherited_token(&self, object: &ExternalSecret) -> bool {
+        self.record.as_ref().is_some_and(|it| it.is_inherited_by(object))
     }
 
     pub(super) fn check(self, object: &ExternalSecret, spec: &Spec) -> Result<Cleared, Box<End>> {

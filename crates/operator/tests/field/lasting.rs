@@ -288,6 +288,75 @@ async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
     }
 }
 
+/// Each with a token that no refresh replaces.
+fn with_irreplaceable_token() -> Vec<Json> {
+    let mut mixed = generated("Token", "t", "24h");
+    mixed["spec"]["dataFrom"]
+        .as_array_mut()
+        .unwrap()
+        .push(rotating(json!({}))["spec"]["dataFrom"][0].clone());
+    let data = json!({"token": "{{ .token }}", "password": "{{ b64enc .password }}"});
+    let mixed = with(mixed, "target", json!({"template": {"data": data}}));
+    let immutable = with(generated("Token", "t", "24h"), "target", json!({"immutable": true}));
+    let policies =
+        |es: Json| ["Periodic", "CreatedOnce"].map(|it| with(es.clone(), "refreshPolicy", json!(it)));
+    [mixed, immutable].into_iter().flat_map(policies).collect()
+}
+
+#[tokio::test]
+async fn a_restored_token_that_cannot_be_replaced_is_not_ready() {
+    for (index, es) in with_irreplaceable_token().into_iter().enumerate() {
+        for (has_status, is_vouched_for) in [(false, false), (false, true), (true, false), (true, true)] {
+            let (mut world, case) = (setting(), format!("{index} {has_status} {is_vouched_for}"));
+            Tokens::install(&mut world);
+            world.api.put(ES, "ns", "es", es.clone());
+            let mut operator = world.start("operator", |_| {}).await;
+            let (before, backup) = (world.secret("es"), object(&world, "es"));
+            let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
+            world.api.delete_object(ES, "ns", "es");
+            world.pass_collecting(seconds(61)).await;
+            secret["metadata"]["ownerReferences"] = Json::Null;
+            world.api.put(SECRETS, "ns", "es", secret);
+            world.api.put(ES, "ns", "es", if has_status { backup } else { es.clone() });
+            for _ in 0..2 {
+                world.pass(seconds(600)).await;
+                assert_eq!(state(&world, "es"), "False TokenUnverified", "{case}");
+                operator.end().await;
+                operator = world.start("operator", |_| {}).await;
+            }
+            let uid = object(&world, "es")["metadata"]["uid"].clone();
+            match is_vouched_for {
+                true => world.api.edit(SECRETS, "ns", "es", |it| {
+                    it["metadata"]["annotations"]["coffer.dev/token-verified"] = uid;
+                }),
+                false => world.api.delete_object(SECRETS, "ns", "es"),
+            }
+            world.pass(seconds(600)).await;
+            assert_eq!(state(&world, "es"), SYNCED, "{case}: {}", message(&world, "es"));
+            assert_eq!(world.secret("es") == before, is_vouched_for, "{case}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_token_of_a_predecessor_is_ready_while_its_generator_state_exists() {
+    for (index, mut es) in with_irreplaceable_token().into_iter().enumerate() {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        es["spec"]["target"]["creationPolicy"] = "Orphan".into();
+        world.api.put(ES, "ns", "es", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(61)).await;
+        world.api.put(ES, "ns", "es", es);
+        world.pass(seconds(600)).await;
+        assert_eq!(state(&world, "es"), SYNCED, "{index}");
+        assert!(!message(&world, "es").contains("backup") && tokens.0.lock().live.contains(&1), "{index}");
+        operator.end().await;
+    }
+}
+
 #[tokio::test]
 async fn an_edit_of_the_target_policies_keeps_a_password() {
     for policy in ["OnChange", "Periodic"] {

@@ -1,0 +1,70 @@
+//! Tokens of an earlier ExternalSecret that no refresh replaces. In a Secret from a backup, they were revoked with it.
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::secret::Secret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_runtime::api::{ApiError, SECRETS};
+
+use super::controller::Controller;
+use super::machine::{self, Ending};
+use super::provenance::Provenance;
+use super::refresh::End;
+use crate::generator_state::{GENERATOR_STATES, Holder, State};
+
+/// On a Secret, the UID of the ExternalSecret for which a person has found its tokens valid. No restore keeps a UID.
+const VERIFIED: &str = "coffer.dev/token-verified";
+
+impl Controller {
+    /// Whether the target may have such a token, as far as the status and the last look at it tell.
+    pub(super) fn suspects_token(&self, object: &ExternalSecret) -> bool {
+        [Ending::TokenUnverified, Ending::ImmutableKept]
+            .into_iter()
+            .any(|it| machine::says(&object.status, it))
+            || self
+                .remember(object, |memory| memory.provenance())
+                .is_some_and(|it| it.is_inherited_by(object))
+    }
+
+    /// The failure to report if the target has such a token, and nothing shows that it is valid.
+    pub(super) async fn unverified_token(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+    ) -> Result<Option<End>, ApiError> {
+        let applies = self.shared.settings.generator_state
+            && spec.has_generators()
+            && spec.target.manifest.is_none()
+            && spec.target.creation != CreationPolicy::None;
+        if !applies {
+            return Ok(None);
+        }
+        let key = object.target();
+        let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(None) };
+        if secret.annotation(VERIFIED) == Some(&object.uid)
+            || !Provenance::inherited(&secret, object, spec)
+            || self.has_live_tokens(object, &secret).await?
+        {
+            return Ok(None);
+        }
+        Ok(Some(End::unverified(&key.name).saying(format!(
+            ". Delete secret {} to get a new one, which replaces its other generated values too. If the token works, \
+             annotate the secret with {VERIFIED}={}",
+            key.name, object.uid
+        ))))
+    }
+
+    /// Whether the GeneratorStates of the tokens in `secret` still exist, and nobody has ordered their revocation.
+    async fn has_live_tokens(&self, object: &ExternalSecret, secret: &Secret) -> Result<bool, ApiError> {
+        let states = self.shared.list(GENERATOR_STATES.path(&object.key.namespace, "", "")).await?;
+        let states = states.iter().map(|it| (it.metadata.name.as_deref().unwrap_or_default(), State::of(it)));
+        let live = Vec::from_iter(states.filter(|(_, state)| !state.is_copy && state.deadline.is_none()));
+        let named = Credentials::all(&secret.metadata).flat_map(|record| record.entries.into_values());
+        let named = Vec::from_iter(named.filter(|it| !it.state.is_empty() && it.lease.is_none()));
+        if named.is_empty() {
+            // An earlier release has not named them.
+            let holder = Some(Holder::target_of(object));
+            return Ok(live.iter().any(|(_, state)| state.holder == holder && state.issuer() != object.uid));
+        }
+        Ok(named.iter().all(|credential| live.iter().any(|(name, _)| *name == credential.state)))
+    }
+}

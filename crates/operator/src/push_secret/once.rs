@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use coffer_model::eso::push_secret::{Entry, Spec};
 use coffer_model::hash::json_hash;
-use coffer_providers::contract::{Found, ProviderError, SourceSecret};
+use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 
 use super::batch::{Incomplete, batches};
-use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::differs;
-use super::remote::{Remote, RemoteError};
+use super::remote::Remote;
 use super::survey::Survey;
 use super::sync::{Attempt, Item};
 use super::{PushSecret, interval, seed};
@@ -103,7 +102,7 @@ impl Survey<'_> {
                 continue;
             };
             let kept = async {
-                let found = look(remote, source, write).await?;
+                let found = remote.look(source, write).await?;
                 self.keeping(remote, (source, &write.entry, location), known, found).await
             };
             let kept = kept.await;
@@ -173,14 +172,6 @@ impl Survey<'_> {
     }
 }
 
-/// `None` for a login that may only write.
-async fn look(remote: &Remote, source: &SourceSecret, write: &Write<'_>) -> Result<Option<Found>, String> {
-    match remote.inspect(source, write).await {
-        Err(RemoteError::Inspect(ProviderError::Auth(_))) => Ok(None),
-        found => Ok(Some(found?)),
-    }
-}
-
 impl Attempt<'_> {
     /// Whether the value that is `known` at the address of `wanted` stays under an interval of 0.
     pub(super) async fn keeps(
@@ -193,7 +184,7 @@ impl Attempt<'_> {
         if self.survey.edit_since(known, &write.entry, source).is_none() {
             return Ok(false);
         }
-        let found = look(remote, source, write).await?;
+        let found = remote.look(source, write).await?;
         let why = match self.survey.keeping(remote, (source, &write.entry, location), known, found).await? {
             None => return Ok(false),
             Some(Kept::Repeated) => None,

@@ -129,6 +129,22 @@ impl Remote {
         self.count(found).map_err(RemoteError::Inspect)
     }
 
+    /// [`Self::inspect`], with `None` for a login that works but may only write. Any other refusal is an error.
+    pub(super) async fn look(
+        &self,
+        source: &SourceSecret,
+        write: &Write<'_>,
+    ) -> Result<Option<Found>, RemoteError> {
+        let found = self.inspect(source, write).await;
+        if let Err(RemoteError::Inspect(ProviderError::Auth(_))) = found {
+            let (secret, to) = (write.secret(source), destination(&write.entry));
+            if until(&self.stop, self.writer.may_only_write(&push(&secret, &to))).await? == Ok(true) {
+                return Ok(None);
+            }
+        }
+        found.map(Some)
+    }
+
     /// Why `step` may not count as a success, if it skips a secret that exists but has no value.
     pub(super) async fn valueless(
         &self,

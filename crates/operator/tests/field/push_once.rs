@@ -204,3 +204,20 @@ async fn a_receipt_without_a_version_permits_no_overwrite_of_a_rotated_value() {
     assert_eq!(test.backends.shown(), "main/k=rotated");
     test.expect_message("p", "except for");
 }
+
+#[tokio::test]
+async fn only_a_login_that_is_known_to_work_may_leave_a_value_unread() {
+    for (is_write_only, message) in [(false, "permission denied"), (true, "except for")] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"writeOnly": is_write_only}));
+        test.start().await;
+        test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+        test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
+        test.source("3");
+        edit(&test, |it| it["metadata"]["annotations"]["owner"] = "team-a".into()).await;
+        test.expect_message("p", message);
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(600)).await;
+        assert_eq!(test.backends.shown(), if is_write_only { "main/k=1" } else { "main/k=3" });
+    }
+}

@@ -86,6 +86,7 @@ impl Backends {
     /// - `deleted`: whether each absent value is a deleted version of another writer.
     /// - `opaque`: whether it cannot tell that a value exists.
     /// - `blind`: whether it cannot compare values, and `undecodable`: whether an inspection fails for good.
+    /// - `writeOnly`: whether it knows that a rejected read comes from a login that works.
     /// - `unsure`: whether it compares values without promising to recognize them, like a webhook.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
@@ -391,6 +392,10 @@ impl SecretWriter for Writer {
         let mut address = Address::new(backend, &to.remote.key, part);
         address.fingerprint = self.spec["fingerprint"].as_str().unwrap_or_default().to_owned();
         Ok(address)
+    }
+
+    async fn may_only_write(&self, _: &Push<'_>) -> Result<bool, ProviderError> {
+        Ok(self.spec["writeOnly"] == true)
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {

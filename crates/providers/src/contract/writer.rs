@@ -44,6 +44,12 @@ pub trait SecretWriter: Send + Sync {
         Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }
 
+    /// After [`Self::inspect`] has failed with [`super::ProviderError::Auth`], whether the store knows the login and
+    /// only forbids it to read. The default suits a writer that reads before each write, or cannot tell.
+    async fn may_only_write(&self, _push: &Push<'_>) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Whether [`Self::inspect`] always finds a pushed value equal, so that any other result shows a change.
     fn recognizes_values(&self) -> bool {
         false

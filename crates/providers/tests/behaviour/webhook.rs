@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, strings};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, source, strings};
 
 struct Service {
     world: World,
@@ -198,6 +198,17 @@ async fn an_inspection_sends_a_get_whatever_the_method_and_url() {
     assert_eq!(service.stored("taken").unwrap(), b"other");
     service.server.inject(Some(Fault::Respond(Response::new(405, ""))));
     assert_eq!(Entry::new(&service.open(json!({})).await, "new", "").inspect(b"v").await, Ok(Found::Unknown));
+}
+
+#[tokio::test]
+async fn only_status_403_shows_a_login_that_may_only_write() {
+    let service = Service::new("bearer");
+    let (entry, secret) = (Entry::new(&service.open(json!({})).await, "new", ""), source(b"v"));
+    for (status, expected) in [(401, false), (403, true)] {
+        service.server.inject(Some(Fault::Respond(Response::new(status, ""))));
+        assert!(matches!(entry.inspect(b"v").await, Err(ProviderError::Auth(_))));
+        assert_eq!(entry.writer.may_only_write(&entry.push(&secret)).await, Ok(expected));
+    }
 }
 
 #[tokio::test]

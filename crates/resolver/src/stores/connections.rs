@@ -516,6 +516,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.inspect(push).await
     }
 
+    async fn may_only_write(&self, push: &Push<'_>) -> Result<bool, ProviderError> {
+        self.writer.may_only_write(push).await
+    }
+
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>, ProviderError> {
         self.write(self.writer.delete_at(destination)).await
     }

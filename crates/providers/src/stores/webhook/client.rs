@@ -136,13 +136,12 @@ impl SecretWriter for Client {
         Ok(Address { fingerprint: self.endpoint.fingerprint(location(destination)?).await?, ..address })
     }
 
+    async fn may_only_write(&self, push: &Push<'_>) -> Result<bool> {
+        Ok(self.endpoint.respond(Operation::Exists, self.inspected(push)?).await?.status == 403)
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
-        let mut variables = location(&push.destination())?;
-        // Templates that use `key` describe a read of their own, which needs the members of one.
-        if self.endpoint.is_selected_by("key") {
-            variables.extend(self.variables(&RemoteRef::default()));
-            variables.extend(strings(&[("key", &push.remote.key)]));
-        }
+        let variables = self.inspected(push)?;
         let body = match self.endpoint.call(Operation::Exists, variables.clone()).await {
             Err(ProviderError::NotFound) => return Ok(Found::Absent),
             // The endpoint rejects the read as such, for example with status 405.
@@ -155,6 +154,19 @@ impl SecretWriter for Client {
             push,
             push.bytes().is_ok_and(|value| value == *body.content || selected == Ok(value)),
         ))
+    }
+}
+
+impl Client {
+    /// The members of `.remoteRef` for the inspection of `push`.
+    fn inspected(&self, push: &Push<'_>) -> Result<SecretMap> {
+        let mut variables = location(&push.destination())?;
+        // Templates that use `key` describe a read of their own, which needs the members of one.
+        if self.endpoint.is_selected_by("key") {
+            variables.extend(self.variables(&RemoteRef::default()));
+            variables.extend(strings(&[("key", &push.remote.key)]));
+        }
+        Ok(variables)
     }
 }
 

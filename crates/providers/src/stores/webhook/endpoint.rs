@@ -103,14 +103,19 @@ impl Endpoint {
 
     /// Sends a request and returns the response body. `remote` is `.remoteRef` in templates.
     pub(crate) async fn call(&self, operation: Operation<'_>, remote: SecretMap) -> Result<SecretBytes> {
-        let response = self.send(operation, self.http.build(&self.request(operation, remote).await?)?).await;
-        let response = response.map_err(|error| error.context("failed to call endpoint"))?;
+        let response = self.respond(operation, remote).await?;
         let can_be_absent = !matches!(operation, Operation::Push(_) | Operation::Generate);
         match response.status {
             200..300 => Ok(response.body),
             404 if can_be_absent && !is_html(&response) => Err(ProviderError::NotFound),
             _ => Err(response.error("").context("endpoint gave error")),
         }
+    }
+
+    /// The response, whatever its status.
+    pub(super) async fn respond(&self, operation: Operation<'_>, remote: SecretMap) -> Result<Response> {
+        let response = self.send(operation, self.http.build(&self.request(operation, remote).await?)?).await;
+        response.map_err(|error| error.context("failed to call endpoint"))
     }
 
     /// Whether the URL or a header, which are all that a deletion sends, uses this member of `.remoteRef`.

@@ -147,8 +147,7 @@ impl Controller {
         let Step { credentials, terms, record, undone, urgency, hold, is_blocked, reserved } = step;
         (standing.urgency, standing.undone, standing.reserved) = (urgency, undone, reserved);
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
-        standing.hold = hold.filter(|_| standing.is_traced);
-        standing.is_blocked = is_blocked && standing.is_traced;
+        (standing.hold, standing.is_blocked) = (hold, is_blocked);
         if standing.is_traced || record.is_some() {
             standing.companion = rotation::companion_key(object).name;
         }

@@ -104,10 +104,13 @@ impl Controller {
                 let hold = format!("the present values cannot be kept in Secret {}: {why}", key.name);
                 self.event(object, Severity::Warning, "RotationBlocked", &hold);
                 let stored = existing.as_ref().and_then(|it| Companion::read(it).ok());
+                // An undo outlasts the annotation, also if its record cannot be read or is not written yet.
+                let is_undoing = existing.as_ref().is_some_and(|it| it.annotation(UNDO).is_some());
+                let is_blocked = is_traced || is_undoing || stored.is_none();
                 Ok(Step {
                     undone: stored.zip(target.as_ref()).and_then(|(it, target)| it.undone(target).cloned()),
-                    hold: Some(hold),
-                    is_blocked: true,
+                    hold: is_blocked.then_some(hold),
+                    is_blocked,
                     reserved: Reserved::All,
                     ..self.without_rotation(object, target).await?
                 })
@@ -209,7 +212,8 @@ impl Case<'_> {
         }
         self.visit(Some(&companion.record).filter(|_| orders.search));
         // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
-        let hold = (machine::is_full(&companion.record) && is_delivered && !awaits_successor).then(|| {
+        let is_full = self.is_traced && machine::is_full(&companion.record);
+        let hold = (is_full && is_delivered && !awaits_successor).then(|| {
             format!("{} credentials are valid already, and {}", machine::MAX_LIVE, companion.record.obstacle)
         });
         Ok(Step {

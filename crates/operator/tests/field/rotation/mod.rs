@@ -2,6 +2,7 @@
 
 pub(crate) mod outside;
 pub(crate) mod site;
+mod undo;
 
 use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, ROTATE, Stage, UNDO};
 use coffer_types::time::Clock as _;

@@ -71,6 +71,7 @@ pub(crate) struct Outside {
     /// What an issue or a renewal grants, and the maximum lifetime.
     pub(crate) lifetime: (Duration, Duration),
     pub(crate) issues_bad_ones: bool,
+    pub(crate) rejects_companion: bool,
     /// Whether it issues tokens, which have no term to renew.
     pub(crate) issues_tokens: bool,
     pub(crate) renewals: u64,
@@ -151,6 +152,9 @@ impl Services {
             return Fault::Hang { applied: false };
         }
         let is_companion = body["metadata"]["name"] == COMPANION;
+        if is_companion && outside.rejects_companion {
+            return Fault::Reject(422);
+        }
         match self.mistake {
             Some(Mistake::ForgetsEarlierValues) if is_companion => {
                 let current = encode(&self.delivered().unwrap_or_default());

@@ -1,0 +1,65 @@
+//! An undo outlasts the faults of its companion.
+
+use coffer_model::annotations::rotation::{RECORD, RETIRE};
+use serde_json::{Value as Json, json};
+
+use super::outside::WRONG;
+use super::site::{COMPANION, NAME, Site, rotated};
+use super::{LONG, READY};
+use crate::world::{SECRETS, external_secret};
+
+/// The store still has the value that is undone. No reconcile has seen the request yet.
+async fn undoing() -> Site {
+    let mut site = Site::new(rotated(external_secret("store", "5m", &["token=key"])), LONG, 0, None);
+    site.world.store("store", json!({}));
+    site.world.remote.set("key", "old");
+    site.start().await;
+    site.pass(20).await;
+    site.deploy(2);
+    site.world.remote.set("key", WRONG);
+    site.rotate_and_pass(20).await;
+    site.undo(1);
+    site
+}
+
+#[tokio::test]
+async fn an_undo_outlasts_a_companion_that_cannot_be_written() {
+    let site = undoing().await;
+    site.pass(1).await;
+    site.outside().rejects_companion = true;
+    site.annotate(RETIRE, Json::Null);
+    site.pass(700).await;
+    assert!(site.world.events(NAME).contains("cannot be kept"), "{}", site.world.events(NAME));
+    assert_eq!(site.services.delivered().as_deref(), Some("old"));
+    site.world.remote.set("key", "new");
+    site.pass(700).await;
+    assert_eq!(site.services.delivered().as_deref(), Some("new"));
+}
+
+#[tokio::test]
+async fn an_undo_outlasts_a_companion_that_cannot_be_read() {
+    let site = undoing().await;
+    site.pass(1).await;
+    site.world.api.edit(SECRETS, "ns", COMPANION, |it| it["metadata"]["annotations"][RECORD] = "{".into());
+    site.annotate(RETIRE, Json::Null);
+    site.pass(700).await;
+    assert_eq!(site.services.delivered().as_deref(), Some("old"));
+    assert!(site.message().contains("restore that, or delete it"), "{}", site.message());
+    site.world.remote.set("key", "new");
+    site.world.api.delete_object(SECRETS, "ns", COMPANION);
+    site.pass(700).await;
+    assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some("new"), READY));
+}
+
+#[tokio::test]
+async fn an_undo_that_its_companion_has_not_recorded_yet_stays_in_force() {
+    let site = undoing().await;
+    site.outside().rejects_companion = true;
+    site.pass(1).await;
+    site.annotate(RETIRE, Json::Null);
+    for _ in 0..2 {
+        site.pass(700).await;
+        assert_eq!(site.services.delivered().as_deref(), Some("old"));
+        site.outside().rejects_companion = false;
+    }
+}

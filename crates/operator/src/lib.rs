@@ -38,6 +38,7 @@ mod rotation_metrics;
 mod schedule;
 mod shared;
 mod shutdown;
+mod stamp;
 mod standby;
 mod store;
 mod unknown_fields;

@@ -65,7 +65,7 @@ impl Controller {
         } else if (says_missing
             || machine::says(status, Ending::TokenUnverified)
             || says_invalid_annotation(status)
-            || status.conditions.iter().any(|it| it.message.contains(super::takeover::TOO_EARLY))
+            || machine::says(status, Ending::TooEarly)
             || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {

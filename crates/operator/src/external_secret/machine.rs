@@ -228,6 +228,8 @@ pub(crate) enum Ending {
     Expired,
     /// The Secret keeps a token of an earlier ExternalSecret, and nothing shows that it is valid.
     TokenUnverified,
+    /// A write would replace a generated value that is not due.
+    TooEarly,
     /// A rotation does not allow new values yet.
     Held,
     /// Somebody else wrote at the same time.
@@ -356,6 +358,13 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             "the secret keeps a token of an earlier ExternalSecret, which may have been revoked with it",
             true,
             Next::AtInterval,
+        ),
+        Ending::TooEarly => row(
+            false,
+            SYNC_ERROR,
+            "writing the secret would replace a generated value long before that is due",
+            false,
+            Next::AtIntervalAsFailed,
         ),
         Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },

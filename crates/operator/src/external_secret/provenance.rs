@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{requests, takeover};
 use crate::object::{ADOPT, is_no_request};
+use crate::stamp::Stamp;
 
 /// A longer record is left out. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 64 * 1024;
@@ -471,7 +472,11 @@ impl Provenance {
         let mut earlier = owner.annotations.clone();
         earlier.insert(RETIRE.to_owned(), WHEN_UNUSED.to_owned());
         let (recorded, all) = (self.inputs.as_ref()?, [owner.annotations.clone(), earlier]);
-        Some(all.into_iter().filter_map(|it| inputs(it, spec)).any(|it| requests::is_covered(&it, recorded)))
+        Some(
+            all.into_iter()
+                .filter_map(|it| inputs(it, spec))
+                .any(|it| Stamp(&it).is_covered_by(Stamp(recorded))),
+        )
     }
 
     /// Whether `owner` wrote it and was edited since in a way that would replace its values under an unchanged name.

@@ -31,6 +31,7 @@ use super::write::Fetched;
 use super::{early, generic, placeholder, status, takeover, target};
 use crate::generator::{self, Delivery, Issuer, Reserved, Run};
 use crate::generator_state::Holder;
+use crate::stamp::Stamp;
 
 /// How one refresh ended, and what of it is told.
 pub(crate) struct End {
@@ -346,10 +347,8 @@ impl Controller {
                 let undone = standing.undone.as_ref().filter(|it| {
                     matches!(why, Why::Due | Why::Expiring)
                         || matches!(why, Why::Changed | Why::Drifted)
-                            && super::requests::is_covered(
-                                &super::rotation::request_digest(object),
-                                &it.request,
-                            )
+                            && Stamp(&super::rotation::request_digest(object))
+                                .is_covered_by(Stamp(&it.request))
                 });
                 let deliver = self.deliver(object, spec, fetched, (&run, credentials, undone)).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;

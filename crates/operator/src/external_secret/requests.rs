@@ -7,22 +7,18 @@ use std::collections::BTreeMap;
 use coffer_model::hash;
 
 use crate::object::FORCE_SYNC;
+use crate::stamp::Stamp;
 
-/// The `digest` of the other annotations, followed by that of each `force-sync`.
+/// The text of a [`Stamp`] with the `digest` of the other annotations, and a request for each `force-sync`.
 pub(super) fn stamp(
     mut annotations: BTreeMap<String, String>,
     digest: impl FnOnce(&BTreeMap<String, String>) -> String,
 ) -> String {
     let forced = FORCE_SYNC.map(|name| {
         let prefix = name.strip_suffix(FORCE_SYNC[0])?;
-        Some(format!(" {prefix}{}", hash::text_hash(&annotations.remove(name)?)))
+        Some(format!("{prefix}{}", hash::text_hash(&annotations.remove(name)?)))
     });
-    digest(&annotations) + &String::from_iter(forced.into_iter().flatten())
-}
-
-/// Whether the `present` stamp asks for nothing that the `recorded` one has not.
-pub(super) fn is_covered(present: &str, recorded: &str) -> bool {
-    present.split(' ').all(|part| recorded.split(' ').any(|it| it == part))
+    Stamp::text(&digest(&annotations), forced.into_iter().flatten())
 }
 
 #[cfg(test)]
@@ -45,7 +41,7 @@ mod tests {
             (&[(short, "1"), (long, "1")], false),
             (&[(short, "1"), (long, "2"), ("other", "")], false),
         ] {
-            assert_eq!(is_covered(&of(present), &recorded), expected, "{present:?}");
+            assert_eq!(Stamp(&of(present)).is_covered_by(Stamp(&recorded)), expected, "{present:?}");
         }
     }
 }

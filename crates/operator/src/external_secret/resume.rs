@@ -252,19 +252,20 @@ impl Evidence {
                 .map_err(|refusal| Box::new(refused(object, refusal)))?;
         }
         match self.obstacle(object, spec) {
-            Some(text) => Err(Box::new(failed(Ending::SpecRefused, &text).saying(text))),
+            Some(end) => Err(Box::new(end)),
             None => Ok(Cleared(self)),
         }
     }
 
     /// Why the refresh must not happen, because it would lose generated values.
-    fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
+    fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<End> {
+        let refusal = |text: String| failed(Ending::SpecRefused, &text).saying(text);
         if self.has_generic_values {
-            return takeover::blocked_generic(object);
+            return takeover::blocked_generic(object).map(refusal);
         }
-        let Some(secret) = &self.secret else { return self.awaited.clone() };
+        let Some(secret) = &self.secret else { return self.awaited.clone().map(refusal) };
         if let Some(record) = self.record.as_ref().filter(|_| self.is_early && self.keeps_values) {
-            return early::blocked_by_generator(object, spec, secret, record);
+            return early::blocked_by_generator(object, spec, secret, record).map(refusal);
         }
         // A rename deletes only a Secret that the ExternalSecret owns.
         let is_owned =
@@ -272,10 +273,12 @@ impl Evidence {
         let is_at_risk = self.completed.is_none() && (is_owned || !self.renamed);
         let abandonment = takeover::blocked_abandonment(object, spec, secret).filter(|_| is_at_risk);
         if self.renamed {
-            return abandonment.or_else(|| takeover::blocked_rename(object, spec, secret));
+            return abandonment.or_else(|| takeover::blocked_rename(object, spec, secret)).map(refusal);
         }
-        abandonment
-            .or_else(|| takeover::blocked_early(object, spec).filter(|_| is_at_risk && self.hides_values))
+        abandonment.map(refusal).or_else(|| {
+            let why = takeover::blocked_early(object, spec).filter(|_| is_at_risk && self.hides_values)?;
+            Some(End::from(Ending::TooEarly).saying(why))
+        })
     }
 }
 

@@ -537,15 +537,12 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
     })
 }
 
-/// Begins the message of [`blocked_early`].
-pub(super) const TOO_EARLY: &str =
-    "writing the secret would replace a generated value long before that is due";
-
-/// Why a Secret whose record locates no value must not be written before its refresh is due.
+/// Why a Secret whose record locates no value must not be written before its refresh is due. It continues the message
+/// of `Ending::TooEarly`.
 pub(super) fn blocked_early(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     (rarely_generates(spec) && !generates_once(spec) && !is_adopted(owner)).then(|| {
         format!(
-            "{TOO_EARLY}, because the template encodes or omits it. Undo the edit, or annotate the ExternalSecret \
+            ", because the template encodes or omits it. Undo the edit, or annotate the ExternalSecret \
              with {ADOPT}: \"true\" to generate a new one"
         )
     })

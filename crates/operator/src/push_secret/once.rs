@@ -16,12 +16,13 @@ use super::survey::Survey;
 use super::sync::{Attempt, Item};
 use super::{PushSecret, interval, seed};
 use crate::object::{ADOPT, FORCE_SYNC, Meta, is_bookkeeping};
+use crate::stamp::Stamp;
 
 /// Digests that leave out labels, the annotations of deployment tools and the deletion policy.
 #[derive(Clone)]
 pub(super) struct Once {
     request: String,
-    /// That of the settings that shape all values, followed by one for each annotation that asks for an overwrite.
+    /// The [`Stamp`] of the settings that shape all values, and of each annotation that asks for an overwrite.
     recipe: String,
     /// Whether a text in another object affects the values.
     reads_texts: bool,
@@ -51,9 +52,9 @@ impl Once {
             FORCE_SYNC.contains(&name.as_str()) || *name == ADOPT && *value == "true"
         };
         let forcing = annotations.iter().filter(forces);
-        let parts = [json!(fields)].into_iter().chain(forcing.map(|it| json!(it)));
+        let recipe = Stamp::text(&digest(json!(fields)), forcing.map(|it| digest(json!(it))));
         let reads_texts = spec.template.as_ref().is_some_and(|template| template.sources().next().is_some());
-        Some(Self { request, recipe: Vec::from_iter(parts.map(digest)).join(" "), reads_texts })
+        Some(Self { request, recipe, reads_texts })
     }
 }
 
@@ -145,18 +146,15 @@ impl Survey<'_> {
     /// undone edit does not hide a write whose result was lost.
     pub(super) fn unsettled(&self, known: &Record, entry: &Entry, source: &SourceSecret) -> Option<Record> {
         self.edit_since(known, entry, source).filter(|it| *it == Edit::Value)?;
-        let requests = known.recipe.as_ref()?.split(' ').skip(1);
-        Some(Record {
-            recipe: Some(Vec::from_iter(["-"].into_iter().chain(requests)).join(" ")),
-            ..known.clone()
-        })
+        let requests = Stamp(known.recipe.as_ref()?).requests();
+        Some(Record { recipe: Some(Stamp::text("-", requests)), ..known.clone() })
     }
 
     /// `None` unless `record` is a receipt that covers `entry`, and nobody has asked to overwrite its value since.
     fn edit_since(&self, record: &Record, entry: &Entry, source: &SourceSecret) -> Option<Edit> {
-        let (mut then, mut now) = (record.recipe.as_ref()?.split(' '), self.object.recipe()?.split(' '));
-        let has_settings = then.next() == now.next() && !self.object.once.as_ref()?.reads_texts;
-        if now.any(|part| then.clone().all(|it| it != part)) || !record.standing.is_receipt() {
+        let (then, now) = (Stamp(record.recipe.as_ref()?), Stamp(self.object.recipe()?));
+        let has_settings = now.has_settings_of(then) && !self.object.once.as_ref()?.reads_texts;
+        if now.has_request_since(then) || !record.standing.is_receipt() {
             return None;
         }
         let [old_key, new_key] = [&record.entry, entry].map(|it| &it.route.secret_key);

@@ -1,5 +1,6 @@
 //! What asks for another write under an interval of 0. Any other would revert a value that was rotated in its store.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coffer_model::eso::push_secret::{Entry, Spec};
@@ -90,29 +91,50 @@ pub(super) enum Kept {
     Paired,
 }
 
+/// What [`Survey::find_rotated`] has read about the values that stay, by address, source and entry. A value that is to
+/// be written is read again, because that proof has to be from under the lock.
+pub(super) type Staying = BTreeMap<(Location, String, String), (Kept, Option<Found>)>;
+
+impl Item<'_> {
+    fn id(&self) -> (Location, String, String) {
+        (self.location.clone(), self.source.name.clone(), self.write.entry.id())
+    }
+}
+
 impl Survey<'_> {
     /// Notes the remote secrets among `items` that keep a property which may have been rotated.
     pub(super) async fn find_rotated(&mut self, remote: &Remote, items: &[Item<'_>]) -> Result<(), String> {
-        self.rotated = Incomplete::default();
+        (self.rotated, self.staying) = (Incomplete::default(), Staying::new());
         let mut result = Ok(());
         let groups =
             batches(items, true).into_iter().filter(|it| 1 < it.len() && self.object.recipe().is_some());
-        for Item { source, write, location } in Vec::from_iter(groups.flatten()) {
+        for item @ Item { source, write, location } in Vec::from_iter(groups.flatten()) {
             let known = self.ledger.best(location).filter(|_| write.check_key().is_ok());
             let Some(known) = known.filter(|it| self.edit_since(it, &write.entry, source).is_some()) else {
                 continue;
             };
-            let kept = async {
-                let found = remote.look(source, write).await?;
-                self.keeping(remote, (source, &write.entry, location), known, found).await
-            };
-            let kept = kept.await;
-            if !matches!(kept, Ok(None | Some(Kept::Repeated))) {
+            let kept = self.read_kept(remote, item, known).await;
+            if !matches!(kept, Ok(None | Some((Kept::Repeated, _)))) {
                 self.rotated.add(&source.name, location);
             }
-            result = result.and(kept.map(drop));
+            result = result.and(kept.map(|kept| self.staying.extend(kept.map(|it| (item.id(), it)))));
         }
         result
+    }
+
+    /// [`Self::keeping`] after a new read, with what that has found.
+    async fn read_kept(
+        &self,
+        remote: &Remote,
+        item: &Item<'_>,
+        known: &Record,
+    ) -> Result<Option<(Kept, Option<Found>)>, String> {
+        let Item { source, write, location } = item;
+        let found = remote.look(source, write).await?;
+        Ok(self
+            .keeping(remote, (source, &write.entry, location), known, found)
+            .await?
+            .map(|kept| (kept, found)))
     }
 
     /// Why the value that is `known` at `location` stays, if it does. `found` is `None` if it may not be read.
@@ -175,19 +197,22 @@ impl Attempt<'_> {
     pub(super) async fn keeps(
         &mut self,
         remote: &Remote,
-        Item { source, write, location }: &Item<'_>,
+        item @ Item { source, write, location }: &Item<'_>,
         known: &Record,
         wanted: &Record,
     ) -> Result<bool, String> {
         if self.survey.edit_since(known, &write.entry, source).is_none() {
             return Ok(false);
         }
-        let found = remote.look(source, write).await?;
-        let why = match self.survey.keeping(remote, (source, &write.entry, location), known, found).await? {
-            None => return Ok(false),
-            Some(Kept::Repeated) => None,
-            Some(Kept::Rotated) => Some("which"),
-            Some(Kept::Paired) => Some("because another property"),
+        let kept = match self.survey.staying.remove(&item.id()) {
+            None => self.survey.read_kept(remote, item, known).await?,
+            kept => kept,
+        };
+        let Some((kept, found)) = kept else { return Ok(false) };
+        let why = match kept {
+            Kept::Repeated => None,
+            Kept::Rotated => Some("which"),
+            Kept::Paired => Some("because another property"),
         };
         if let Some(why) = why {
             let message = format!(

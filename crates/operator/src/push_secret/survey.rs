@@ -39,6 +39,8 @@ pub(super) struct Survey<'a> {
     pub(super) mixture: Mixture,
     /// The remote secrets of that store in which a property may have been rotated.
     pub(super) rotated: Incomplete,
+    /// The values of that store which were found to stay.
+    pub(super) staying: super::once::Staying,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
     writers: HashMap<String, Vec<Arc<Writer>>>,
 }
@@ -55,6 +57,7 @@ impl<'a> Survey<'a> {
             is_ending: object.meta.is_deleting(),
             mixture: Mixture::default(),
             rotated: Incomplete::default(),
+            staying: Default::default(),
             remotes: HashMap::new(),
             writers: HashMap::new(),
         }

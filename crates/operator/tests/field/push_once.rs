@@ -221,3 +221,14 @@ async fn only_a_login_that_is_known_to_work_may_leave_a_value_unread() {
         assert_eq!(test.backends.shown(), if is_write_only { "main/k=1" } else { "main/k=3" });
     }
 }
+
+#[tokio::test]
+async fn a_property_that_stays_is_read_once() {
+    let test = Pushing::new();
+    test.provider("readable", json!({}));
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k#a", "b>k#b"]), "refreshInterval", json!("0s"))).await;
+    test.backends.take();
+    edit(&test, |it| it["metadata"]["annotations"] = json!({"owner": "team-a"})).await;
+    assert_eq!(test.backends.take(), [Verb::Read; 2]);
+}

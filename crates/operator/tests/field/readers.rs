@@ -301,10 +301,9 @@ async fn a_reader_keeps_its_token_if_the_push_is_deleted_before_the_issuer() {
 async fn a_reader_does_not_hold_up_the_deletion_of_another_namespace() {
     let (test, tokens) = world(Route::Api, external_secret("r", "24h", &["token=es#token"])).await;
     delete_issuer(&test, Route::Api).await;
-    let terminating = json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z", "finalizers": ["x"]},
-        "status": {"phase": "Terminating"}});
     assert_eq!(test.world.api.count(STATES, "ns"), 1);
-    test.world.api.put("namespaces", "", "ns", terminating);
+    test.world.api.put("namespaces", "", "ns", json!({"metadata": {"finalizers": ["content"]}}));
+    test.world.api.delete_object("namespaces", "", "ns");
     test.world.pass(seconds(120)).await;
     assert_eq!((test.world.api.count(STATES, "ns"), live(&tokens)), (0, vec![1]));
 }

@@ -58,7 +58,11 @@ impl Controller {
         let states = self.shared.list(GENERATOR_STATES.path(&object.key.namespace, "", "")).await?;
         let states = states.iter().map(|it| (it.metadata.name.as_deref().unwrap_or_default(), State::of(it)));
         let live = Vec::from_iter(states.filter(|(_, state)| !state.is_copy && state.deadline.is_none()));
-        let named = Credentials::all(&secret.metadata).flat_map(|record| record.entries.into_values());
+        // A rename leaves the records of the earlier names.
+        let issued = |record: &Credentials| record.entries.values().map(|it| it.since).max();
+        let record = Credentials::of(&secret.metadata, &object.key.name)
+            .or_else(|| Credentials::all(&secret.metadata).max_by_key(issued));
+        let named = record.unwrap_or_default().entries.into_values();
         let named = Vec::from_iter(named.filter(|it| !it.state.is_empty() && it.lease.is_none()));
         if named.is_empty() {
             // An earlier release has not named them.

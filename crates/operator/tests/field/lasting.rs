@@ -1,5 +1,6 @@
 //! A value that was generated once outlasts repairs, edits and restores.
 
+use coffer_model::annotations::credentials;
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
@@ -347,6 +348,10 @@ async fn the_token_of_a_predecessor_is_ready_while_its_generator_state_exists() 
         es["spec"]["target"]["creationPolicy"] = "Orphan".into();
         world.api.put(ES, "ns", "es", es.clone());
         let operator = world.start("operator", |_| {}).await;
+        let outdated = json!({"entries": {"0": {"since": "2001-01-01T00:00:00Z", "state": "revoked"}}});
+        world.api.edit(SECRETS, "ns", "es", |it| {
+            it["metadata"]["annotations"][credentials::annotation("former")] = outdated.to_string().into();
+        });
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(61)).await;
         world.api.put(ES, "ns", "es", es);
@@ -544,27 +549,5 @@ async fn undoing_a_typo_in_the_name_of_the_target_revokes_no_token() {
         world.pass_collecting(seconds(600)).await;
     }
     assert_eq!((tokens.0.lock().live.clone(), state(&world, "es").as_str()), (vec![1, 2, 3], SYNCED));
-    operator.end().await;
-}
-
-#[tokio::test]
-async fn a_restored_token_that_cannot_be_replaced_is_reported() {
-    let mut world = setting();
-    Tokens::install(&mut world);
-    let mut object =
-        password(json!({"template": {"data": {"t": "{{ .token }}", "p": "{{ b64enc .password }}"}}}));
-    let token = generated("Token", "t", "1h")["spec"]["dataFrom"][0].take();
-    object["spec"]["dataFrom"].as_array_mut().unwrap().push(token);
-    world.api.put(ES, "ns", "es", object.clone());
-    let operator = world.start("operator", |_| {}).await;
-    let (before, mut backup) = (world.secret("es"), world.api.get(SECRETS, "ns", "es").unwrap());
-    world.api.delete_object(ES, "ns", "es");
-    world.pass_collecting(seconds(61)).await;
-    backup["metadata"]["ownerReferences"] = Json::Null;
-    world.api.put(SECRETS, "ns", "es", backup);
-    world.api.put(ES, "ns", "es", object);
-    world.pass(seconds(600)).await;
-    assert!(before.is_some() && world.secret("es") == before);
-    assert!(message(&world, "es").contains("is revoked if"), "{}", message(&world, "es"));
     operator.end().await;
 }

@@ -287,12 +287,15 @@ impl<'a> Review<'a> {
         let Some(source) = source.filter(|_| record.version.is_none() && shows_changes) else {
             return Ok(false);
         };
-        match remote.inspect(source, &Write::new(&record.entry, &source.data)?).await {
-            Ok(found) => Ok(ownership::differs(found)),
+        match remote.look(source, &Write::new(&record.entry, &source.data)?).await {
             // A login that may only write must still be able to delete.
-            Err(RemoteError::Inspect(ProviderError::Auth(_))) => Ok(false),
+            Ok(found) => Ok(found.is_some_and(ownership::differs)),
             // No retry would show more.
-            Err(RemoteError::Inspect(error)) if !matches!(error, ProviderError::Retryable(_)) => Ok(true),
+            Err(RemoteError::Inspect(error))
+                if !matches!(error, ProviderError::Retryable(_) | ProviderError::Auth(_)) =>
+            {
+                Ok(true)
+            }
             Err(error) => Err(error.into()),
         }
     }

@@ -192,6 +192,20 @@ async fn an_unreadable_value_with_a_receipt_can_be_deleted() {
 }
 
 #[tokio::test]
+async fn an_expired_login_is_no_proof_that_a_value_is_unchanged() {
+    for (is_write_only, left) in [(false, "main/k=rotated"), (true, "")] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"writeOnly": is_write_only}));
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.backends.set("main/k", "", "rotated");
+        test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
+        test.delete("p").await;
+        assert_eq!(test.backends.shown(), left);
+    }
+}
+
+#[tokio::test]
 async fn a_whole_secret_erases_neither_a_neighbours_property_nor_itself() {
     let test = Pushing::new();
     test.start().await;

@@ -26,7 +26,7 @@ PER_NAMESPACE = 100
 RUNS = 3
 RELABELLED = 1000
 MONITOR_MIB = 100
-# The factor by which `trace -A` must beat kubectl at the largest size, in time and in memory.
+# The factor by which `trace -A` must beat kubectl at the largest size, in memory, and at each size in time.
 FACTOR = 5
 # The first namespace has two Secrets. Custom resources name the current one, and a ConfigMap has a copy of it.
 FIRST, NAMESPACE, TRACED = range(2), "team-0", "app-1"
@@ -178,8 +178,9 @@ def main() -> None:
         ours = measure([flags.coffer, "trace", "-A"], 1, expected)
         theirs = measure([flags.kubectl, "get", ",".join(kinds), "-A", "-o", "json"], 0, '"kind": "List"')
         print(f"{f'{size} Secrets and pods':<26}{'kubectl':>10}{'coffer':>10}{'factor':>8}")
-        for what, their, our in zip(["time (s)", "peak memory (MiB)"], theirs, ours):
-            goal = f"  >= {FACTOR}x {verdict(FACTOR <= their / our)}" if size == sizes[-1] else ""
+        rows = [("time (s)", True), ("peak memory (MiB)", size == sizes[-1])]
+        for (what, has_goal), their, our in zip(rows, theirs, ours):
+            goal = f"  >= {FACTOR}x {verdict(FACTOR <= their / our)}" if has_goal else ""
             print(f"  {what:<24}{their:>10.2f}{our:>10.2f}{their / our:>8.1f}{goal}", flush=True)
         searches = search_by_value(flags.coffer)
         for what, seconds in searches.items():

@@ -202,6 +202,9 @@ async fn an_expired_login_is_no_proof_that_a_value_is_unchanged() {
         test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
         test.delete("p").await;
         assert_eq!(test.backends.shown(), left);
+        if !is_write_only {
+            test.expect_message("p", "set spec.deletionPolicy to None");
+        }
     }
 }
 

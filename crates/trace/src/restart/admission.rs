@@ -161,7 +161,7 @@ async fn shortage(
     {
         return Ok(Some(format!("a LimitRange does not allow the {resource} of its pods")));
     }
-    if let Some(why) = rival(api, member.controller, &quotas).await? {
+    if let Some(why) = rival(api, member.controller, &quotas, &old).await? {
         return Ok(Some(why));
     }
     let obstacle = |spec: &Json| {
@@ -178,12 +178,17 @@ async fn shortage(
     Ok(specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
 }
 
-/// Describes another workload that is waiting for one of the `quotas`, and would race for what the old pods free.
-async fn rival(api: &Api, controller: &Controller, quotas: &[Object]) -> Result<Option<String>, ApiError> {
+/// Describes another workload that is waiting for one of the `quotas`, and would race for what the `old` pods free.
+async fn rival(
+    api: &Api,
+    controller: &Controller,
+    quotas: &[Object],
+    old: &[Json],
+) -> Result<Option<String>, ApiError> {
     let mut found = None;
     let mut visit = |set: Object| {
         let owner = set.controller().unwrap_or_else(|| set.reference(REPLICA_SETS.kind));
-        if let Some(name) = quota::awaited(&set, quotas).filter(|_| owner != controller.object) {
+        if let Some(name) = quota::awaited(&set, quotas, old).filter(|_| owner != controller.object) {
             found = Some(format!("{owner} is waiting for the quota {name}, and can take what its pods free"));
         }
     };

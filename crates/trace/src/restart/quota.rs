@@ -46,13 +46,16 @@ pub(super) fn shortage<'q>(
     })
 }
 
-/// The name of the one among `quotas` that has refused a pod which `replica_set` still lacks.
-pub(super) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object]) -> Option<&'q str> {
+/// The name of the one among `quotas` that has refused a pod which `replica_set` still lacks, for a resource that the
+/// pods with the specs `old` hold.
+pub(super) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object], old: &[Json]) -> Option<&'q str> {
     let message = string(&replica_set.condition("ReplicaFailure")["message"]);
-    let (name, _) = message.split_once("exceeded quota: ")?.1.split_once(',')?;
+    let (name, rest) = message.split_once("exceeded quota: ")?.1.split_once(", requested: ")?;
+    let requested = amounts(rest.split_once(", used: ")?.0)?;
+    let is_freed = requested.keys().any(|it| old.iter().any(|spec| Quantity::of(0) < usage(spec, it)));
     let is_short = replica_set.status["replicas"].as_u64() < replica_set.spec["replicas"].as_u64();
     let unscoped = quotas.iter().filter(|it| limits(it).next().is_some());
-    unscoped.map(|it| it.metadata.name.as_str()).find(|it| is_short && *it == name)
+    unscoped.map(|it| it.metadata.name.as_str()).find(|it| is_short && is_freed && *it == name)
 }
 
 /// A resource that `quota` requires of each container, and that `new` does not state. A webhook may add it, unless the
@@ -306,15 +309,16 @@ mod tests {
         let object = |json: Json| serde_json::from_value::<Object>(json).unwrap();
         let quotas = [object(json!({"metadata": {"name": "q"}, "status": {"hard": {"pods": "2"}}}))];
         for (message, wanted, expected) in [
-            ("pods \"a\" is forbidden: exceeded quota: q, requested: pods=1", 2, Some("q")),
-            ("pods \"a\" is forbidden: exceeded quota: q, requested: pods=1", 1, None),
-            ("pods \"a\" is forbidden: exceeded quota: gone, requested: pods=1", 2, None),
+            ("exceeded quota: q, requested: pods=1, used: pods=2", 2, Some("q")),
+            ("exceeded quota: q, requested: pods=1, used: pods=2", 1, None),
+            ("exceeded quota: q, requested: requests.example.com/gpu=1, used: ", 2, None),
+            ("exceeded quota: gone, requested: pods=1, used: pods=2", 2, None),
             ("serviceaccount \"a\" not found", 2, None),
         ] {
             let status =
                 json!({"replicas": 1, "conditions": [{"type": "ReplicaFailure", "message": message}]});
             let set = object(json!({"spec": {"replicas": wanted}, "status": status}));
-            assert_eq!(awaited(&set, &quotas), expected, "{message} {wanted}");
+            assert_eq!(awaited(&set, &quotas, &[json!({})]), expected, "{message} {wanted}");
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) struct Exposure {
     pub(super) attempt: Attempt,
     /// Describes one that crashes. A slow one is no doubt, because drains and autoscalers often remove those.
     pub(super) doubt: Option<String>,
-    /// Whether one is in trouble with an earlier value, and has yet to read the last.
+    /// Whether one crashes or has hung on an earlier value, and has yet to read the last.
     pub(super) is_behind: bool,
 }
 
@@ -71,7 +71,8 @@ pub(super) fn of<'a>(
     let (pod, verdict, symptom, reached) =
         troubled.into_values().max_by_key(|(pod, verdict, ..)| (*verdict, -pod.created))?;
     // The last value may be the correction, which a crashing container reads only after its back-off.
-    let is_final = verdict == Verdict::Stale && !behind.contains(&pod.name);
+    let is_behind = behind.contains(&pod.name);
+    let is_final = verdict == Verdict::Stale && !is_behind;
     let limit = if is_final { GRACE } else { member.controller.deadline };
     let state = format!("pod {}, which has the change: {symptom}", pod.name);
     let doubt = (verdict == Verdict::Stale).then(|| state.clone());
@@ -84,7 +85,10 @@ pub(super) fn of<'a>(
     let has_failed = since + limit <= member.now && pod.health.is_down();
     let stage = if has_failed { Stage::Failed(state) } else { Stage::Rolling(state, None) };
     let attempt = Attempt::new(started, member.controller.method, inputs);
-    Some((stage, Exposure { attempt, doubt, is_behind: !behind.is_empty() }))
+    Some((
+        stage,
+        Exposure { attempt, doubt, is_behind: is_behind && (verdict == Verdict::Stale || has_failed) },
+    ))
 }
 
 /// A workload without a started pod is down already, and its next pod gets the changes. Each step on the way has a

@@ -11,6 +11,7 @@ use super::record::{self, Attempt, Halt, Pending, Record};
 use super::stage::{Hindrance, Rules, Stage};
 use super::{holds, plan, progress};
 use crate::Input;
+use crate::consumers::pod::Pod;
 
 /// Where one member stands.
 pub(super) struct Assessed<'a> {
@@ -173,7 +174,8 @@ fn in_changes<'s>(
         let proven = if attempt.is_some() { member.proven(input) } else { member.recovered(input) };
         seat.proven.extend(proven.map(|time| (lane, time)));
         seat.renewed.extend(member.renewed(input).map(|time| (lane, time)));
-        seat.ailing.extend(member.takers(input).any(|pod| member.reservation(pod).is_some()).then_some(lane));
+        let is_ailing = |pod: &Pod| member.reservation(pod).is_some() && !member.is_left_behind(pod, input);
+        seat.ailing.extend(member.takers(input).any(is_ailing).then_some(lane));
     }
     seat.changed = member
         .changes

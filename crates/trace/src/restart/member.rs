@@ -206,6 +206,13 @@ impl<'a> Member<'a> {
         starts.fold(pod.created, i64::max)
     }
 
+    /// Whether the pod lacks a change that neither a restart nor a crash will give it.
+    pub(super) fn is_left_behind(&self, pod: &Pod, input: &Input) -> bool {
+        self.incidental.get(input).is_some_and(|it| self.last_read(pod, input) < it.changed)
+            && !pod.health.exits.iter().any(|it| it.is_short())
+            && pod.health.has_images()
+    }
+
     /// Whether a pod in trouble has one container with the change, and another without it.
     pub(super) fn is_mixed(&self, input: &Input) -> bool {
         let Some(changed) = self.change(input).map(|it| it.changed) else { return false };

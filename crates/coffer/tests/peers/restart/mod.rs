@@ -32,6 +32,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
     ("unannotated", witnesses::a_workload_without_annotations_halts_the_value_that_it_fails_on),
     ("hidden", witnesses::a_later_change_of_another_key_hides_no_failure),
+    ("hung", witnesses::a_hung_pod_without_annotations_does_not_hold_the_correction),
+    ("missed", witnesses::a_change_that_no_controller_has_seen_is_tried_before_a_downtime),
     ("reverts", layers::an_earlier_bad_value_that_returns_stays_halted),
     ("reverts-asked", layers::an_earlier_bad_value_that_returns_still_blocks_a_command),
     ("withheld", mixed::the_controller_delivers_no_value_that_a_command_has_withheld),

@@ -4,7 +4,7 @@ use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
 use super::command::crash;
-use super::kubelet::BAD;
+use super::kubelet::{BAD, UNREADY};
 use super::namespace::{NEW, Namespace, next_second};
 use super::programs::auto;
 
@@ -29,12 +29,14 @@ pub(super) fn a_workload_without_annotations_halts_the_value_that_it_fails_on(ns
     ns.workload("deployments/a", &["secrets/db/a"], recreated());
     ns.workload("deployments/b", &["secrets/db/a"], json!({}));
     let start = ns.settle();
+    let history = ns.cluster.history.read_recursive();
     drain(ns);
     let operator = ns.operator("");
     let message = until("the halt", || {
         assert_eq!(ns.restarted(), [""; 0]);
         ns.event("a", "RestartHalted")
     });
+    drop(history);
     assert!(message.contains("because Deployment/b failed"), "{message}");
     assert!(ns.get("deployments/b")["metadata"]["annotations"]["coffer.dev/restart"].is_null());
     ns.remove("b");
@@ -49,6 +51,7 @@ pub(super) fn a_later_change_of_another_key_hides_no_failure(ns: &Namespace<'_>)
     ns.input("secrets/db");
     ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), recreated()));
     let start = ns.settle();
+    let history = ns.cluster.history.read_recursive();
     drain(ns);
     crash(ns, "b", 1);
     next_second();
@@ -58,9 +61,53 @@ pub(super) fn a_later_change_of_another_key_hides_no_failure(ns: &Namespace<'_>)
         assert_eq!(ns.fewest_ready("a", start), 1);
         ns.get("deployments/a").to_string().contains("Deployment/b").then_some(())
     });
+    drop(history);
     operator.catch_up();
     assert_eq!(ns.fewest_ready("a", start), 1);
     ns.rotate(NEW);
     ns.delete("pods?labelSelector=app=b");
     until("the restart", || ns.restarted().contains(&"a".to_owned()).then_some(()));
+}
+
+pub(super) fn a_hung_pod_without_annotations_does_not_hold_the_correction(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    ns.workload("deployments/a", &["secrets/db/a"], auto());
+    ns.workload("deployments/b", &["secrets/db/a"], json!({"spec": {"progressDeadlineSeconds": 5}}));
+    ns.settle();
+    let history = ns.cluster.history.read_recursive();
+    ns.rotate(UNREADY);
+    ns.delete("pods?labelSelector=app=b");
+    until("the new pod", || {
+        let pod = ns.get("pods?labelSelector=app=b")["items"][0].take();
+        (pod["status"]["containerStatuses"][0]["ready"] == false).then_some(())
+    });
+    let _operator = ns.operator("");
+    until("the halt", || ns.event("a", "RestartHalted"));
+    drop(history);
+    ns.rotate(NEW);
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_change_that_no_controller_has_seen_is_tried_before_a_downtime(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ["secrets/db", "secrets/other"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], recreated());
+    ns.workload("deployments/b", &["secrets/db/a"], auto());
+    ns.workload("deployments/c", &["secrets/db/a"], recreated());
+    let start = ns.settle();
+    ns.rotate(BAD);
+    ns.cluster.compact();
+    let operator = ns.operator("");
+    operator.catch_up();
+    assert_eq!(ns.restarted(), [""; 0]);
+    ns.change("secrets/other", &[("a", NEW)]);
+    until("the halt", || {
+        assert_eq!(ns.fewest_ready("a", start), 1);
+        ns.event("a", "RestartHalted")
+    });
+    assert_eq!(ns.restarted(), ["b"]);
+    ns.rotate(NEW);
+    ns.wait_for(&["b", "c"], NEW);
+    until("the last restart", || (ns.restarted().len() == 3).then_some(()));
 }

@@ -8,6 +8,7 @@
 mod content;
 mod copies;
 mod ledger;
+mod missed;
 mod notices;
 mod shared;
 mod survey;
@@ -39,7 +40,7 @@ use self::notices::Notices;
 #[cfg(test)]
 pub(super) use self::notices::news;
 pub use self::notices::{Listener, Notice, Reason};
-use self::survey::{Proven, Survey};
+use self::survey::{Proven, Survey, Terms};
 use super::engine::{Engine, Status};
 use super::reloader::Choice;
 use super::stage::{Deferral, Rules};
@@ -254,7 +255,8 @@ impl Restarter {
         let mut workloads = Vec::from_iter(
             self.state.lock().workloads.get(namespace).into_iter().flatten().map(|it| it.1.clone()),
         );
-        let (mut changes, mut unread) = (Vec::new(), BTreeSet::new());
+        let (mut changes, mut unread) = (Vec::<Proven>::new(), BTreeSet::new());
+        let is_ordered = self.controls.max_parallel != 0;
         if self.selects(namespace).await? {
             let records = Vec::from_iter(workloads.iter().map(|it| self.engine.record(it)));
             let recorded: BTreeSet<&Input> = records.iter().flat_map(|it| it.inputs()).collect();
@@ -268,6 +270,19 @@ impl Restarter {
                 }
                 changes.extend((change.has_changed() || recorded.contains(input)).then_some(change));
             }
+            let is_due = |it: &&Arc<Controller>| {
+                changes.iter().any(|Proven { input, .. }| self.choice(it, input) != Choice::Excluded)
+            };
+            let risky = workloads.iter().filter(|it| is_ordered && it.has_downtime).filter(is_due);
+            let mut besides =
+                BTreeSet::from_iter(risky.flat_map(|it| it.uses.iter().flatten()).map(|it| it.input()));
+            besides.retain(|input| changes.iter().all(|it| it.input != *input));
+            for input in besides {
+                // A change that has come during this round has its delay too.
+                let is_early =
+                    self.state.lock().open.get(namespace).is_some_and(|it| it.contains_key(&input));
+                changes.extend(self.read(namespace, &input, is_early).await?);
+            }
             workloads.retain(|it| {
                 !self.engine.record(it).is_empty()
                     || changes.iter().any(|Proven { input, .. }| survey::concerns(it, input))
@@ -277,16 +292,14 @@ impl Restarter {
         }
         let inventory = self.inventory(namespace, &workloads).await?;
         let record = |controller: &Controller| self.engine.record(controller);
-        let Survey { mut members, mut open } = survey::of(
-            &inventory,
-            &changes,
-            &self.options,
-            self.settings.unannotated,
-            self.controls.probation,
-            record,
-        );
+        let (unannotated, probation) = (self.settings.unannotated, self.controls.probation);
+        let terms = Terms { options: &self.options, unannotated, probation, is_ordered };
+        let Survey { mut members, mut open } = survey::of(&inventory, &changes, terms, record);
         open.append(&mut unread);
-        let ordered = changes.iter().filter(|_| self.controls.max_parallel != 0);
+        let takes_part = |it: &&Proven| {
+            it.has_changed() || members.iter().any(|member| member.change(&it.input).is_some())
+        };
+        let ordered = changes.iter().filter(|_| is_ordered).filter(takes_part);
         let contents: Contents = ordered.filter_map(|it| it.content(namespace, &self.hasher)).collect();
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
         layers::fill(self.api.client(), namespace, &mut members).await?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::content::Content;
 use super::ledger::Seen;
+use super::missed::Missed;
 use crate::cluster::Inventory;
 use crate::consumers::Evaluator;
 use crate::consumers::pod::Run;
@@ -89,6 +90,12 @@ impl Proven {
         written.map(|(key, time)| (key.clone(), time)).collect()
     }
 
+    /// The latest possible change of each key for which nothing proves one.
+    pub(super) fn unseen_writes(&self) -> impl Iterator<Item = (&String, i64)> {
+        let all = self.subject.timeline.iter().flat_map(|it| it.changes());
+        all.filter(|(key, _)| !self.seen.changed.contains_key(*key))
+    }
+
     /// The changes whose values are neither those that `halt` has tried, nor others that `member` has been spared. A
     /// removal counts only if the key was absent before.
     fn differing(&self, halt: &Halt, member: &Member<'_>) -> BTreeMap<String, i64> {
@@ -149,13 +156,36 @@ pub(super) struct Survey<'a> {
     pub(super) open: BTreeSet<Input>,
 }
 
+/// The controller's settings that a survey needs.
+#[derive(Clone, Copy)]
+pub(super) struct Terms<'o> {
+    pub(super) options: &'o Options,
+    pub(super) unannotated: bool,
+    pub(super) probation: Duration,
+    /// Whether one workload tries a value for the others.
+    pub(super) is_ordered: bool,
+}
+
+/// `objects` are those that have changed, and the others that a restart with downtime would deliver.
 pub(super) fn of<'a>(
     inventory: &'a Inventory,
-    changes: &[Proven],
-    options: &Options,
-    unannotated: bool,
-    probation: Duration,
+    objects: &[Proven],
+    terms: Terms<'_>,
     record: impl Fn(&Controller) -> Record,
+) -> Survey<'a> {
+    let proven = pass(inventory, objects, &Missed::default(), terms, &record);
+    match Some(Missed::find(&proven.members, objects)).filter(|it| terms.is_ordered && !it.is_empty()) {
+        Some(missed) => pass(inventory, objects, &missed, terms, &record),
+        None => proven,
+    }
+}
+
+fn pass<'a>(
+    inventory: &'a Inventory,
+    changes: &[Proven],
+    missed: &Missed,
+    Terms { options, unannotated, probation, .. }: Terms<'_>,
+    record: &dyn Fn(&Controller) -> Record,
 ) -> Survey<'a> {
     let (mut members, mut open) =
         (Vec::from_iter(Member::all(inventory, probation).into_values()), BTreeSet::new());
@@ -186,6 +216,7 @@ pub(super) fn of<'a>(
                 let created = if usage.required().is_none() { &seen.created } else { &none };
                 [&seen.changed, created, &rewritten]
                     .into_iter()
+                    .chain(missed.of(input, member.controller, choice))
                     .flat_map(|times| member::key_changes(usage, times))
             }));
             let recorded = record.pending.get(input).map(|it| &it.change);

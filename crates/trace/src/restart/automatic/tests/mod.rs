@@ -29,7 +29,7 @@ use serde_json::Value;
 use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Symptom, Version, Workload, Write};
 use super::copies::{Copies, Visit};
 use super::ledger::Seen;
-use super::survey::{self, Proven, Survey};
+use super::survey::{self, Proven, Survey, Terms};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::restart::engine::Engine;
@@ -293,14 +293,10 @@ impl Run {
         for controller in inventory.controllers.values() {
             changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));
         }
-        let Survey { mut members, open } = survey::of(
-            &inventory,
-            &changes,
-            &self.options,
-            false,
-            crate::restart::progress::PROBATION,
-            |it| self.engine.record(it),
-        );
+        let probation = crate::restart::progress::PROBATION;
+        let terms = Terms { options: &self.options, unannotated: false, probation, is_ordered: true };
+        let Survey { mut members, open } =
+            survey::of(&inventory, &changes, terms, |it| self.engine.record(it));
         let records = Vec::from_iter(members.iter().map(|it| self.engine.record(it.controller)));
         if let Err(error) = layers::fill(&client(&self.cluster), "n", &mut members).await {
             return self.log.push(format!("{}: {error}", inventory.now.as_second()));

@@ -225,6 +225,11 @@ pub(super) fn record(
             (input.clone(), Pending { change: change.clone(), halt, before, relapse, delivered })
         };
         pending = member.changes.iter().filter(|(input, _)| is_open(input)).map(entry).collect();
+        pending.retain(|input, it| {
+            !member.presumed.contains(input)
+                || it.halt.is_some()
+                || trial.is_some_and(|it| it.inputs.contains(input))
+        });
         let latent = member.latent.iter().filter_map(|input| Some(entry((input, member.change(input)?))));
         pending.extend(latent.filter(|(_, it)| it.halt.is_some()));
     }

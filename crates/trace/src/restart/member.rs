@@ -16,6 +16,9 @@ use crate::consumers::uses::{OtherKeys, Use};
 use crate::gather::Subject;
 use crate::{Input, State, UseKind, Verdict, text, wait};
 
+/// Seconds within which a container that crashes has started again: twice the kubelet's longest back-off.
+const RETRY: i64 = 600;
+
 #[derive(Clone)]
 pub(super) struct Member<'a> {
     pub(super) controller: &'a Controller,
@@ -29,6 +32,8 @@ pub(super) struct Member<'a> {
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
     pub(super) incidental: BTreeMap<Input, KeyChange>,
+    /// Those of its changes that nothing proves. They are recorded only with a restart or a halt.
+    pub(super) presumed: BTreeSet<Input>,
     /// The first change before the last of each input that another workload lacks, and with which no pod works.
     pub(super) unproven_since: BTreeMap<Input, i64>,
     /// The changes that its pods lack without being stale for them, if the controller may restart it for another.
@@ -102,6 +107,7 @@ impl<'a> Member<'a> {
             probation: Duration::ZERO,
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
+            presumed: BTreeSet::new(),
             unproven_since: BTreeMap::new(),
             latent: BTreeSet::new(),
             suspect: None,
@@ -209,7 +215,7 @@ impl<'a> Member<'a> {
     /// Whether the pod lacks a change that neither a restart nor a crash will give it.
     pub(super) fn is_left_behind(&self, pod: &Pod, input: &Input) -> bool {
         self.incidental.get(input).is_some_and(|it| self.last_read(pod, input) < it.changed)
-            && !pod.health.exits.iter().any(|it| it.is_short())
+            && !pod.health.exits.iter().any(|it| it.is_short() && self.now < it.finished + RETRY)
             && pod.health.has_images()
     }
 

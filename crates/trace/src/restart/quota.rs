@@ -46,13 +46,13 @@ pub(super) fn shortage<'q>(
     })
 }
 
-/// The name of the one among `quotas` that has refused a pod which `replica_set` still lacks, for a resource that the
+/// The name of the one among `quotas` that has refused a pod which `replica_set` still lacks, for resources that the
 /// pods with the specs `old` hold.
 pub(super) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object], old: &[Json]) -> Option<&'q str> {
     let message = string(&replica_set.condition("ReplicaFailure")["message"]);
     let (name, rest) = message.split_once("exceeded quota: ")?.1.split_once(", requested: ")?;
     let requested = amounts(rest.split_once(", used: ")?.0)?;
-    let is_freed = requested.keys().any(|it| old.iter().any(|spec| Quantity::of(0) < usage(spec, it)));
+    let is_freed = requested.keys().all(|it| old.iter().any(|spec| Quantity::of(0) < usage(spec, it)));
     let is_short = replica_set.status["replicas"].as_u64() < replica_set.spec["replicas"].as_u64();
     let unscoped = quotas.iter().filter(|it| limits(it).next().is_some());
     unscoped.map(|it| it.metadata.name.as_str()).find(|it| is_short && is_freed && *it == name)

@@ -34,6 +34,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("hidden", witnesses::a_later_change_of_another_key_hides_no_failure),
     ("hung", witnesses::a_hung_pod_without_annotations_does_not_hold_the_correction),
     ("missed", witnesses::a_change_that_no_controller_has_seen_is_tried_before_a_downtime),
+    ("harmless", witnesses::an_unseen_write_neither_holds_a_restart_nor_causes_one),
     ("reverts", layers::an_earlier_bad_value_that_returns_stays_halted),
     ("reverts-asked", layers::an_earlier_bad_value_that_returns_still_blocks_a_command),
     ("withheld", mixed::the_controller_delivers_no_value_that_a_command_has_withheld),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::command::crash;
 use super::kubelet::{BAD, UNREADY};
-use super::namespace::{NEW, Namespace, next_second};
+use super::namespace::{NEW, Namespace, OLD, next_second};
 use super::programs::auto;
 
 fn recreated() -> Value {
@@ -110,4 +110,30 @@ pub(super) fn a_change_that_no_controller_has_seen_is_tried_before_a_downtime(ns
     ns.rotate(NEW);
     ns.wait_for(&["b", "c"], NEW);
     until("the last restart", || (ns.restarted().len() == 3).then_some(()));
+}
+
+pub(super) fn an_unseen_write_neither_holds_a_restart_nor_causes_one(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ["secrets/db", "secrets/other"].into_iter().for_each(|object| ns.input(object));
+    let (mut waiting, mut paused) = (recreated(), auto());
+    waiting["metadata"]["annotations"]["coffer.dev/restart-wave"] = "1".into();
+    waiting["metadata"]["annotations"]["coffer.dev/restart-window"] = "0 0 29 2 * 1m".into();
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], waiting);
+    paused["spec"]["updateStrategy"]["type"] = "OnDelete".into();
+    ns.workload("statefulsets/b", &["secrets/db/a"], paused);
+    ns.settle();
+    ns.change("secrets/db", &[("b", NEW)]);
+    ns.cluster.compact();
+    let operator = ns.operator("");
+    ns.change("secrets/other", &[("a", NEW)]);
+    until("the closed window", || ns.event("a", "RestartPostponed"));
+    ns.change("secrets/other", &[("a", OLD)]);
+    until("the end of the change", || {
+        ns.get("deployments/a")["metadata"]["annotations"]["coffer.dev/restart"].is_null().then_some(())
+    });
+    ns.patch("deployments/a", &json!({"metadata": {"annotations": {"coffer.dev/restart-window": null}}}));
+    operator.catch_up();
+    assert_eq!(ns.restarted(), [""; 0]);
+    ns.change("secrets/other", &[("a", NEW)]);
+    until("the restart", || (ns.restarted() == ["a"]).then_some(()));
 }

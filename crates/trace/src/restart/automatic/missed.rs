@@ -46,15 +46,19 @@ impl Missed {
         self.keys.is_empty()
     }
 
-    /// Those of `input` that count as changes for this workload. None stops the pods of a further one.
+    /// Those of `input` that count as changes for `member`. None stops the pods of a further workload, or makes
+    /// others wait for one that cannot try it now.
     pub(super) fn of(
         &self,
         input: &Input,
-        controller: &Controller,
+        member: &Member<'_>,
         choice: Choice,
     ) -> Option<&BTreeMap<String, i64>> {
-        let is_spared =
-            controller.has_downtime && choice != Choice::Excluded && !self.exposed.contains(&controller.uid);
-        self.keys.get(input).filter(|_| !is_spared)
+        let Controller { has_downtime, obstacle, schedule, uid, .. } = member.controller;
+        let can_try = !has_downtime
+            && obstacle.is_none()
+            && schedule.wave.is_ok()
+            && matches!(schedule.closed_until(member.now), Ok(None));
+        self.keys.get(input).filter(|_| can_try || choice == Choice::Excluded || self.exposed.contains(uid))
     }
 }

@@ -210,16 +210,20 @@ fn pass<'a>(
                 |container: &str| (choice == Choice::Named).then(|| Use::implicit(input, container));
             let whole = implicit("");
             member.named.extend(whole.iter().map(Use::input));
-            let uses = member.uses().filter(|it| it.is_of(input.kind, &input.name)).chain(&whole);
+            let uses =
+                Vec::from_iter(member.uses().filter(|it| it.is_of(input.kind, &input.name)).chain(&whole));
             let (none, rewritten) = (BTreeMap::new(), proven.rewritten(member, record, &halts));
-            let all = Vec::from_iter(uses.flat_map(|usage| {
+            let mut all = Vec::from_iter(uses.iter().flat_map(|usage| {
                 let created = if usage.required().is_none() { &seen.created } else { &none };
                 [&seen.changed, created, &rewritten]
                     .into_iter()
-                    .chain(missed.of(input, member.controller, choice))
                     .flat_map(|times| member::key_changes(usage, times))
             }));
             let recorded = record.pending.get(input).map(|it| &it.change);
+            let is_unproven = all.is_empty() && recorded.is_none();
+            let unseen = missed.of(input, member, choice).unwrap_or(&none);
+            all.extend(uses.iter().flat_map(|usage| member::key_changes(usage, unseen)));
+            member.presumed.extend(is_unproven.then(|| input.clone()));
             let Some(last) = KeyChange::latest(all.iter().chain(recorded).cloned()) else { continue };
             let lacked = all.iter().filter(|it| member.live().any(|pod| pod.created <= it.changed));
             let last = last.with_earlier(lacked.chain(recorded).flat_map(KeyChange::all_keys));

@@ -72,6 +72,9 @@ impl Snapshot {
             && let Some(annotations) = metadata["annotations"].as_object_mut()
         {
             annotations.remove("coffer.dev/selectors");
+            if annotations.is_empty() {
+                metadata["annotations"].take();
+            }
         }
         self.record(&id, &metadata, &["uid", "generation", "labels", "annotations"]);
         self.record(&id, ready, &["status", "reason"]);

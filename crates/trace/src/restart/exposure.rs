@@ -67,7 +67,13 @@ pub(super) fn of<'a>(
             }
         }
     }
-    let started = troubled.values().map(|(.., reached)| *reached).min()?;
+    let Some(started) = troubled.values().map(|(.., reached)| *reached).min() else {
+        let is_untried = |input: &Input, changed: i64| {
+            member.proven(input) <= Some(changed)
+                && member.takers(input).any(|pod| is_coming(pod, member.now))
+        };
+        return upcoming(member, |input, changed| matter(input) && is_untried(input, changed));
+    };
     let (pod, verdict, symptom, reached) =
         troubled.into_values().max_by_key(|(pod, verdict, ..)| (*verdict, -pod.created))?;
     // The last value may be the correction, which a crashing container reads only after its back-off.
@@ -95,13 +101,7 @@ pub(super) fn of<'a>(
 /// time limit, so that a workload which cannot start holds no other for long.
 fn imminent<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<(Stage<'a>, Exposure)> {
     let (controller, now) = (member.controller, member.now);
-    let is_coming = |pod: &Pod| {
-        let fails = pod.health.trouble(now, Duration::ZERO).is_some_and(|it| it.0 == Verdict::Stale);
-        !pod.health.has_images()
-            && !fails
-            && now < pod.created + if pod.node.is_empty() { SLOW } else { START_UP }
-    };
-    if controller.wanted == 0 || !member.live().all(is_coming) {
+    if controller.wanted == 0 || !member.live().all(|pod| is_coming(pod, now)) {
         return None;
     }
     let is_next = |changed: i64| match member.pods.iter().rfind(|pod| !pod.finished) {
@@ -109,12 +109,23 @@ fn imminent<'a>(member: &Member<'a>, matter: impl Fn(&Input) -> bool) -> Option<
         Some(leaving) => leaving.created <= changed && !leaving.lingers(now),
         None => controller.is_observed && controller.refusal.is_none() && now < changed + START_UP,
     };
-    let changes = member.changes.iter().chain(&member.incidental);
-    let lacked = changes.filter(|(input, it)| matter(input) && is_next(it.changed));
-    let inputs = Some(BTreeSet::from_iter(lacked.map(|it| it.0.clone()))).filter(|it| !it.is_empty())?;
+    upcoming(member, |input, changed| matter(input) && is_next(changed))
+}
+
+/// Whether the pod has yet to start, and is not late.
+fn is_coming(pod: &Pod, now: i64) -> bool {
+    let fails = pod.health.trouble(now, Duration::ZERO).is_some_and(|it| it.0 == Verdict::Stale);
+    !pod.health.has_images()
+        && !fails
+        && now < pod.created + if pod.node.is_empty() { SLOW } else { START_UP }
+}
+
+/// The changes that a pod `gets` once it starts. They are passed with their times.
+fn upcoming<'a>(member: &Member<'a>, gets: impl Fn(&Input, i64) -> bool) -> Option<(Stage<'a>, Exposure)> {
+    let changes =
+        member.changes.iter().chain(&member.incidental).filter(|(input, it)| gets(input, it.changed));
+    let inputs = Some(BTreeSet::from_iter(changes.map(|it| it.0.clone()))).filter(|it| !it.is_empty())?;
     let state = "its next pod gets the change, and has yet to start".to_owned();
-    Some((
-        Stage::Rolling(state, None),
-        Exposure { attempt: Attempt::new(now, controller.method, inputs), doubt: None, is_behind: false },
-    ))
+    let attempt = Attempt::new(member.now, member.controller.method, inputs);
+    Some((Stage::Rolling(state, None), Exposure { attempt, doubt: None, is_behind: false }))
 }

@@ -350,6 +350,18 @@ impl<'a> Member<'a> {
         self.blamed = Some(input.clone());
     }
 
+    /// Notes the pods that have read `input` before `time`, when `key` may have been removed.
+    pub(super) fn presume_removal(&mut self, input: &Input, key: &str, time: i64) {
+        for pod in Vec::from_iter(self.takers(input).filter(|pod| self.last_read(pod, input) < time)) {
+            if self.reason.is_empty() {
+                self.reason =
+                    format!("possibly stale: key {key} of {input} was removed while no controller ran");
+            }
+            self.stale.insert(input.clone());
+            self.stale_pods.insert(&pod.name, pod);
+        }
+    }
+
     /// Notes the pod of `holder` if it keeps an older value, or one that has been removed.
     pub(super) fn add(&mut self, Holder { pod, kind, input, consumer, .. }: &Holder<'a>) {
         let has_lost = consumer.state == State::Missing && *kind != UseKind::PullCredential;

@@ -56,6 +56,9 @@ pub(super) async fn check<'a>(
     let mut changed = BTreeMap::new();
     for (input, keys) in required(member, method) {
         let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
+            Ok(Some(found)) if keys.is_some() && found.metadata.deletion_timestamp.is_some() => {
+                return Err((Hindrance::Blocked, format!("{input} is being deleted: a restart could fail")));
+            }
             Ok(Some(found)) => {
                 if member.stale.contains(&input) {
                     match predecessor(client, &input, &found, member).await {

@@ -77,9 +77,9 @@ impl<'m, 'a> Witness<'m, 'a> {
     /// Those that [`Self::doubted`] may find a key of.
     pub(super) fn inputs(&self) -> BTreeSet<Input> {
         let member = self.member;
-        let is_down =
-            0 < member.controller.wanted && member.live().all(|pod| member.reservation(pod).is_some());
-        member.uses().filter(|_| is_down).map(|usage| usage.input()).chain(self.suspected()).collect()
+        let is_trying = member.live().any(|pod| member.reservation(pod).is_some())
+            || (0 < member.controller.wanted && member.live().next().is_none());
+        member.uses().filter(|_| is_trying).map(|usage| usage.input()).chain(self.suspected()).collect()
     }
 
     /// Those of them that it may have failed on, even if they cannot be read.

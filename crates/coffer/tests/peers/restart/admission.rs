@@ -212,3 +212,15 @@ pub(super) fn no_pod_is_stopped_whose_successor_no_node_would_take(ns: &Namespac
     label("pool=db");
     assert_eq!(ns.actions("secret/db --wait", 0), ["StatefulSet/db restarted"]);
 }
+
+pub(super) fn no_pod_is_stopped_whose_config_map_is_being_deleted(ns: &Namespace<'_>) {
+    ["secrets/db", "configmaps/app"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/db/a", "configmaps/app/a"], json!({}));
+    ns.settle();
+    ns.patch("configmaps/app", &json!({"metadata": {"finalizers": ["example.com/held"]}}));
+    ns.delete("configmaps/app");
+    ns.rotate(NEW);
+    let report = ns.restart("secret/db", 1);
+    assert!(text(&report["workloads"][0]["message"]).contains("app is being deleted"), "{report}");
+    assert_eq!(ns.restarted(), [""; 0]);
+}

@@ -20,6 +20,8 @@ pub(super) const NODE: &str = "n";
 pub(super) const BAD: &str = "bad";
 /// One with a value that ends in this runs, but never becomes ready.
 pub(super) const UNREADY: &str = "unready";
+/// A pod with this label is still pulling its image.
+pub(super) const PULLING: &str = "pulling";
 /// Long enough for rollouts to overlap if nothing orders them.
 const START: Duration = Duration::from_millis(500);
 
@@ -108,6 +110,9 @@ impl Kubelet {
         let (values, now) = (self.values(pod).await?, format!("{:.0}", jiff::Timestamp::now()));
         let has = |end: &str| values.iter().flatten().any(|value| value.ends_with(end));
         let state = match &values {
+            _ if pod["metadata"]["labels"][PULLING].is_string() => {
+                json!({"waiting": {"reason": "ContainerCreating"}})
+            }
             None => json!({"waiting": {"reason": "CreateContainerConfigError"}}),
             Some(_) if has(BAD) => json!({"waiting": {"reason": "CrashLoopBackOff"}}),
             Some(_) => json!({"running": {"startedAt": now}}),

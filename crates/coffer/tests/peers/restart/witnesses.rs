@@ -4,7 +4,7 @@ use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
 use super::command::crash;
-use super::kubelet::{BAD, UNREADY};
+use super::kubelet::{BAD, PULLING, UNREADY};
 use super::namespace::{NEW, Namespace, OLD, next_second};
 use super::programs::auto;
 
@@ -136,4 +136,48 @@ pub(super) fn an_unseen_write_neither_holds_a_restart_nor_causes_one(ns: &Namesp
     assert_eq!(ns.restarted(), [""; 0]);
     ns.change("secrets/other", &[("a", NEW)]);
     until("the restart", || (ns.restarted() == ["a"]).then_some(()));
+}
+
+pub(super) fn a_removal_that_no_controller_has_seen_is_tried_before_a_downtime(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    let mut waiting = recreated();
+    waiting["metadata"]["annotations"]["coffer.dev/restart-window"] = "0 0 29 2 * 1m".into();
+    ns.whole("deployments/a", waiting);
+    ns.whole("deployments/b", auto());
+    ns.settle();
+    let operator = ns.operator("");
+    ns.change("secrets/db", &[("b", NEW)]);
+    let is_recorded = |name| ns.get(name)["metadata"]["annotations"]["coffer.dev/restart"].is_string();
+    until("the restart of b", || (ns.restarted() == ["b"] && !is_recorded("deployments/b")).then_some(()));
+    drop(operator);
+    let start = ns.settle();
+    ns.patch("secrets/db", &json!({"data": {"b": null}}));
+    ns.patch("deployments/a", &json!({"metadata": {"annotations": {"coffer.dev/restart-window": null}}}));
+    next_second();
+    let _operator = ns.operator("");
+    until("the restart of a", || ns.turns(start).contains(&"a".to_owned()).then_some(()));
+    assert_eq!(ns.turns(start), ["b", "a"]);
+}
+
+pub(super) fn a_release_that_pulls_its_image_holds_the_others(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    let mut selected = recreated();
+    selected["metadata"]["labels"]["team"] = "a".into();
+    ns.workload("deployments/a", &["secrets/db/a"], selected);
+    ns.workload("deployments/b", &["secrets/db/a"], json!({}));
+    ns.settle();
+    let operator = ns.operator("");
+    let release = |label: Value| {
+        ns.patch("deployments/b", &json!({"spec": {"template": {"metadata": {"labels": {PULLING: label}}}}}));
+    };
+    release("true".into());
+    until("the new pod", || ns.get("pods").to_string().contains("ContainerCreating").then_some(()));
+    ns.rotate(NEW);
+    operator.catch_up();
+    ns.restart("secret/db -l team=a --timeout=3s", 1);
+    assert_eq!(ns.restarted(), [""; 0]);
+    release(Value::Null);
+    ns.wait_for(&["a"], NEW);
 }

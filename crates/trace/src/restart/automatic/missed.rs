@@ -20,10 +20,10 @@ pub(super) struct Missed {
 }
 
 impl Missed {
-    pub(super) fn find(members: &[Member<'_>], objects: &[Proven]) -> Self {
+    pub(super) fn find(members: &[Member<'_>], objects: &[Proven], start: i64) -> Self {
         let mut missed = Self::default();
         for object @ Proven { input, .. } in objects {
-            for (key, time) in object.unseen_writes() {
+            for (key, time) in object.unseen_writes(start) {
                 let users = || members.iter().filter(|it| it.has_use_of(input) && it.asks_for(input, key));
                 if users().any(|it| it.works_since(input, key, time)) {
                     continue;

@@ -160,6 +160,7 @@ pub fn run_with(
             state: Mutex::default(),
             copies: Mutex::default(),
             hasher: RandomState::new(),
+            start: options.clock.now().as_second(),
             api,
             options,
             settings,
@@ -194,6 +195,8 @@ struct Restarter {
     copies: Mutex<Copies>,
     /// For the data of copies.
     hasher: RandomState,
+    /// In Unix seconds.
+    start: i64,
 }
 
 #[derive(Default)]
@@ -293,7 +296,7 @@ impl Restarter {
         let inventory = self.inventory(namespace, &workloads).await?;
         let record = |controller: &Controller| self.engine.record(controller);
         let (unannotated, probation) = (self.settings.unannotated, self.controls.probation);
-        let terms = Terms { options: &self.options, unannotated, probation, is_ordered };
+        let terms = Terms { options: &self.options, unannotated, probation, is_ordered, start: self.start };
         let Survey { mut members, mut open } = survey::of(&inventory, &changes, terms, record);
         open.append(&mut unread);
         let takes_part = |it: &&Proven| {

@@ -27,6 +27,7 @@ pub(super) struct Proven {
     seen: Seen,
     /// Whether further changes are still being collected.
     is_early: bool,
+    is_halted: bool,
 }
 
 impl Proven {
@@ -47,7 +48,7 @@ impl Proven {
                 }
             }
         }
-        Self { input, subject, seen, is_early }
+        Self { input, subject, seen, is_early, is_halted: false }
     }
 
     pub(super) fn has_changed(&self) -> bool {
@@ -65,6 +66,7 @@ impl Proven {
         else {
             return;
         };
+        self.is_halted |= pending.halt.is_some();
         for key in &pending.change.keys {
             if !(timeline.periods.contains_key(key) && self.seen.changed.contains_key(key)) {
                 timeline.note_change(key, pending.change.changed);
@@ -90,10 +92,19 @@ impl Proven {
         written.map(|(key, time)| (key.clone(), time)).collect()
     }
 
-    /// The latest possible change of each key for which nothing proves one.
-    pub(super) fn unseen_writes(&self) -> impl Iterator<Item = (&String, i64)> {
-        let all = self.subject.timeline.iter().flat_map(|it| it.changes());
-        all.filter(|(key, _)| !self.seen.changed.contains_key(*key))
+    /// The latest possible change of each key for which nothing proves one. A removal has no time, and can be as late
+    /// as the `start` of the watch.
+    pub(super) fn unseen_writes(&self, start: i64) -> impl Iterator<Item = (&String, i64)> {
+        let all = self.subject.timeline.iter().flat_map(|it| &it.periods);
+        all.filter(|(key, _)| !self.seen.changed.contains_key(*key)).filter_map(move |(key, periods)| {
+            let removed = (self.lacks(key) && !self.is_halted).then_some(start);
+            Some((key, periods.first()?.since.max(removed)?))
+        })
+    }
+
+    fn lacks(&self, key: &str) -> bool {
+        self.input.kind != InputKind::ProviderClass
+            && self.object().is_some_and(|it| !it.data.contains_key(key))
     }
 
     /// The changes whose values are neither those that `halt` has tried, nor others that `member` has been spared. A
@@ -164,6 +175,8 @@ pub(super) struct Terms<'o> {
     pub(super) probation: Duration,
     /// Whether one workload tries a value for the others.
     pub(super) is_ordered: bool,
+    /// When this leader began to watch.
+    pub(super) start: i64,
 }
 
 /// `objects` are those that have changed, and the others that a restart with downtime would deliver.
@@ -174,7 +187,9 @@ pub(super) fn of<'a>(
     record: impl Fn(&Controller) -> Record,
 ) -> Survey<'a> {
     let proven = pass(inventory, objects, &Missed::default(), terms, &record);
-    match Some(Missed::find(&proven.members, objects)).filter(|it| terms.is_ordered && !it.is_empty()) {
+    match Some(Missed::find(&proven.members, objects, terms.start))
+        .filter(|it| terms.is_ordered && !it.is_empty())
+    {
         Some(missed) => pass(inventory, objects, &missed, terms, &record),
         None => proven,
     }
@@ -192,7 +207,7 @@ fn pass<'a>(
     let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
     // Workloads are annotated for Reloader because they do not read their files again.
     let read_once = Options { files_read_once: true, ..options.clone() };
-    for proven @ Proven { input, subject, seen, is_early } in changes {
+    for proven @ Proven { input, subject, seen, is_early, .. } in changes {
         let halts = records.iter().filter_map(|it| it.pending.get(input)?.halt.as_ref());
         let mut halts = Vec::from_iter(halts.filter(|it| !it.provisional));
         halts.dedup();
@@ -250,6 +265,11 @@ fn pass<'a>(
                     {
                         open.insert(input.clone());
                     }
+                }
+            }
+            for (key, time) in unseen.iter().filter(|(key, _)| proven.lacks(key)) {
+                if member.asks_for(input, key) {
+                    member.presume_removal(input, key, *time);
                 }
             }
             member.latent.retain(|it| !member.stale.contains(it));

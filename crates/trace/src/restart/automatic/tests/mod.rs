@@ -294,7 +294,8 @@ impl Run {
             changes.iter_mut().for_each(|change| change.note(&self.engine.record(controller)));
         }
         let probation = crate::restart::progress::PROBATION;
-        let terms = Terms { options: &self.options, unannotated: false, probation, is_ordered: true };
+        let terms =
+            Terms { options: &self.options, unannotated: false, probation, is_ordered: true, start: 0 };
         let Survey { mut members, open } =
             survey::of(&inventory, &changes, terms, |it| self.engine.record(it));
         let records = Vec::from_iter(members.iter().map(|it| self.engine.record(it.controller)));

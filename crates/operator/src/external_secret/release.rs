@@ -112,7 +112,7 @@ impl Controller {
                 return Ok(());
             }
             if *key != object.target()
-                && takeover::has_only_copy(object, Some(&secret))
+                && has_long_lived_values(object, &secret)
                 && !self.waiting_for(&object.target()).is_empty()
             {
                 self.update_metadata(object, key, &released).await?;
@@ -248,6 +248,12 @@ fn disown(owner: &ExternalSecret, secret: &mut Secret) {
     secret.metadata.labels.get_or_insert_default().remove(OWNER_LABEL);
 }
 
+/// Whether `secret` may have values that `owner` generates once, or with an interval that stands for "never".
+fn has_long_lived_values(owner: &ExternalSecret, secret: &Secret) -> bool {
+    takeover::has_only_copy(owner, Some(secret))
+        || owner.spec.as_deref().is_ok_and(takeover::rarely_generates)
+}
+
 /// The first of `waiting` that would keep the generated values of `owner` for good.
 fn keeper<'a>(
     owner: &ExternalSecret,
@@ -268,12 +274,12 @@ fn hand_over<'a>(
     all: &'a [Arc<ExternalSecret>],
     secret: &mut Secret,
 ) -> Option<&'a ExternalSecret> {
-    let preferred = keeper(owner, all, secret);
+    let preferred = keeper(owner, all, secret).filter(|_| takeover::has_only_copy(owner, Some(&*secret)));
     let mut waiting = all.iter().filter_map(|other| Some((&**other, other.spec.as_deref().ok()?)));
     let generating = waiting.clone().find(|(_, spec)| spec.has_generators() || spec.renders_random);
     let writing = all.iter().map(Arc::as_ref).find(|other| other.creation() != Some(CreationPolicy::None));
-    // Lasting values get no label, so that the checks of a takeover protect them from a faulty successor.
-    if takeover::has_only_copy(owner, Some(&*secret))
+    // Long-lived values get no label, so that the checks of a takeover protect them from a faulty successor.
+    if has_long_lived_values(owner, secret)
         && let Some(successor) = preferred.or(generating.map(|(other, _)| other)).or(writing)
     {
         let annotations = secret.metadata.annotations.get_or_insert_default();

@@ -99,9 +99,7 @@ pub(super) async fn run(view: &View, namespace: &str, concurrent: usize) -> Resu
         list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
         list(view, &SECRETS, "", &caches.secrets, keep_secret).await?;
     }
-    let entries = futures::stream::iter(0..objects.len()).map(|index| {
-        let object = &objects[index];
-        view.resolver.pool.budget(object.namespace()).scope(rehearse(view, &cache, object))
-    });
+    let entries =
+        futures::stream::iter(0..objects.len()).map(|index| rehearse(view, &cache, &objects[index]));
     Ok(entries.buffered(concurrent).collect().await)
 }

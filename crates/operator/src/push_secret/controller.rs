@@ -52,6 +52,8 @@ const KEPT: &str = "PushSecret synced successfully. Existing secrets in provider
     with new values, change the force-sync annotation.";
 const PARTLY: &str = "PushSecret synced, except for values that may have been rotated in their stores. To \
     overwrite them, change the force-sync annotation.";
+const POSTPONED: &str = "the values of an earlier operator stay until they are due, although the PushSecret was \
+    edited since; to replace them now, change the annotation force-sync";
 /// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
 const MOVE_FAILED: &str = "after an edit of a store: ";
 /// Follows the names of the stores that are new or lead to other secrets. After a failed push, no record shows that.
@@ -284,7 +286,13 @@ impl Controller {
         for condition in &object.status.conditions {
             self.metrics.condition(&key.name, &key.namespace, condition);
         }
-        let object = object.with_random_texts(&self.shared).await.map_or(object, Arc::new);
+        let mut object = object.with_random_texts(&self.shared).await.map_or(object, Arc::new);
+        if let Some(ledger) = object.inherited(&self.shared) {
+            if !object.meta.is_deleting() && Box::pin(self.save_inherited(&object, &ledger)).await? {
+                return Ok(Outcome::After(Duration::ZERO));
+            }
+            object = Arc::new(object.with_ledger(ledger));
+        }
         let attempt = Attempt::new(self, &object, stop);
         let result = if object.meta.is_deleting() {
             self.finalize(attempt).await
@@ -296,6 +304,20 @@ impl Controller {
         };
         self.metrics.took(&key.name, &key.namespace, self.shared.clock.monotonic().saturating_sub(started));
         result
+    }
+
+    /// Saves the result of [`PushSecret::inherited`]. Returns false if the status has no room for it.
+    async fn save_inherited(&self, object: &Arc<PushSecret>, ledger: &Ledger) -> Result<bool, ApiError> {
+        let mut journal = Journal::new(self, object.clone());
+        journal.save(ledger, &BTreeSet::new(), json!({})).await?;
+        let saved = journal.current;
+        let is_saved = saved.meta.resource_version != object.meta.resource_version;
+        // No push follows whose condition would say so.
+        if is_saved && saved.status.synced_resource_version != saved.version() && saved.has_pushed_settings()
+        {
+            self.event(&object.meta, Severity::Warning, "ValueKept", POSTPONED);
+        }
+        Ok(is_saved)
     }
 
     /// Reports a pushed credential that has expired, or brings the next reconcile forward to its expiry. An earlier
@@ -383,15 +405,6 @@ impl Controller {
             return attempt.save(unsynced).await.map(|()| Outcome::After(Duration::ZERO));
         }
         let (due, has_failed) = (object.next_push(interval, now), object.has_failed());
-        if let Some(origin) = object.generated_once(spec)
-            && due.is_none()
-            && object.ledger.records().any(|record| record.origin.is_none())
-        {
-            // The records of upstream and of earlier releases have none, and the next push needs it.
-            attempt.survey.ledger.attribute(origin);
-            attempt.save(json!({})).await?;
-            return Ok(if has_failed { Outcome::Retry } else { Outcome::Done });
-        }
         let needs_no_push = if has_failed {
             object.is_unharmed(interval, now) && attempt.survey.is_as_recorded(spec).await
         } else {

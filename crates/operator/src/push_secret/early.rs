@@ -8,7 +8,8 @@ use std::time::Duration;
 use coffer_types::time::Timestamp;
 
 use super::PushSecret;
-use super::ledger::{Location, Record};
+use super::ledger::{Ledger, Location, Record};
+use super::ownership::Standing;
 use super::sync::Item;
 
 /// What an address has. A push goes through these in order, and stops at the first that fails.
@@ -50,9 +51,14 @@ fn run(record: &Record) -> Option<Timestamp> {
 
 impl PushSecret {
     /// `None` unless it has generated values that are not due, and force-sync does not ask for new ones.
-    pub(super) fn served(&self, interval: Duration, now: Timestamp) -> Option<Served> {
+    pub(super) fn served(&self, ledger: &Ledger, interval: Duration, now: Timestamp) -> Option<Served> {
         let origin = self.origin.as_ref()?;
-        let receipts = || self.ledger.records().filter(|it| !it.stale && it.standing.is_receipt());
+        let receipts = || {
+            let is_written = |it: &Record| {
+                it.standing.is_receipt() || it.standing == Standing::Legacy && run(it).is_some()
+            };
+            ledger.records().filter(move |it| !it.stale && is_written(it))
+        };
         let newest = receipts().filter_map(run).max();
         let has = |it: &Record| if run(it) == newest { Has::Newest } else { Has::Older };
         let is_early = !self.wait_after(newest.max(self.pushed())?, interval, now).is_zero();
@@ -68,8 +74,9 @@ impl PushSecret {
         let completed = synced.split_once('-').and_then(|(generation, _)| generation.parse::<i64>().ok());
         let is_complete = |record: &Record| {
             // A restore starts the generation again.
-            record.input.as_ref().zip(completed).is_some_and(|(it, completed)| {
-                it.generation <= completed || self.meta.generation < it.generation
+            completed.is_some_and(|completed| match &record.input {
+                Some(it) => it.generation <= completed || self.meta.generation < it.generation,
+                None => record.standing == Standing::Legacy && run(record).is_some(),
             })
         };
         let mut records = self.ledger.records().filter(|record| !record.stale).peekable();

@@ -152,22 +152,29 @@ impl Origin {
         OUTDATED.clone_into(&mut self.forced);
     }
 
+    /// Notes that the value is from before the present force-sync.
+    pub(super) fn unforce(&mut self) {
+        self.forced.clear();
+    }
+
     /// Notes that the value may be from other settings, because a write that has failed may have taken effect.
     pub(super) fn unsettle(&mut self) {
         self.settings.clear();
     }
 
     /// The origin of a value that stays. It remembers the last force-sync, so that its return is no new request.
-    /// A pause of its rotation does not turn it into a value that was generated once.
+    /// A pause of its rotation does not turn it into a value that was generated once, and its end
+    /// replaces only a credential that expires.
     pub(super) fn continuing(self, earlier: Option<&Self>) -> Self {
-        let Some(Self { forced, run, once, expires, .. }) = earlier.cloned() else { return self };
+        let Some(Self { forced, settings, run, once, expires, .. }) = earlier.cloned() else { return self };
         let forced = if self.forced.is_empty() { forced } else { self.forced };
-        Self { forced, run, once: once && self.once, expires, ..self }
+        let settings = if expires.is_none() { settings } else { self.settings };
+        Self { forced, settings, run, once: once && self.once, expires, ..self }
     }
 
-    /// Whether `record` is the receipt of a push with these settings.
+    /// Whether `record` is that of a value which was written with these settings.
     pub(super) fn has_written(&self, record: &Record) -> bool {
-        record.standing.is_receipt()
+        Standing::Legacy <= record.standing
             && record.origin.as_ref().is_some_and(|old| old.settings == self.settings)
     }
 
@@ -176,7 +183,7 @@ impl Origin {
         match &record.origin {
             _ if record.stale => false,
             Some(old) => old.forced == OUTDATED || !(self.forced.is_empty() || self.forced == old.forced),
-            // The value came from a Secret, or the object was edited before its origin could be recorded.
+            // The value came from a Secret, or from an inherited push that was never complete.
             None => Standing::Legacy <= record.standing,
         }
     }
@@ -272,7 +279,7 @@ impl Outlook {
                 if rules.keeps
                     && prior.is_some_and(|it| {
                         it.entry.route.secret_key != entry.route.secret_key
-                            && it.standing.is_receipt()
+                            && Standing::Legacy <= it.standing
                             && it.location.as_ref() == Some(at)
                     })
                 {

@@ -104,6 +104,11 @@ impl<'a> Journal<'a> {
             // No push of the heir reverts an edit, so only an equal source shows that the value is still ours.
             passed.version.get_or_insert_default();
         }
+        if record.standing == Standing::Legacy && known.is_some_and(|known| known.standing == Standing::Equal)
+        {
+            // The heir has nothing to write, so no receipt will keep it from reverting a later rotation.
+            passed.recipe = journal.current.recipe().filter(|_| !journal.current.has_failed()).cloned();
+        }
         passed.identity.clone_from(&record.identity);
         let origin = known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());
         // Unless the heir has replaced the value or may do so, its rotation has to be requested.

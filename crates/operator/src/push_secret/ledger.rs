@@ -398,6 +398,7 @@ impl Ledger {
                 only.location.is_none()
                     && only.standing == Standing::Legacy
                     && only.origin.is_none()
+                    && only.recipe.is_none()
                     && only.request.is_none()
             };
             let entry = match records[..] {
@@ -547,7 +548,7 @@ impl Ledger {
     /// Notes that the generated values that were written are about to be replaced. Returns their number.
     pub(super) fn outdate(&mut self) -> usize {
         let written =
-            self.records.values_mut().filter(|record| !record.stale && record.standing.is_receipt());
+            self.records.values_mut().filter(|record| !record.stale && Standing::Legacy <= record.standing);
         written.filter_map(|record| record.origin.as_mut()).map(Origin::outdate).count()
     }
 

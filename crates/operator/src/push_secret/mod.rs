@@ -14,6 +14,7 @@ mod entries;
 mod follow;
 mod generated;
 pub(crate) mod guards;
+mod inherited;
 mod journal;
 mod ledger;
 mod locks;

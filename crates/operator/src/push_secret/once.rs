@@ -11,13 +11,16 @@ use serde_json::{Value as Json, json};
 
 use super::batch::{Incomplete, batches};
 use super::ledger::{Location, Record};
-use super::ownership::differs;
+use super::ownership::{Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
 use super::sync::{Attempt, Item};
 use super::{PushSecret, interval, seed};
 use crate::object::{ADOPT, FORCE_SYNC, Meta, is_bookkeeping};
 use crate::stamp::Stamp;
+
+/// The settings of a recipe that matches no others.
+pub(super) const UNKNOWN_SETTINGS: &str = "-";
 
 /// Digests that leave out labels, the annotations of deployment tools and the deletion policy.
 #[derive(Clone)]
@@ -169,14 +172,14 @@ impl Survey<'_> {
     pub(super) fn unsettled(&self, known: &Record, entry: &Entry, source: &SourceSecret) -> Option<Record> {
         self.edit_since(known, entry, source).filter(|it| *it == Edit::Value)?;
         let requests = Stamp(known.recipe.as_ref()?).requests();
-        Some(Record { recipe: Some(Stamp::text("-", requests)), ..known.clone() })
+        Some(Record { recipe: Some(Stamp::text(UNKNOWN_SETTINGS, requests)), ..known.clone() })
     }
 
-    /// `None` unless `record` is a receipt that covers `entry`, and nobody has asked to overwrite its value since.
+    /// `None` unless `record` permits a write of `entry`, and nobody has asked to overwrite its value since.
     fn edit_since(&self, record: &Record, entry: &Entry, source: &SourceSecret) -> Option<Edit> {
         let (then, now) = (Stamp(record.recipe.as_ref()?), Stamp(self.object.recipe()?));
         let has_settings = now.has_settings_of(then) && !self.object.once.as_ref()?.reads_texts;
-        if now.has_request_since(then) || !record.standing.is_receipt() {
+        if now.has_request_since(then) || record.standing < Standing::Legacy {
             return None;
         }
         let [old_key, new_key] = [&record.entry, entry].map(|it| &it.route.secret_key);

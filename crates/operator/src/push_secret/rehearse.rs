@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coffer_model::eso::push_secret::{Spec, store_id};
+use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, Leftover, SourceSecret};
 use coffer_resolver::stores::Store;
@@ -14,22 +14,62 @@ use super::batch::{Incomplete, by_secret};
 use super::entries::Write;
 use super::generated::Outlook;
 use super::ledger::{Key, Record};
-use super::ownership::{Rules, Standing, Step, differs};
+use super::ownership::{Reason, Rules, Standing, Step, differs};
 use super::remote::Remote;
 use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::survey::Survey;
 use super::sync::{Item, colliding_sources};
-use super::{PushSecret, blanks, blocked, circle, conflict, guards, interval, remedy, undo, unverifiable};
+use super::{
+    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, guards, interval, remedy, undo, unverifiable,
+};
 use crate::generator;
+use crate::object::kept;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::view::View;
 
 const NOT_MANAGED: &str = "no store or generator of this operator's class is involved";
+const UNRECORDED: &str = "it has changed since its record, and a push that is due may have written it";
+/// How often a PushSecret is rehearsed whose records keep changing.
+const ATTEMPTS: usize = 3;
 
+/// A record that is older than the value in the store makes that look like someone else's, so a plan that keeps a
+/// value reads the object again.
 pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: &PushSecret) -> PushEntry {
+    let (mut newer, mut attempts) = (None, 0);
+    loop {
+        let object = newer.as_ref().unwrap_or(object);
+        let budget = view.resolver.pool.budget(object.namespace());
+        let mut entry = budget.scope(Box::pin(rehearse_once(view, cache, object))).await;
+        let may_stay = |effect: &Effect| effect.action == Action::Leave || effect.detail == UNRECORDED;
+        if !object.deletes() || !entry.deletion.iter().chain(&entry.push).any(may_stay) {
+            return entry;
+        }
+        attempts += 1;
+        let found = view.look_up(&PUSH_SECRETS, &object.meta.key()).await;
+        let why = match found.map(|it| it.and_then(|it| kept(&it.into_json(), PushSecret::parse))) {
+            Ok(Some(now)) if now.object.status.synced_push_secrets == object.status.synced_push_secrets => {
+                return entry;
+            }
+            Ok(Some(now)) if attempts < ATTEMPTS => {
+                newer = Some(now.object);
+                continue;
+            }
+            Ok(_) => "the PushSecret has changed during the plan".to_owned(),
+            Err(error) => format!("could not read the PushSecret again: {error}"),
+        };
+        for effect in entry.deletion.iter_mut().chain(&mut entry.push).filter(|it| may_stay(it)) {
+            (effect.action, effect.detail) = (Action::Unknown, why.clone());
+        }
+        return entry;
+    }
+}
+
+async fn rehearse_once(view: &View, cache: &Informer<PushSecret>, object: &PushSecret) -> PushEntry {
     let (stop, random) = (CancellationToken::new(), object.with_random_texts(view).await);
     let object = random.as_ref().unwrap_or(object);
+    let inherited = object.inherited(view).map(|ledger| object.with_ledger(ledger));
+    let object = inherited.as_ref().unwrap_or(object);
     let survey = Survey::new(view, object, &stop);
     let mut rehearsal = Rehearsal {
         survey,
@@ -188,6 +228,16 @@ impl Rehearsal<'_> {
                 effect.detail = why;
             }
         }
+    }
+
+    /// Whether a push may be under way that replaces the values which the rehearsed deletion has read.
+    fn may_be_written(&self) -> bool {
+        let (object, now) = (self.survey.object, self.survey.view.clock.now());
+        let Ok(spec) = &object.spec else { return false };
+        let is_due =
+            interval(spec).is_ok_and(|it| object.next_push(it, now).is_some_and(|wait| wait.is_zero()));
+        let replaces = spec.update_policy == UpdatePolicy::Replace && !object.rules(spec).keeps;
+        self.survey.is_ending && !object.meta.is_deleting() && replaces && (is_due || object.has_failed())
     }
 
     fn fails(&self) -> bool {
@@ -386,6 +436,9 @@ impl Rehearsal<'_> {
                     }
                     Err(error) => (Action::Unknown, error),
                 },
+                Ok(Verdict::Leave(Reason::Replaced | Reason::MayBeReplaced)) if self.may_be_written() => {
+                    (Action::Unknown, UNRECORDED.to_owned())
+                }
                 Ok(Verdict::Leave(reason) | Verdict::Hold(reason)) => (Action::Leave, reason.to_string()),
                 Ok(Verdict::Keep) => (Action::Leave, "a current entry overlaps it".to_owned()),
                 Ok(Verdict::Shared(want)) => {

@@ -229,7 +229,9 @@ impl<'a> Review<'a> {
                 owner.meta.name
             ));
         }
-        let seed = self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))?;
+        // Under an interval of 0, no edit deletes a rotated value. `is_irreplaceable` covers the objects that seed.
+        let is_once = survey.is_pushing && survey.object.recipe().is_some() && !survey.object.seeds();
+        let seed = self.seed(record, is_once && record.standing == Standing::Legacy && remote.compares())?;
         let reads =
             unwanted.needs_reading(guards::requires_marker(survey.view, location)) || seed == Seed::Unknown;
         let mut found = if reads { self.find(record, routes).await } else { Ok(None) };
@@ -252,14 +254,25 @@ impl<'a> Review<'a> {
         })
     }
 
-    /// Whether a receipt that is passed on could cover someone else's value. An heir keeps a generated one anyway.
+    /// What the store's versions say about `record`. Without any, one that `needs_proof` may have been replaced.
+    fn seed(&self, record: &Record, needs_proof: bool) -> Result<Seed, RemoteError> {
+        self.seeds.get(&record.key()).cloned().unwrap_or(Ok(if needs_proof {
+            Seed::Unknown
+        } else {
+            Seed::Ours
+        }))
+    }
+
+    /// Whether a record that is passed on could cover someone else's value. An heir keeps a generated one anyway.
     async fn may_be_replaced(
         &self,
         survey: &Survey<'_>,
         record: &Record,
         routes: &Routes,
     ) -> Result<bool, String> {
-        if !record.standing.is_receipt() || record.origin.is_some() {
+        let is_inherited = matches!(record.standing, Standing::Legacy | Standing::Uncertain)
+            && survey.object.origin.is_none();
+        if !(record.standing.is_receipt() || is_inherited) || record.origin.is_some() {
             return Ok(false);
         }
         // A store that was renamed too does not return.
@@ -269,7 +282,7 @@ impl<'a> Review<'a> {
             Err(error) if !is_missing => return Err(error.clone()),
             _ => return Ok(true),
         };
-        match self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))? {
+        match self.seed(record, is_inherited)? {
             Seed::Ours => self.has_changed_alone(survey, remote, record).await,
             seed => Ok(seed.check(self.find(record, routes).await?).is_err()),
         }

@@ -229,7 +229,7 @@ impl<'a> Attempt<'a> {
                 .and_then(|outlook| outlook.rules(rules, |at| blocked(shared, at)))
                 .map_err(|error| set_failed(&error))?;
         }
-        let served = object.served(interval(spec)?, self.started);
+        let served = object.served(&self.survey.ledger, interval(spec)?, self.started);
         let mut turns = Vec::from_iter(served.iter().flat_map(Served::turns));
         let last = turns.pop();
         for turn in turns {

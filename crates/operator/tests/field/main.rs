@@ -33,6 +33,7 @@ mod push_copies;
 mod push_credentials;
 mod push_entries;
 mod push_generated;
+mod push_inherited;
 mod push_moves;
 mod push_once;
 mod push_orphaning;

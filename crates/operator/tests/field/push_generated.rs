@@ -537,3 +537,17 @@ async fn an_undone_edit_whose_write_may_have_arrived_is_pushed_again() {
     test.world.pass(seconds(60)).await;
     assert_eq!((ready(&test.get("p")).as_str(), test.backends.shown().as_str()), ("True Synced", "main/t=3"));
 }
+
+#[tokio::test]
+async fn a_pause_does_not_bring_a_rotation_forward() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", with(once(&["token>t"]), "refreshInterval", json!("720h"))).await;
+    for interval in ["0s", "720h"] {
+        test.edit("p", "refreshInterval", json!(interval)).await;
+        test.world.pass(seconds(60)).await;
+    }
+    assert_eq!((ready(&test.get("p")).as_str(), test.backends.shown().as_str()), ("True Synced", "main/t=1"));
+    test.world.pass(seconds(720 * 3600)).await;
+    assert_ne!(test.backends.shown(), "main/t=1");
+}

@@ -213,3 +213,38 @@ async fn a_plan_predicts_nothing_for_a_store_that_is_down() {
     assert_eq!([shown(&entry.push), shown(&entry.deletion)], ["unknown k"; 2]);
     assert!(entry.push[0].detail.contains("unavailable"), "{}", entry.push[0].detail);
 }
+
+#[tokio::test]
+async fn a_plan_promises_to_leave_nothing_by_a_record_that_is_older_than_the_value() {
+    let mut test = Pushing::new();
+    Tokens::install(&mut test.world);
+    test.provider("readable", json!({"marker": true, "versions": "all"}));
+    let (_, operator) = test.start().await;
+    let generator = json!({"generatorRef": {"kind": "Token", "name": "t"}});
+    test.apply("p", with(push_secret(&["token>k"]), "selector", generator)).await;
+    let older = test.get("p")["status"].take();
+    test.world.pass(seconds(3600)).await;
+    operator.abort();
+    let newer = test.get("p")["status"].take();
+    let record =
+        |status: &serde_json::Value| test.world.api.edit(PUSHES, "ns", "p", |p| p["status"] = status.clone());
+    let deletion = || async {
+        let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        shown(&report.push_secrets[0].deletion)
+    };
+
+    record(&older);
+    assert_eq!(deletion().await, "unknown k", "the push has yet to record its write");
+
+    let mut first = Some(Fault::Slow(seconds(1)));
+    test.backends.fail(move |_| first.take().unwrap_or(Fault::None));
+    let (planned, ()) = tokio::join!(deletion(), async {
+        test.world.settle().await;
+        record(&newer);
+        test.world.pass(seconds(2)).await;
+    });
+    assert_eq!(planned, "delete k");
+
+    test.backends.set("main/k", "", "theirs");
+    assert_eq!(deletion().await, "leave k");
+}

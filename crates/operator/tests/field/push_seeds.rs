@@ -612,7 +612,7 @@ async fn a_value_that_changed_without_its_source_is_not_deleted_in_a_store_witho
             (false, Fault::Rejected, false),
         ] {
             let test = Pushing::new();
-            test.provider("readable", json!({}));
+            test.provider("readable", json!({"writeOnly": true}));
             test.start().await;
             test.apply("p", push_secret(&[entry])).await;
             if is_rotated {

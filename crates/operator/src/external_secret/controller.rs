@@ -56,6 +56,8 @@ pub(super) struct Memory {
     provenance: Option<Box<str>>,
     /// Whether the Secret was checked for generated values without a record.
     pub(super) is_backfilled: bool,
+    /// Whether the Secret was seen with a record that is not from the last refresh, as after a restore.
+    pub(super) awaits_acceptance: bool,
     /// The content hash of the generic target as the API server stored it.
     pub(super) generic_hash: Option<Box<str>>,
     /// The fingerprint of the template sources at the last sync.
@@ -229,6 +231,7 @@ impl Controller {
         };
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
+            Box::pin(self.accept(object)).await?;
             Box::pin(self.anchor(object)).await?;
             Box::pin(self.backfill(object)).await?;
             Box::pin(self.end_restore(object)).await?;

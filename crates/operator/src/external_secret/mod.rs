@@ -1,5 +1,6 @@
 //! ExternalSecret: from a store's values to a Secret.
 
+mod accept;
 mod anchor;
 mod backfill;
 pub(crate) mod controller;

@@ -14,6 +14,7 @@ use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::managed;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
@@ -27,6 +28,8 @@ use crate::stamp::Stamp;
 const MAX_BYTES: usize = 64 * 1024;
 /// Each value is searched for in the whole Secret. Real generators return fewer than twenty.
 const MAX_VALUES: usize = 64;
+/// Separates the inputs for which values were accepted from those for which they were generated.
+const OR: &str = " | ";
 
 /// A [`Record`], with the operator's rules for it.
 #[derive(Serialize, Deserialize)]
@@ -354,6 +357,65 @@ impl Provenance {
         Self(record).annotate(owner, secret);
     }
 
+    /// The record of the passwords in `secret` and its annotation, if it is not from the last refresh of `owner`.
+    pub(super) fn unaccepted(
+        owner: &ExternalSecret,
+        spec: &Spec,
+        living: &Informer<ExternalSecret>,
+        secret: &Secret,
+    ) -> Option<(String, Self)> {
+        if spec.target.immutable || !(spec.renders_random || takeover::may_generate_passwords(spec)) {
+            return None;
+        }
+        let own = Self::of(secret, owner).filter(|it| it.is_in(secret) || it.has_generated_values_in(secret));
+        let (name, record) = own.map(|it| (annotation(owner), it)).or_else(|| {
+            // The backup may be older than a rename.
+            Self::of_others(secret, owner).into_iter().find(|(name, it)| {
+                (it.has_spec(spec) || !spec.target.creation.keeps_foreign_keys())
+                    && managed::has_foreign_hash(secret)
+                    && it.is_in(secret)
+                    && !it.is_in_use(name, owner, living)
+            })
+        })?;
+        // A refresh that gives the same values also leaves an older record, but under the operator's own hash.
+        let is_older = record.time() < owner.status.refresh_time;
+        let is_foreign = match record.has_inputs(owner, spec) {
+            Some(false) => true,
+            known => {
+                !record.is_by(owner) || (is_older || known.is_none()) && managed::has_foreign_hash(secret)
+            }
+        };
+        // The UID and the time are what shows that a token may have been revoked.
+        (is_foreign && record.is_generated() && !record.is_revocable()).then_some((name, record))
+    }
+
+    /// Makes an [unaccepted](Self::unaccepted) record that of the last refresh of `owner`, which is synced. Returns
+    /// whether there was one.
+    pub(super) fn accept(
+        owner: &ExternalSecret,
+        spec: &Spec,
+        living: &Informer<ExternalSecret>,
+        secret: &mut Secret,
+    ) -> bool {
+        let Some((name, Self(mut record))) = Self::unaccepted(owner, spec, living, secret) else {
+            return false;
+        };
+        // Undoing the edit that replaced the values must not replace them again.
+        let original = record.inputs.as_deref().and_then(|it| it.rsplit(OR).next());
+        record.inputs = inputs(owner.annotations.clone(), spec).map(|present| match original {
+            Some(original) if original != present => format!("{present}{OR}{original}"),
+            _ => present,
+        });
+        spec.digest.as_deref().unwrap_or_default().clone_into(&mut record.spec);
+        (record.uid, record.version) = (owner.uid.clone(), owner.current());
+        if let Some(last) = owner.status.refresh_time.filter(|last| record.time.parse().ok() < Some(*last)) {
+            record.time = last.to_string();
+        }
+        secret.metadata.annotations.get_or_insert_default().remove(&name);
+        Self(record).annotate(owner, secret);
+        true
+    }
+
     fn annotate(&self, owner: &ExternalSecret, secret: &mut Secret) {
         let text = serde_json::to_string(self).unwrap_or_default();
         secret.metadata.annotations.get_or_insert_default().insert(annotation(owner), text);
@@ -475,7 +537,7 @@ impl Provenance {
         Some(
             all.into_iter()
                 .filter_map(|it| inputs(it, spec))
-                .any(|it| Stamp(&it).is_covered_by(Stamp(recorded))),
+                .any(|it| recorded.split(OR).any(|recorded| Stamp(&it).is_covered_by(Stamp(recorded)))),
         )
     }
 

@@ -72,8 +72,11 @@ impl Controller {
             && own.is_none()
             && (provenance::is_needed(spec) || spec.target.creation == CreationPolicy::Owner))
             .then(|| target::Own::found(object, secret));
+        let living = &self.shared.caches.external_secrets;
+        let is_unaccepted = Provenance::unaccepted(object, spec, living, secret).is_some();
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
+            memory.awaits_acceptance |= is_unaccepted;
             memory.has_lost_neighbour = is_overwritten;
             memory.saw_provenance(object, secret);
             if let Some(found) = found {
@@ -189,6 +192,8 @@ impl Controller {
             self.record_credentials(object, record.credentials(object, current).as_ref(), &mut wanted);
             record.write(object, spec, living, Some(current), &mut wanted);
         }
+        let is_unaccepted = Provenance::unaccepted(object, spec, living, &wanted).is_some();
+        self.remember(object, |memory| memory.awaits_acceptance |= is_unaccepted);
         self.put(object, &object.target(), Replaceable::with_same_values(current, &wanted), &wanted)
             .await
             .map(drop)

@@ -21,6 +21,7 @@ mod lasting;
 mod lead;
 mod limits;
 mod logins;
+mod long_lived;
 mod memory;
 mod notifications;
 mod outage;

@@ -1,0 +1,178 @@
+//! A password that is not due outlasts a hand-over, and the edits that follow its restore.
+
+use serde_json::{Value as Json, json};
+
+use crate::successors::replace_old;
+use crate::target_world::{FAILED, SYNCED, adopt, delete_orphaning, once, owners, setting, state};
+use crate::world::{ES, SECRETS, World, external_secret, generated, seconds, with};
+
+fn yearly(generator: &str) -> Json {
+    with(generated("Password", generator, "8760h"), "target", json!({"name": "t"}))
+}
+
+fn on_change(object: Json) -> Json {
+    with(object, "refreshPolicy", json!("OnChange"))
+}
+
+fn targeting(mut object: Json, field: &str, value: Json) -> Json {
+    object["spec"]["target"][field] = value;
+    object
+}
+
+fn encoding(object: Json) -> Json {
+    targeting(object, "template", json!({"data": {"auth": "{{ b64enc .password }}"}}))
+}
+
+async fn edit(world: &World, change: impl FnOnce(&mut Json)) {
+    world.api.edit(ES, "ns", "es", change);
+    world.pass(seconds(5)).await;
+}
+
+async fn force_sync(world: &World, value: &str) {
+    edit(world, |es| es["metadata"]["annotations"]["force-sync"] = value.into()).await;
+}
+
+/// What `kubectl apply` does with `backup`.
+async fn restore(world: &World, backup: &Json) {
+    world.api.edit(SECRETS, "ns", "t", |secret| {
+        secret["data"] = backup["data"].clone();
+        for (name, value) in backup["metadata"]["annotations"].as_object().unwrap() {
+            secret["metadata"]["annotations"][name] = value.clone();
+        }
+    });
+    world.pass(seconds(5)).await;
+}
+
+/// Only the `force-sync` at the end may change the values.
+async fn outlasts_harmless_edits(world: &World, case: &str) {
+    let before = world.secret("t");
+    let edits: [fn(&mut Json); 3] = [
+        |es| es["metadata"]["labels"] = json!({"version": "2"}),
+        |es| es["metadata"]["annotations"]["argocd.argoproj.io/tracking-id"] = "x".into(),
+        |es| es["spec"]["target"]["creationPolicy"] = "Orphan".into(),
+    ];
+    for (index, change) in edits.into_iter().enumerate() {
+        edit(world, change).await;
+        assert_eq!(
+            (state(world, "es").as_str(), world.secret("t") == before),
+            (SYNCED, true),
+            "{case} {index}"
+        );
+    }
+    force_sync(world, "last").await;
+    assert!(world.secret("t") != before, "{case}");
+}
+
+#[tokio::test]
+async fn a_restored_password_outlasts_harmless_edits() {
+    let orphan = targeting(yearly("p"), "creationPolicy", json!("Orphan"));
+    for es in [yearly("p"), on_change(yearly("p")), encoding(yearly("p")), on_change(encoding(orphan))] {
+        for loss in ["prune", "rename", "template", "force-sync", "due"] {
+            if loss == "due" && es["spec"]["refreshPolicy"] == "OnChange" {
+                continue;
+            }
+            let (world, case) = (setting(), format!("{loss} {es}"));
+            let name = if loss == "rename" { "old" } else { "es" };
+            let interval = if loss == "due" { "2h" } else { "8760h" };
+            world.api.put(ES, "ns", name, with(es.clone(), "refreshInterval", json!(interval)));
+            let operator = world.start("operator", |_| {}).await;
+            let (before, backup) = (world.secret("t"), world.api.get(SECRETS, "ns", "t").unwrap());
+            world.pass(seconds(60)).await;
+            match loss {
+                "template" => {
+                    edit(&world, |es| es["spec"]["target"]["template"]["mergePolicy"] = "Replace".into())
+                        .await
+                }
+                "force-sync" => force_sync(&world, "first").await,
+                "due" => world.pass(seconds(7200)).await,
+                _ => {
+                    world.api.delete_object(ES, "ns", name);
+                    world.pass_collecting(seconds(5)).await;
+                    if world.secret("t").is_some() {
+                        world.api.delete_object(SECRETS, "ns", "t");
+                    }
+                    world.api.put(ES, "ns", "es", es.clone());
+                    world.pass(seconds(5)).await;
+                }
+            }
+            assert!(world.secret("t") != before, "{case}");
+            restore(&world, &backup).await;
+            operator.end().await;
+            let operator = world.start("operator", |_| {}).await;
+            assert!(world.secret("t") == before, "{case}");
+            outlasts_harmless_edits(&world, &case).await;
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restored_password_outlasts_undoing_the_edit_that_replaced_it() {
+    for es in [yearly("p"), on_change(yearly("p"))] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let (before, backup) = (world.secret("t"), world.api.get(SECRETS, "ns", "t").unwrap());
+        edit(&world, |es| es["spec"]["target"]["template"] = json!({"data": {"pw": "{{ .password }}"}}))
+            .await;
+        restore(&world, &backup).await;
+        edit(&world, |it| it["spec"] = es["spec"].clone()).await;
+        assert!(world.secret("t") == before, "{es}");
+        outlasts_harmless_edits(&world, &es.to_string()).await;
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_inherited_encoded_password_outlasts_harmless_edits() {
+    for name in ["es", "old"] {
+        let (world, es) = (setting(), encoding(targeting(yearly("p"), "creationPolicy", json!("Orphan"))));
+        world.api.put(ES, "ns", name, es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        delete_orphaning(&world, name, "t").await;
+        world.api.put(ES, "ns", "es", es);
+        world.pass(seconds(5)).await;
+        assert!(world.secret("t") == before, "{name}");
+        outlasts_harmless_edits(&world, name).await;
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_hand_over_replaces_no_yearly_password() {
+    let typed = |object| targeting(object, "template", json!({"type": "kubernetes.io/basic-auth"}));
+    let stored = with(external_secret("s", "1h", &["password=k"]), "target", json!({"name": "t"}));
+    for (new, expected) in [
+        (yearly("p"), SYNCED),
+        (once(yearly("p")), SYNCED),
+        (on_change(yearly("p")), SYNCED),
+        (yearly("q"), FAILED),
+        (once(yearly("q")), FAILED),
+        (targeting(yearly("q"), "immutable", json!(true)), FAILED),
+        (targeting(yearly("q"), "creationPolicy", json!("Orphan")), FAILED),
+        (targeting(yearly("q"), "creationPolicy", json!("CreateOrMerge")), FAILED),
+        // Unlike the API server, the mock lets an update change the type.
+        (typed(yearly("p")), SYNCED),
+        (typed(yearly("q")), FAILED),
+        (stored, FAILED),
+    ] {
+        let world = setting();
+        world.api.put("passwords", "ns", "q", json!({"spec": {"length": 24}}));
+        world.api.put(ES, "ns", "old", yearly("p"));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        replace_old(&world, new.clone()).await;
+        assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (expected, true), "{new}");
+        if new == yearly("q") {
+            adopt(&world).await;
+            assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, false));
+        } else if expected == FAILED || new == yearly("p") {
+            edit(&world, |es| es["spec"] = yearly("p")["spec"].clone()).await;
+            assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, true), "{new}");
+            assert!(owners(&world, "t").contains(&"es".to_owned()), "{new}");
+            outlasts_harmless_edits(&world, &new.to_string()).await;
+        }
+        operator.end().await;
+    }
+}

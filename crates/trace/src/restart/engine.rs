@@ -482,7 +482,8 @@ fn status(member: &Member<'_>, stage: &Stage<'_>, order: Order, attempt: Option<
         (Stage::Idle, _) => Status::Idle,
         (Stage::Due { deferral, .. }, _) => Status::Deferred(deferral.unwrap_or(Deferral::Moment)),
         (Stage::Rolling(state, _), _) => {
-            let has_work = attempt.is_some_and(|attempt| {
+            // Without a restart, nothing replaces the stale pods beside one that has got the change.
+            let has_work = attempt.map_or(!member.stale.is_empty(), |attempt| {
                 let is_newer =
                     |it: &Input| member.changes.get(it).is_some_and(|it| attempt.started <= it.changed);
                 member.stale.iter().any(|it| attempt.method == Method::Eviction || is_newer(it))

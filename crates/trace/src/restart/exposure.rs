@@ -126,6 +126,10 @@ fn upcoming<'a>(member: &Member<'a>, gets: impl Fn(&Input, i64) -> bool) -> Opti
         member.changes.iter().chain(&member.incidental).filter(|(input, it)| gets(input, it.changed));
     let inputs = Some(BTreeSet::from_iter(changes.map(|it| it.0.clone()))).filter(|it| !it.is_empty())?;
     let state = "its next pod gets the change, and has yet to start".to_owned();
-    let attempt = Attempt::new(member.now, member.controller.method, inputs);
+    // A start that moved with each round would be later than the run that ends a halt.
+    let changed = inputs.iter().filter_map(|it| member.change(it)).map(|it| it.changed + 1).max();
+    let created = member.live().filter(|pod| is_coming(pod, member.now)).map(|pod| pod.created).min();
+    let started = created.and(created.max(changed)).unwrap_or(member.now);
+    let attempt = Attempt::new(started, member.controller.method, inputs);
     Some((Stage::Rolling(state, None), Exposure { attempt, doubt: None, is_behind: false }))
 }

@@ -235,6 +235,17 @@ fn attempt(member: &Member<'_>, recorded: Option<&Attempt>) -> Option<Attempt> {
     Some(Attempt::new(started, controller.method, inputs)).filter(|it| !it.inputs.is_empty())
 }
 
+/// Whether the controller can start a rolling restart of the workload without a long wait or anybody's help.
+pub(super) fn can_scout(member: &Member<'_>) -> bool {
+    let controller = member.controller;
+    !controller.has_downtime
+        && controller.obstacle.is_none()
+        && controller.schedule.wave.is_ok()
+        && matches!(controller.schedule.closed_until(member.now), Ok(None))
+        && controller.policy.pause().is_none_or(|it| it.as_secs() <= BRIEF)
+        && stuck_release(member).is_none()
+}
+
 /// Describes a StatefulSet whose controller waits for a pod that no value can repair. Its restart would try nothing.
 fn stuck_release(member: &Member<'_>) -> Option<String> {
     let is_releasing = member.controller.resource == STATEFUL_SETS && !member.controller.is_updated;

@@ -37,6 +37,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("harmless", witnesses::an_unseen_write_neither_holds_a_restart_nor_causes_one),
     ("undated", witnesses::a_removal_that_no_controller_has_seen_is_tried_before_a_downtime),
     ("pulling", witnesses::a_release_that_pulls_its_image_holds_the_others),
+    ("unfit", witnesses::a_workload_that_cannot_try_an_unseen_write_can_still_fail_on_it),
+    ("scaled", witnesses::a_new_pod_beside_stale_ones_does_not_end_the_command),
     ("reverts", layers::an_earlier_bad_value_that_returns_stays_halted),
     ("reverts-asked", layers::an_earlier_bad_value_that_returns_still_blocks_a_command),
     ("withheld", mixed::the_controller_delivers_no_value_that_a_command_has_withheld),

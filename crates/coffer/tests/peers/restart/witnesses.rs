@@ -181,3 +181,30 @@ pub(super) fn a_release_that_pulls_its_image_holds_the_others(ns: &Namespace<'_>
     release(Value::Null);
     ns.wait_for(&["a"], NEW);
 }
+
+pub(super) fn a_workload_that_cannot_try_an_unseen_write_can_still_fail_on_it(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ["secrets/db", "secrets/other"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], recreated());
+    ns.workload("deployments/b", &["secrets/db/a"], recreated());
+    let start = ns.settle();
+    drain(ns);
+    ns.cluster.compact();
+    let _operator = ns.operator("");
+    ns.change("secrets/other", &[("a", NEW)]);
+    until("the halt", || {
+        assert_eq!(ns.fewest_ready("a", start), 1);
+        ns.event("a", "RestartHalted")
+    });
+}
+
+pub(super) fn a_new_pod_beside_stale_ones_does_not_end_the_command(ns: &Namespace<'_>) {
+    ns.input("secrets/db");
+    ns.workload("deployments/a", &["secrets/db/a"], json!({}));
+    ns.settle();
+    ns.rotate(NEW);
+    ns.patch("deployments/a", &json!({"spec": {"replicas": 2}}));
+    ns.settle();
+    ns.restart("secret/db --probation=20s", 0);
+    assert_eq!(ns.restarted(), ["a"]);
+}

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::survey::Proven;
 use crate::Input;
 use crate::restart::member::Member;
-use crate::restart::reloader::Choice;
-use crate::restart::{Controller, progress};
+use crate::restart::{progress, stage};
 
 #[derive(Default)]
 pub(super) struct Missed {
@@ -46,19 +45,13 @@ impl Missed {
         self.keys.is_empty()
     }
 
-    /// Those of `input` that count as changes for `member`. None stops the pods of a further workload, or makes
-    /// others wait for one that cannot try it now.
-    pub(super) fn of(
-        &self,
-        input: &Input,
-        member: &Member<'_>,
-        choice: Choice,
-    ) -> Option<&BTreeMap<String, i64>> {
-        let Controller { has_downtime, obstacle, schedule, uid, .. } = member.controller;
-        let can_try = !has_downtime
-            && obstacle.is_none()
-            && schedule.wave.is_ok()
-            && matches!(schedule.closed_until(member.now), Ok(None));
-        self.keys.get(input).filter(|_| can_try || choice == Choice::Excluded || self.exposed.contains(uid))
+    pub(super) fn of(&self, input: &Input) -> Option<&BTreeMap<String, i64>> {
+        self.keys.get(input)
+    }
+
+    /// Whether `member` is restarted for them. They stop the pods of no further workload, and nobody waits for one
+    /// that cannot try them now. Its pods can still fail on them.
+    pub(super) fn restarts(&self, member: &Member<'_>) -> bool {
+        self.exposed.contains(&member.controller.uid) || stage::can_scout(member)
     }
 }

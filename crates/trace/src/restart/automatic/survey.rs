@@ -236,7 +236,7 @@ fn pass<'a>(
             }));
             let recorded = record.pending.get(input).map(|it| &it.change);
             let is_unproven = all.is_empty() && recorded.is_none();
-            let unseen = missed.of(input, member, choice).unwrap_or(&none);
+            let unseen = missed.of(input).unwrap_or(&none);
             all.extend(uses.iter().flat_map(|usage| member::key_changes(usage, unseen)));
             member.presumed.extend(is_unproven.then(|| input.clone()));
             let Some(last) = KeyChange::latest(all.iter().chain(recorded).cloned()) else { continue };
@@ -246,7 +246,7 @@ fn pass<'a>(
                 && (unannotated || member.controller.policy.is_stated())
                 && member.live().any(|pod| pod.created <= last.changed);
             member.latent.extend(is_latent.then(|| input.clone()));
-            if choice == Choice::Excluded {
+            if choice == Choice::Excluded || (is_unproven && !missed.restarts(member)) {
                 open.extend(halt.map(|_| input.clone()));
                 member.incidental.insert(input.clone(), last);
                 continue;

@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::controller::{Controller, FINALIZER};
 use super::ledger::{Input, Key, Ledger, Record};
+use super::once::UNKNOWN_SETTINGS;
 use super::ownership::Standing;
 use super::review::Want;
 use super::{PUSH_SECRETS, PushSecret, copies};
@@ -104,10 +105,17 @@ impl<'a> Journal<'a> {
             // No push of the heir reverts an edit, so only an equal source shows that the value is still ours.
             passed.version.get_or_insert_default();
         }
-        if record.standing == Standing::Legacy && known.is_some_and(|known| known.standing == Standing::Equal)
-        {
+        let has_value =
+            |known: &&Record| known.standing == Standing::Equal || Standing::Legacy <= known.standing;
+        if let Some((known, recipe)) = known.filter(has_value).zip(journal.current.recipe()) {
             // The heir has nothing to write, so no receipt will keep it from reverting a later rotation.
-            passed.recipe = journal.current.recipe().filter(|_| !journal.current.has_failed()).cloned();
+            let is_pushed = known.request.as_ref() == journal.current.request();
+            let pushed = if is_pushed { recipe } else { UNKNOWN_SETTINGS };
+            passed.recipe = Some(known.recipe.as_deref().unwrap_or(pushed).to_owned());
+            // Without versions in the store, only its source shows that the value is unchanged.
+            let is_local = journal.current.meta.namespace == self.current.meta.namespace;
+            let input = record.input.clone().filter(|_| is_local).or_else(|| known.input.clone());
+            passed.input = input.map(|input| Input { generation: 0, ..input });
         }
         passed.identity.clone_from(&record.identity);
         let origin = known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());

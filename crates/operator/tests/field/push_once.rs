@@ -232,3 +232,33 @@ async fn a_property_that_stays_is_read_once() {
     edit(&test, |it| it["metadata"]["annotations"] = json!({"owner": "team-a"})).await;
     assert_eq!(test.backends.take(), [Verb::Read; 2]);
 }
+
+#[tokio::test]
+async fn after_a_rename_an_edit_writes_only_over_an_untouched_value() {
+    for store in [json!({"versions": "all", "marker": true}), json!({"versions": "all"}), json!({})] {
+        for (is_rotated, source, expected) in [
+            (true, None, "main/k=rotated"),
+            (true, Some("3"), "main/k=rotated"),
+            (false, Some("3"), "main/k=3"),
+        ] {
+            let test = Pushing::new();
+            test.provider("readable", store.clone());
+            test.start().await;
+            for name in ["old", "p"] {
+                test.apply(name, with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+            }
+            test.finalize("old").await;
+            test.world.pass(seconds(30)).await;
+            if is_rotated {
+                test.backends.set("main/k", "", "rotated");
+            }
+            if let Some(value) = source {
+                test.source(value);
+            }
+            edit(&test, |it| it["metadata"]["annotations"]["owner"] = "team-a".into()).await;
+            assert_eq!(test.backends.shown(), expected, "{store} {source:?}");
+            edit(&test, |it| it["metadata"]["annotations"]["force-sync"] = "1".into()).await;
+            assert_eq!(test.backends.shown(), format!("main/k={}", source.unwrap_or("1")), "{store}");
+        }
+    }
+}

@@ -29,6 +29,8 @@ pub(super) struct Evidence {
     pub(super) completed: Option<Timestamp>,
     /// Whether an edit has started or resumed the interval, which then counts from `completed`.
     starts_interval: bool,
+    /// Whether an edit that affects no value may have changed the labels or annotations of the target.
+    relabels: bool,
     /// Whether generated values that are still there must stay.
     keeps_values: bool,
     /// Whether `secret` is the target under its previous name.
@@ -142,7 +144,7 @@ impl Controller {
     pub(super) async fn complete(&self, object: &ExternalSecret, spec: &Spec, cleared: Cleared) -> End {
         let (Some(secret), key) = (&cleared.0.secret, object.target()) else { return Ending::Synced.into() };
         let start = cleared.0.completed.filter(|_| cleared.0.starts_interval);
-        if let Err(end) = self.mark(object, spec, secret, start).await {
+        if let Err(end) = self.mark(object, spec, secret, start, cleared.0.relabels).await {
             return end;
         }
         if spec.target.creation == CreationPolicy::Owner
@@ -233,6 +235,7 @@ impl Evidence {
         Self {
             completed,
             starts_interval,
+            relabels: is_policy_edit,
             hides_values: keeps_values && (record.hides_values() || is_unlocated),
             secret: Some(secret),
             record: Some(record),

@@ -165,15 +165,19 @@ impl Controller {
     }
 
     /// Restores the owner reference and the labels of a Secret whose values are in order. With a `start`, its
-    /// interval counts from then.
+    /// interval counts from then. If it `relabels`, the Secret also gets the plain metadata of `spec`.
     pub(super) async fn mark(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         current: &Secret,
         start: Option<Timestamp>,
+        relabels: bool,
     ) -> Result<(), End> {
         let mut wanted = current.clone();
+        if relabels {
+            object.relabel(spec, &mut wanted);
+        }
         if let Some(time) = start {
             Provenance::start_interval(object, spec, time, &mut wanted);
         }

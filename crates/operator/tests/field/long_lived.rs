@@ -176,3 +176,71 @@ async fn a_hand_over_replaces_no_yearly_password() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn an_edit_of_the_sync_windows_replaces_no_password() {
+    for es in [yearly("p"), encoding(yearly("p"))] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        let windows = |it: &str| json!({"kind": "allow", "windows": [{"schedule": it, "duration": "1h"}]});
+        for windows in [windows("0 3 * * *"), windows("0 9 * * *"), Json::Null] {
+            edit(&world, |es| es["spec"]["syncWindows"] = windows).await;
+            assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, true), "{es}");
+        }
+        outlasts_harmless_edits(&world, &es.to_string()).await;
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_metadata_of_a_template_is_applied_without_a_new_password() {
+    let merging = targeting(encoding(yearly("p")), "creationPolicy", json!("CreateOrMerge"));
+    for es in [
+        yearly("p"),
+        on_change(yearly("p")),
+        encoding(yearly("p")),
+        on_change(encoding(yearly("p"))),
+        merging,
+    ] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.api.edit(SECRETS, "ns", "t", |it| it["metadata"]["labels"]["foreign"] = "x".into());
+        for version in [Some("app-1.0.0"), Some("app-1.0.1"), None, Some("app-2")] {
+            let mut spec = es["spec"].clone();
+            if let Some(version) = version {
+                let entries = json!({"helm.sh/chart": version});
+                spec["target"]["template"]["metadata"] = json!({"labels": entries, "annotations": entries});
+            }
+            edit(&world, |es| es["spec"] = spec).await;
+            let case = format!("{version:?} {es}");
+            assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, true), "{case}");
+            let metadata = &world.api.get(SECRETS, "ns", "t").unwrap()["metadata"];
+            let shown = ["labels", "annotations"].map(|it| metadata[it]["helm.sh/chart"].as_str());
+            assert_eq!((shown, metadata["labels"]["foreign"].as_str()), ([version; 2], Some("x")), "{case}");
+        }
+        outlasts_harmless_edits(&world, &es.to_string()).await;
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_annotation_that_is_rendered_from_an_encoded_password_stays_true() {
+    let (world, mut es) = (setting(), encoding(yearly("p")));
+    es["spec"]["target"]["template"]["metadata"]["annotations"] = json!({"length": "{{ len .password }}"});
+    world.api.put(ES, "ns", "es", es);
+    let operator = world.start("operator", |_| {}).await;
+    let length = || world.api.get(SECRETS, "ns", "t").unwrap()["metadata"]["annotations"]["length"].clone();
+    let before = (world.secret("t"), length());
+    edit(&world, |es| es["spec"]["target"]["template"]["metadata"]["labels"] = json!({"chart": "2"})).await;
+    assert!((world.secret("t"), length()) == before);
+    edit(&world, |es| {
+        es["spec"]["target"]["template"]["metadata"]["annotations"]["length"] = "{{ len .password }}!".into();
+    })
+    .await;
+    assert_eq!(length(), format!("{}!", before.1.as_str().unwrap()));
+    operator.end().await;
+}

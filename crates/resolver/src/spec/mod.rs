@@ -1,6 +1,7 @@
 //! An ExternalSecret whose spec is checked once, when it is read from the API.
 
 mod parse;
+mod plain;
 mod random;
 
 use std::collections::BTreeMap;
@@ -99,7 +100,7 @@ pub struct Spec {
     pub windows: Option<Box<SyncWindows>>,
     /// A hash of the spec without the target's name, if it has generators or renders random values.
     pub digest: Option<Box<str>>,
-    /// Like `digest`, without the policies and the interval, which affect no value.
+    /// Like `digest`, without the policies, the schedule and plain labels and annotations, which affect no value.
     pub values_digest: Option<Box<str>>,
     /// Whether it is rendered once, with random values that no record can locate.
     pub renders_random: bool,

@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 use super::random::calls_random_function;
 use super::{
     CreationPolicy, DataEntry, DeletionPolicy, FromEntry, MIN_INTERVAL, RefreshPolicy, Source, Spec, Target,
+    plain,
 };
 use crate::{Error, ErrorKind};
 
@@ -51,7 +52,11 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
         let mut spec = spec.clone();
         spec.get_mut("target").and_then(Json::as_object_mut).and_then(|it| it.remove("name"));
         let spec = without_defaults(&spec);
-        (json_hash(&spec).into(), json_hash(&without_policies(&spec)).into())
+        let mut values = without_policies(&spec);
+        if plain::applies(raw.target.template.as_deref(), raw.target.immutable) {
+            plain::strip(&mut values["target"]);
+        }
+        (json_hash(&spec).into(), json_hash(&values).into())
     };
     let (digest, values_digest) = (generates || renders_random).then(digests).unzip();
     Ok(Spec {
@@ -122,7 +127,7 @@ fn without_policies(spec: &Json) -> Json {
     let mut fields = spec.as_object().cloned().unwrap_or_default();
     let mut target = spec["target"].as_object().cloned().unwrap_or_default();
     target.retain(|name, _| !["creationPolicy", "deletionPolicy"].contains(&name.as_str()));
-    fields.retain(|name, _| name != "refreshPolicy" && name != "refreshInterval");
+    fields.retain(|name, _| !["refreshPolicy", "refreshInterval", "syncWindows"].contains(&name.as_str()));
     fields.insert("target".to_owned(), Json::Object(target));
     Json::Object(fields)
 }

@@ -23,7 +23,7 @@ const KEY_LINE: RangeInclusive<usize> = 64..=77;
 
 /// Why a part of a text is taken for a credential.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Clue {
+pub(crate) enum Clue {
     /// It is the password of `USER:PASSWORD@`.
     Login,
     /// It is assigned to this name.
@@ -45,7 +45,7 @@ impl fmt::Display for Clue {
     }
 }
 
-pub(super) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
+pub(crate) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
     let starts = [0].into_iter().chain(memmem::find_iter(text, b"://").map(|at| at + 3));
     let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (Clue::Login, it));
     let assignments = Vec::from_iter(Assignment::all(text).filter_map(credential).take(MAX_EACH));

@@ -10,7 +10,7 @@
 mod assignment;
 pub(crate) mod candidates;
 pub(crate) mod containers;
-mod credentials;
+pub(crate) mod credentials;
 pub(crate) mod drift;
 mod fields;
 pub(crate) mod follow;

@@ -220,7 +220,7 @@ impl Engine {
             |it: &'m Member<'a>| it.stale.iter().map(|input| (&it.controller.object.namespace, input));
         let lacked = BTreeSet::from_iter(members.iter().flat_map(stale));
         let values = |it: &'m Member<'a>| it.values.iter().filter(|(key, _)| it.stale.contains(&key.0));
-        let lacked_values = BTreeSet::from_iter(members.iter().flat_map(values).map(|it| it.1));
+        let lacked_values = BTreeSet::from_iter(members.iter().flat_map(values).map(|it| &it.1));
         let assess = |member: &Member<'a>| {
             let controller = member.controller;
             let matter = |it: &Input| {

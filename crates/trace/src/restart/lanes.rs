@@ -50,6 +50,9 @@ pub(super) fn seats<'s>(
                 |it: &Member<'_>| it.controller.object.namespace == *namespace && it.works_with(input, key);
             !*worked.entry((namespace, *input, key.clone())).or_insert_with(|| members.iter().any(proves))
         });
+        keys.extend(
+            member.besides.iter().flat_map(|(input, all)| all.keys().map(move |key| (input, key.clone()))),
+        );
         keys
     };
     let seat =
@@ -165,9 +168,9 @@ fn in_changes<'s>(
     let keys = |input: &Input| member.change(input).map(record::KeyChange::all_keys).unwrap_or_default();
     let exposed = used.iter().copied().filter(|_| matches!(seat.stage, Stage::Due { .. }));
     seat.wants = member.stale.iter().chain(exposed).map(Lane::Input).collect();
-    let received = seat.untried.difference(&seat.implied);
-    let values = received.filter_map(|(input, key)| member.values.get(&((*input).clone(), key.clone())));
-    seat.wants.extend(values.copied().map(Lane::Value));
+    let received = BTreeSet::from_iter(seat.untried.difference(&seat.implied));
+    let values = member.values.iter().filter(|((input, key), _)| received.contains(&(input, key.clone())));
+    seat.wants.extend(values.map(|it| Lane::Value(it.1)));
     seat.carries = attempt.iter().flat_map(|it| &it.inputs).map(|it| (Lane::Input(it), keys(it))).collect();
     for input in used.into_iter().chain(member.changes.keys()) {
         let lane = Lane::Input(input);

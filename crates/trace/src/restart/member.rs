@@ -32,6 +32,8 @@ pub(super) struct Member<'a> {
     pub(super) changes: BTreeMap<Input, KeyChange>,
     /// The changes that are under way for others. It is not restarted for them, but a restart delivers them.
     pub(super) incidental: BTreeMap<Input, KeyChange>,
+    /// The untried keys of its other inputs that a stale workload would get, each with its last possible change.
+    pub(super) besides: BTreeMap<Input, BTreeMap<String, i64>>,
     /// Those of its changes that nothing proves. They are recorded only with a restart or a halt.
     pub(super) presumed: BTreeSet<Input>,
     /// The first change before the last of each input that another workload lacks, and with which no pod works.
@@ -60,8 +62,8 @@ pub(super) struct Member<'a> {
     pub(super) layers: Arc<Keys>,
     /// The inputs whose halt in its record no longer speaks against their values.
     pub(super) cured: BTreeSet<Input>,
-    /// The keyed hash of each changed key of a Secret. Only automatic restarts have these.
-    pub(super) values: BTreeMap<(Input, String), u64>,
+    /// The keyed hashes of each changed key of a Secret and of the credentials in it. Only automatic restarts have these.
+    pub(super) values: BTreeSet<((Input, String), u64)>,
     /// For a command, the objects that it names in this namespace.
     pub(super) subjects: &'a [(Input, Subject)],
     /// The halts of copies.
@@ -107,6 +109,7 @@ impl<'a> Member<'a> {
             probation: Duration::ZERO,
             changes: BTreeMap::new(),
             incidental: BTreeMap::new(),
+            besides: BTreeMap::new(),
             presumed: BTreeSet::new(),
             unproven_since: BTreeMap::new(),
             latent: BTreeSet::new(),
@@ -121,7 +124,7 @@ impl<'a> Member<'a> {
             named: BTreeSet::new(),
             layers: Arc::default(),
             cured: BTreeSet::new(),
-            values: BTreeMap::new(),
+            values: BTreeSet::new(),
             subjects: &[],
             inherited: BTreeMap::new(),
             awaits_copy: None,

@@ -6,6 +6,7 @@
 
 mod admission;
 pub mod automatic;
+mod besides;
 mod claims;
 mod command;
 mod controller;

@@ -3,9 +3,10 @@
 use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
+use super::cluster::text;
 use super::command::crash;
 use super::kubelet::{BAD, PULLING, UNREADY};
-use super::namespace::{NEW, Namespace, OLD, next_second};
+use super::namespace::{Moment, NEW, Namespace, OLD, content, next_second};
 use super::programs::auto;
 
 fn recreated() -> Value {
@@ -207,4 +208,57 @@ pub(super) fn a_new_pod_beside_stale_ones_does_not_end_the_command(ns: &Namespac
     ns.settle();
     ns.restart("secret/db --probation=20s", 0);
     assert_eq!(ns.restarted(), ["a"]);
+}
+
+/// `a` stops all its pods, and shares the ConfigMap `app` with `b`. `b` also uses these.
+fn share_a_config_map(ns: &Namespace<'_>, variables: &[&str]) -> Moment {
+    ns.sentinel();
+    ["secrets/db", "configmaps/app"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/db/a", "configmaps/app/a"], recreated());
+    ns.workload("deployments/b", &[variables, &["configmaps/app/a"]].concat(), auto());
+    ns.workload("deployments/0", &["secrets/db/a"], auto());
+    let start = ns.settle();
+    ns.change("configmaps/app", &[("a", BAD)]);
+    start
+}
+
+pub(super) fn a_failure_on_an_object_that_causes_no_restarts_blocks_its_other_users(ns: &Namespace<'_>) {
+    let start = share_a_config_map(ns, &[]);
+    ns.delete("pods?labelSelector=app=b");
+    until("the crash", || ns.get("pods").to_string().contains("CrashLoopBackOff").then_some(()));
+    let _operator = ns.operator("");
+    ns.rotate(NEW);
+    let message = until("the refusal", || {
+        assert_eq!(ns.fewest_ready("a", start), 1);
+        ns.event("a", "RestartSkipped")
+    });
+    assert!(message.contains("configmap/app, with which Deployment/b"), "{message}");
+    ns.change("configmaps/app", &[("a", NEW)]);
+    ns.delete("pods?labelSelector=app=b");
+    ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_rolling_workload_also_tries_the_other_objects_of_one_with_downtime(ns: &Namespace<'_>) {
+    share_a_config_map(ns, &["secrets/db/a"]);
+    ns.rotate(NEW);
+    assert_eq!(
+        ns.actions("secret/db --wait", 1),
+        ["Deployment/0 restarted", "Deployment/a blocked", "Deployment/b failed"]
+    );
+}
+
+pub(super) fn a_password_in_a_url_is_tried_once(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ["secrets/db", "secrets/url"].into_iter().for_each(|object| ns.input(object));
+    ns.workload("deployments/a", &["secrets/url/a"], recreated());
+    ns.workload("deployments/b", &["secrets/db/a"], auto());
+    let (start, _operator) = (ns.settle(), ns.operator("--restart-delay=10s"));
+    let url =
+        format!("postgres://app:{}@db/app", text(&content("secrets/db", &[("a", BAD)])["stringData"]["a"]));
+    ns.rotate(BAD);
+    ns.patch("secrets/url", &json!({"stringData": {"a": url}}));
+    until("the halt", || {
+        assert_eq!(ns.fewest_ready("a", start), 1);
+        ns.event("a", "RestartHalted")
+    });
 }

@@ -6,18 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use super::trial::Place;
+use crate::copies::credentials;
 use crate::restart::twins::DISTINCTIVE_BYTES;
 use crate::secret::Secret;
 use crate::{Input, InputKind};
 
 /// The only key in the trial of a value, which each Secret may have under another name.
 const VALUE: &str = "value";
+/// The credentials that are taken from one value.
+const MAX_PARTS: usize = 8;
 
 /// One version of an object.
 pub(super) struct Content {
     whole: u64,
     /// By key. Settings coincide all the time, so only a Secret has these.
-    pub(super) values: BTreeMap<String, Value>,
+    values: BTreeMap<String, Value>,
+    /// The credentials inside those values, such as the password of a URL.
+    parts: BTreeSet<(String, Value)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,25 +56,36 @@ impl Content {
         hasher: &impl BuildHasher,
     ) -> Option<Self> {
         let data = Vec::from_iter(object.data.iter().map(|(key, value)| (key, value.expose())));
-        let values = data.iter().filter(|_| input.kind == InputKind::Secret).map(|(key, value)| {
+        let hashed = |value: &[u8]| {
             let is_distinctive = DISTINCTIVE_BYTES <= value.len();
-            let hash = hasher.hash_one((value, (!is_distinctive).then_some(namespace)));
-            ((*key).clone(), Value { hash, is_distinctive })
-        });
-        (!data.is_empty()).then(|| Self { whole: hasher.hash_one((input, &data)), values: values.collect() })
+            Value { hash: hasher.hash_one((value, (!is_distinctive).then_some(namespace))), is_distinctive }
+        };
+        let (mut values, mut parts) = (BTreeMap::new(), BTreeSet::new());
+        for (key, value) in data.iter().filter(|_| input.kind == InputKind::Secret) {
+            values.insert((*key).clone(), hashed(value));
+            let inner = credentials::within(value).into_iter().take(MAX_PARTS);
+            parts.extend(inner.map(|(_, it)| ((*key).clone(), hashed(it.expose()))));
+        }
+        (!data.is_empty()).then(|| Self { whole: hasher.hash_one((input, &data)), values, parts })
+    }
+
+    /// Each key with its value, and with each of its parts.
+    fn all(&self) -> impl Iterator<Item = (&String, Value)> {
+        self.values.iter().chain(self.parts.iter().map(|(key, it)| (key, it))).map(|(key, it)| (key, *it))
     }
 
     pub(super) fn has(&self, topic: Topic) -> bool {
         match topic {
             Topic::Object(hash) => hash == self.whole,
-            Topic::Value(value) => self.values.values().any(|it| *it == value),
+            Topic::Value(value) => self.all().any(|it| it.1 == value),
         }
     }
 
     /// Those of the whole object and of the `changed` keys.
     pub(super) fn topics(&self, changed: impl IntoIterator<Item = String>) -> BTreeSet<Topic> {
-        let values = changed.into_iter().filter_map(|key| self.values.get(&key).copied());
-        values.map(Topic::Value).chain([Topic::Object(self.whole)]).collect()
+        let changed = BTreeSet::from_iter(changed);
+        let values = self.all().filter(|it| changed.contains(it.0));
+        values.map(|it| Topic::Value(it.1)).chain([Topic::Object(self.whole)]).collect()
     }
 
     pub(super) fn share(&self, namespace: &str, input: &Input, topic: Topic) -> Share<'_> {
@@ -82,8 +98,14 @@ impl Share<'_> {
     pub(super) fn name(&self, key: &str) -> Option<String> {
         match self.topic {
             Topic::Object(_) => Some(key.to_owned()),
-            Topic::Value(value) => (self.content.values.get(key) == Some(&value)).then(|| VALUE.to_owned()),
+            Topic::Value(value) => (self.content.values.get(key) == Some(&value) || self.is_part_of(key))
+                .then(|| VALUE.to_owned()),
         }
+    }
+
+    /// Whether the trial is only about a part of this key's value, so that its success does not prove the key.
+    pub(super) fn is_part_of(&self, key: &str) -> bool {
+        matches!(self.topic, Topic::Value(value) if self.content.parts.contains(&(key.to_owned(), value)))
     }
 
     pub(super) fn names(&self, keys: &BTreeSet<String>) -> BTreeSet<String> {
@@ -101,6 +123,24 @@ mod tests {
     use std::hash::RandomState;
 
     use super::*;
+
+    #[test]
+    fn a_password_links_the_urls_that_have_it() {
+        let hasher = RandomState::new();
+        let [plain, url, other] =
+            ["s3cret-0f-the-db", "postgres://app:s3cret-0f-the-db@db/app", "postgres://app:x@db/app"].map(
+                |value| {
+                    let mut object = Secret::default();
+                    object.data.insert("k".to_owned(), value.as_bytes().to_vec().into());
+                    Content::new("n", &Input::new(InputKind::Secret, "db"), &object, &hasher).unwrap()
+                },
+            );
+        let shared =
+            |it: &Content| Vec::from_iter(&plain.topics(["k".to_owned()]) & &it.topics(["k".to_owned()]));
+        let ([topic], []) = (&shared(&url)[..], &shared(&other)[..]) else { panic!("the wrong links") };
+        let input = Input::new(InputKind::Secret, "db");
+        assert_eq!([&plain, &url].map(|it| it.share("n", &input, *topic).is_part_of("k")), [false, true]);
+    }
 
     #[test]
     fn a_value_links_secrets_under_any_name_but_a_short_one_only_within_its_namespace() {

@@ -121,7 +121,9 @@ impl Copies {
                 let is_risky =
                     progress::risks_downtime(member) && (attempt.is_none() || progress::is_starting(member));
                 let place = (index, input.clone());
-                let has_worked = |key: &&String| share.name(key).is_some_and(|it| trial.has_worked(&it));
+                let has_worked = |key: &&String| {
+                    !share.is_part_of(key) && share.name(key).is_some_and(|it| trial.has_worked(&it))
+                };
                 worked.extend(keys.iter().filter(has_worked).map(|key| (place.clone(), key.clone())));
                 let recorded = record.pending.get(input).filter(|_| !self.relapsed.contains(&share.place));
                 if let Some(halt) = recorded.and_then(|it| it.relapse_at(&change)) {

@@ -44,7 +44,7 @@ use self::survey::{Proven, Survey, Terms};
 use super::engine::{Engine, Status};
 use super::reloader::Choice;
 use super::stage::{Deferral, Rules};
-use super::{Controller, layers};
+use super::{Controller, besides, layers};
 use crate::cluster::object::Object;
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
@@ -222,6 +222,11 @@ impl Restarter {
         }
     }
 
+    /// A restart also delivers the kinds that cause none.
+    fn delivered_kinds(&self) -> &'static [InputKind] {
+        if self.controls.csi { &InputKind::WITH_CLASSES } else { &InputKind::ALL }
+    }
+
     fn choice(&self, controller: &Controller, input: &Input) -> Choice {
         survey::choice(controller, input, None, self.settings.unannotated)
     }
@@ -276,11 +281,13 @@ impl Restarter {
             let is_due = |it: &&Arc<Controller>| {
                 changes.iter().any(|Proven { input, .. }| self.choice(it, input) != Choice::Excluded)
             };
-            let risky = workloads.iter().filter(|it| is_ordered && it.has_downtime).filter(is_due);
-            let mut besides =
-                BTreeSet::from_iter(risky.flat_map(|it| it.uses.iter().flatten()).map(|it| it.input()));
-            besides.retain(|input| changes.iter().all(|it| it.input != *input));
-            for input in besides {
+            let inputs = |it: &Arc<Controller>| Vec::from_iter(it.uses.iter().flatten().map(|it| it.input()));
+            let due = Vec::from_iter(workloads.iter().filter(is_due));
+            let delivered = BTreeSet::from_iter(due.iter().copied().flat_map(inputs));
+            let risky = due.into_iter().filter(|it| is_ordered && it.has_downtime);
+            let mut others = BTreeSet::from_iter(risky.flat_map(inputs));
+            others.retain(|input| changes.iter().all(|it| it.input != *input));
+            for input in others {
                 // A change that has come during this round has its delay too.
                 let is_early =
                     self.state.lock().open.get(namespace).is_some_and(|it| it.contains_key(&input));
@@ -288,6 +295,7 @@ impl Restarter {
             }
             workloads.retain(|it| {
                 !self.engine.record(it).is_empty()
+                    || inputs(it).iter().any(|input| delivered.contains(input))
                     || changes.iter().any(|Proven { input, .. }| survey::concerns(it, input))
             });
         } else {
@@ -307,6 +315,8 @@ impl Restarter {
         let records = Vec::from_iter(members.iter().map(|it| record(it.controller)));
         layers::fill(self.api.client(), namespace, &mut members).await?;
         shared::hold(self.api.client(), namespace, &mut members, &records).await?;
+        besides::fill(self.api.client(), &mut members).await?;
+        shared::hold_for_witnesses(&mut members, &records);
         let corrected = withheld::corrected(&self.state.lock().ledger, namespace, &members);
         withheld::hold(self.api.client(), &self.options, namespace, corrected, &mut members).await?;
         let visit = Visit { namespace, contents: &contents, records: &records, now: clock.monotonic() };
@@ -379,7 +389,13 @@ impl Restarter {
                 );
             }
         }
-        let inputs: &[_] = if self.controls.csi { &InputKind::WITH_CLASSES } else { &InputKind::ALL };
-        Inventory::read_lists(self.api.client(), &*self.options.clock, namespace, &lists, inputs).await
+        Inventory::read_lists(
+            self.api.client(),
+            &*self.options.clock,
+            namespace,
+            &lists,
+            self.delivered_kinds(),
+        )
+        .await
     }
 }

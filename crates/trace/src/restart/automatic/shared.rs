@@ -9,7 +9,9 @@ use kube::Client;
 use crate::restart::member::Member;
 use crate::restart::progress::{self, Progress};
 use crate::restart::record::{Attempt, Record};
-use crate::restart::{requirements, suspects};
+use crate::restart::suspects::{self, Witness};
+use crate::restart::tried::Times;
+use crate::restart::{Revisions, requirements};
 use crate::secret::{self, Secret};
 use crate::{Input, InputKind};
 
@@ -53,6 +55,30 @@ pub(super) async fn hold(
         }
     }
     Ok(())
+}
+
+/// Holds back the members that would get a key of [`Member::besides`] which has reached another without a restart.
+pub(super) fn hold_for_witnesses(members: &mut [Member<'_>], records: &[Record]) {
+    let (revisions, mut found) = (Revisions::default(), Vec::new());
+    for (index, member) in members.iter().enumerate() {
+        for (input, keys) in member.besides.iter().filter(|it| member.change(it.0).is_none()) {
+            let times =
+                Times { last: keys.clone(), presumed: keys.clone(), present: keys.keys().cloned().collect() };
+            let [doubted, trying] = Witness::new(member, &revisions).doubted(input, &times);
+            found.push((index, input.clone(), doubted, trying));
+        }
+    }
+    for (witness, input, doubted, trying) in found {
+        let name = members[witness].controller.name(false);
+        for (index, (member, record)) in members.iter_mut().zip(records).enumerate() {
+            if index != witness && is_due(member, record) && member.besides.contains_key(&input) {
+                member.is_early |= suspects::would_get(member, &input, &trying);
+                if member.suspect.is_none() && suspects::would_get(member, &input, &doubted) {
+                    member.suspect = Some((input.clone(), name.clone()));
+                }
+            }
+        }
+    }
 }
 
 /// A complete restart is still on record in the round that starts the next one.

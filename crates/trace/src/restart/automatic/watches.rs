@@ -75,7 +75,7 @@ impl Restarter {
     fn watch_workloads<'a>(&'a self, resource: Resource, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
         let keep = move |object: DynamicObject| {
             let Kept { key, resource_version, object } = watch::kept(object, Object::from)?;
-            let controller = Controller::new(resource, &object, self.kinds());
+            let controller = Controller::new(resource, &object, self.delivered_kinds());
             Some(Kept { key, resource_version, object: controller })
         };
         let changed = |Change { key, old, new }: Change<'_, Controller>| {

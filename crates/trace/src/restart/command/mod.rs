@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use self::failures::Failures;
 pub(super) use self::failures::failures;
+use super::besides;
 use super::engine::{Engine, Status};
 use super::layers::{Keys, Layers};
 use super::member::{self, Member};
@@ -375,6 +376,9 @@ impl Command<'_> {
         let (mut members, failures) = (Vec::new(), self.failures(evidence, &mut tally.compared).await);
         for evidence in evidence {
             members.extend(self.survey(evidence, &failures, tally).await);
+        }
+        if besides::fill(self.client, &mut members).await.is_err() {
+            tracing::debug!("an object cannot be read now; the check before a restart reads it again");
         }
         let mut round = if self.request.dry_run {
             engine.preview(&members).await

@@ -305,6 +305,10 @@ impl Run {
         if let Err(error) = super::shared::hold(&client(&self.cluster), "n", &mut members, &records).await {
             return self.log.push(format!("{}: {error}", inventory.now.as_second()));
         }
+        if let Err(error) = crate::restart::besides::fill(&client(&self.cluster), &mut members).await {
+            return self.log.push(format!("{}: {error}", inventory.now.as_second()));
+        }
+        super::shared::hold_for_witnesses(&mut members, &records);
         let needs = self.needs();
         let ((namespace, copies), hasher) =
             (self.copies.clone(), BuildHasherDefault::<DefaultHasher>::default());

@@ -220,8 +220,12 @@ impl<'a> Review<'a> {
         let Some(remote) = routes.as_ref().map_err(String::clone)?.first() else {
             return Ok(Verdict::Leave(moved));
         };
-        let may_want = |want: &&Want| {
-            want.record.location.is_none() && remote_key(&want.record.entry) == remote_key(&record.entry)
+        // An address proves nothing until a push has reached it, because it may be mistyped.
+        let has_key = |it: &Record| remote_key(&it.entry) == remote_key(&record.entry);
+        let may_want = |Want { owner, record: wanted }: &&Want| {
+            let has_reached = |it: &Record| has_key(it) && it.standing != Standing::Intended;
+            let is_unproven = owner.meta.namespace == *namespace && !owner.ledger.records().any(has_reached);
+            has_key(wanted) && (wanted.location.is_none() || is_unproven)
         };
         if let Some(Want { owner, .. }) = self.unrecorded.iter().find(may_want) {
             return Err(format!(

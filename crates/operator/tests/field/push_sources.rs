@@ -209,6 +209,27 @@ async fn an_expired_login_is_no_proof_that_a_value_is_unchanged() {
 }
 
 #[tokio::test]
+async fn a_deletion_waits_for_a_successor_whose_address_may_be_mistyped() {
+    for (corrected, left) in [("main", "main/k=1"), ("typo", "typo/k=1")] {
+        let test = Pushing::new();
+        let store = |backend: &str| test.store("w", json!({"backend": backend}));
+        store("typo");
+        test.start().await;
+        test.apply("old", push_secret(&["a>k"])).await;
+        test.backends
+            .fail(|call| if call.path.starts_with("typo/") { Fault::Unavailable } else { Fault::None });
+        test.apply("new", with(push_secret(&["a>k"]), "secretStoreRefs", json!([{"name": "w"}]))).await;
+        test.delete("old").await;
+        test.expect_message("old", "PushSecret new has the same remote key");
+        assert_eq!(test.backends.shown(), "main/k=1");
+        store(corrected);
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(600)).await;
+        assert_eq!((test.get("old").is_null(), test.backends.shown()), (true, left.to_owned()));
+    }
+}
+
+#[tokio::test]
 async fn a_whole_secret_erases_neither_a_neighbours_property_nor_itself() {
     let test = Pushing::new();
     test.start().await;

@@ -226,6 +226,9 @@ pub(super) fn a_failure_on_an_object_that_causes_no_restarts_blocks_its_other_us
     let start = share_a_config_map(ns, &[]);
     ns.delete("pods?labelSelector=app=b");
     until("the crash", || ns.get("pods").to_string().contains("CrashLoopBackOff").then_some(()));
+    crash(ns, "b", 1);
+    next_second();
+    ns.change("configmaps/app", &[("b", NEW)]);
     let _operator = ns.operator("");
     ns.rotate(NEW);
     let message = until("the refusal", || {

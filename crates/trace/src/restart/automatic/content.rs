@@ -15,6 +15,7 @@ use crate::{Input, InputKind};
 const VALUE: &str = "value";
 /// The credentials that are taken from one value.
 const MAX_PARTS: usize = 8;
+const MAX_LINE_BYTES: usize = 1024;
 
 /// One version of an object.
 pub(super) struct Content {
@@ -63,7 +64,11 @@ impl Content {
         let (mut values, mut parts) = (BTreeMap::new(), BTreeSet::new());
         for (key, value) in data.iter().filter(|_| input.kind == InputKind::Secret) {
             values.insert((*key).clone(), hashed(value));
-            let inner = credentials::within(value).into_iter().take(MAX_PARTS);
+            let inner = Some(value)
+                .filter(|it| is_line(it))
+                .into_iter()
+                .flat_map(|it| credentials::within(it))
+                .take(MAX_PARTS);
             parts.extend(inner.map(|(_, it)| ((*key).clone(), hashed(it.expose()))));
         }
         (!data.is_empty()).then(|| Self { whole: hasher.hash_one((input, &data)), values, parts })
@@ -91,6 +96,11 @@ impl Content {
     pub(super) fn share(&self, namespace: &str, input: &Input, topic: Topic) -> Share<'_> {
         Share { topic, place: Place::new(namespace, input), content: self }
     }
+}
+
+/// A file mostly changes for other reasons than its passwords, which it shares with other files.
+fn is_line(value: &[u8]) -> bool {
+    value.len() <= MAX_LINE_BYTES && !value.trim_ascii_end().contains(&b'\n')
 }
 
 impl Share<'_> {
@@ -127,14 +137,16 @@ mod tests {
     #[test]
     fn a_password_links_the_urls_that_have_it() {
         let hasher = RandomState::new();
-        let [plain, url, other] =
-            ["s3cret-0f-the-db", "postgres://app:s3cret-0f-the-db@db/app", "postgres://app:x@db/app"].map(
-                |value| {
-                    let mut object = Secret::default();
-                    object.data.insert("k".to_owned(), value.as_bytes().to_vec().into());
-                    Content::new("n", &Input::new(InputKind::Secret, "db"), &object, &hasher).unwrap()
-                },
-            );
+        let [plain, url, other] = [
+            "s3cret-0f-the-db",
+            "postgres://app:s3cret-0f-the-db@db/app",
+            "a: 1\nurl: postgres://app:s3cret-0f-the-db@db/app",
+        ]
+        .map(|value| {
+            let mut object = Secret::default();
+            object.data.insert("k".to_owned(), value.as_bytes().to_vec().into());
+            Content::new("n", &Input::new(InputKind::Secret, "db"), &object, &hasher).unwrap()
+        });
         let shared =
             |it: &Content| Vec::from_iter(&plain.topics(["k".to_owned()]) & &it.topics(["k".to_owned()]));
         let ([topic], []) = (&shared(&url)[..], &shared(&other)[..]) else { panic!("the wrong links") };

@@ -194,7 +194,8 @@ impl Copies {
             content.topics(keys.clone()).into_iter().any(|topic| {
                 let share = content.share(visit.namespace, input, topic);
                 let (keys, implied) = (share.names(&keys), share.names(&halt.implied));
-                self.trials.get(&topic).is_some_and(|it| it.refutes(&Halt { keys, implied, ..halt.clone() }))
+                let halt = Halt { keys, implied, ..halt.clone() };
+                !share.is_part_of(key) && self.trials.get(&topic).is_some_and(|it| it.refutes(&halt))
             })
         };
         !halt.keys.is_empty() && halt.keys.iter().all(has_worked)

@@ -11,7 +11,7 @@ use crate::restart::progress::{self, Progress};
 use crate::restart::record::{Attempt, Record};
 use crate::restart::suspects::{self, Witness};
 use crate::restart::tried::Times;
-use crate::restart::{Revisions, requirements};
+use crate::restart::{Revisions, plan, requirements};
 use crate::secret::{self, Secret};
 use crate::{Input, InputKind};
 
@@ -65,15 +65,21 @@ pub(super) fn hold_for_witnesses(members: &mut [Member<'_>], records: &[Record])
             let times =
                 Times { last: keys.clone(), presumed: keys.clone(), present: keys.keys().cloned().collect() };
             let [doubted, trying] = Witness::new(member, &revisions).doubted(input, &times);
-            found.push((index, input.clone(), doubted, trying));
+            let crashing = member.takers(input).filter(|pod| {
+                pod.health.has_images() && plan::crash([*pod].into_iter(), member.now).is_some()
+            });
+            found.push((index, input.clone(), doubted, trying, crashing.map(|pod| pod.created).max()));
         }
     }
-    for (witness, input, doubted, trying) in found {
+    for (witness, input, doubted, trying, crashing) in found {
         let name = members[witness].controller.name(false);
         for (index, (member, record)) in members.iter_mut().zip(records).enumerate() {
             if index != witness && is_due(member, record) && member.besides.contains_key(&input) {
                 member.is_early |= suspects::would_get(member, &input, &trying);
-                if member.suspect.is_none() && suspects::would_get(member, &input, &doubted) {
+                // A later write moves the times of all keys, so a pod that is older than that may have failed on one too.
+                let is_at_risk = progress::risks_downtime(member)
+                    && member.live().any(|pod| Some(member.last_read(pod, &input)) < crashing);
+                if member.suspect.is_none() && (is_at_risk || suspects::would_get(member, &input, &doubted)) {
                     member.suspect = Some((input.clone(), name.clone()));
                 }
             }

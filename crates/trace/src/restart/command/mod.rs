@@ -35,6 +35,8 @@ use crate::gather::Subject;
 use crate::target::{self, Target};
 use crate::{Input, InputKind, Options, SearchResult, Verdict, text};
 
+/// The rounds for which an object that cannot be read holds all restarts.
+const RETRIES: usize = 30;
 /// The shortest pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The rounds after the end of a rollout that repeat a failed write of a record, or a failed read of a tried value.
@@ -171,6 +173,8 @@ impl Evidence {
 /// What is known so far.
 #[derive(Default)]
 struct Tally {
+    /// The last rounds in a row that could not read an object.
+    unread: usize,
     /// The steps as they stand if the rollout ends now, by namespace.
     steps: BTreeMap<String, BTreeMap<ObjectRef, Step>>,
     problems: BTreeMap<String, Vec<String>>,
@@ -377,8 +381,11 @@ impl Command<'_> {
         for evidence in evidence {
             members.extend(self.survey(evidence, &failures, tally).await);
         }
-        if besides::fill(self.client, &mut members).await.is_err() {
-            tracing::debug!("an object cannot be read now; the check before a restart reads it again");
+        let is_unread = besides::fill(self.client, &mut members).await.is_err();
+        tally.unread = if is_unread { tally.unread + 1 } else { 0 };
+        // After that, the check before a restart reports the error.
+        if (1..=RETRIES).contains(&tally.unread) {
+            members.iter_mut().for_each(|member| member.is_early = true);
         }
         let mut round = if self.request.dry_run {
             engine.preview(&members).await

@@ -70,18 +70,15 @@ pub(crate) fn find<'a>(
     templates.into_iter().filter_map(vacancy).collect()
 }
 
-/// Whether a pod's `usage` is what its template has `stated`. Admission can have added to it, so an override counts
-/// only while the workload has pods of another template.
+/// Whether a pod's `usage` is what its template has `stated`. Admission can have changed it, so an override or the
+/// location of a mount counts only while the workload has pods of another template.
 fn follows(usage: &Use, stated: &Usage, timeline: Option<&Timeline>) -> bool {
     let Usage::PodTemplate(stated) = stated else { return false };
-    let Stated { kind, place, keys, mount, later } = &**stated;
-    let has_mount = |(container, path): &(String, String)| {
-        !usage.container.is_empty()
-            && (later.is_none() || usage.container != *container || usage.mount_path == *path)
-    };
+    let Stated { kind, place, keys, mounts, later } = &**stated;
+    let has_mount = |mount| usage.mounts.iter().any(|it| later.is_none() || it == mount);
     usage.kind == *kind
         && usage.place() == *place
-        && mount.as_deref().is_none_or(has_mount)
+        && mounts.iter().all(has_mount)
         && keys.iter().all(|key| usage.named_keys().any(|it| it == *key))
         && later.as_ref().zip(timeline).is_none_or(|(later, it)| !usage.is_overridden_beyond(later, &it.keys))
 }

@@ -84,8 +84,7 @@ pub(crate) struct Stated {
     pub(crate) place: String,
     /// Its [`uses::Use::named_keys`].
     pub(crate) keys: Box<[(String, String)]>,
-    /// The container that mounts a whole volume, and where.
-    pub(crate) mount: Option<Box<(String, String)>>,
+    pub(crate) mounts: Box<[uses::Mount]>,
     /// Its [`uses::Use::later_parts`], while the workload has pods of another template.
     pub(crate) later: Option<Box<[uses::Part]>>,
 }
@@ -335,9 +334,8 @@ impl Finder<'_> {
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let keys = usage.named_keys().collect();
             let later = is_updating.then(|| usage.later_parts().cloned().collect());
-            let is_mounted = usage.kind == UseKind::File && !usage.container.is_empty();
-            let mount = is_mounted.then(|| Box::new((usage.container.clone(), usage.mount_path.clone())));
-            let stated = Stated { kind: usage.kind, place: usage.place(), keys, mount, later };
+            let mounts = usage.mounts.clone();
+            let stated = Stated { kind: usage.kind, place: usage.place(), keys, mounts, later };
             let stated = Usage::PodTemplate(Box::new(stated));
             let mention = self.mention(None, &usage.secret, stated);
             self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });

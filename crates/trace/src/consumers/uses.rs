@@ -54,12 +54,20 @@ pub(crate) struct Use {
     pub(crate) container: String,
     pub(crate) volume: String,
     pub(crate) mount_path: String,
+    /// Every container that has these files, and where.
+    pub(crate) mounts: Box<[Mount]>,
     /// The `subPath`, or the `subPathExpr` if `is_expression`.
     pub(crate) sub_path: String,
     /// Also set for a CSI mount, because there too it is unknown which keys `sub_path` selects.
     pub(crate) is_expression: bool,
     /// The definitions that can affect it. Later ones override earlier ones.
     parts: Vec<Part>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Mount {
+    container: Box<str>,
+    path: Box<str>,
 }
 
 /// A definition of one variable or file, or of one for each key of an object.
@@ -369,7 +377,7 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], u
         let base = Use { kind: UseKind::VolumeCredential, ..base.clone() };
         split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
     }
-    let (parts, mut whole) = (files(volume), None);
+    let (parts, mut whole, mut mounts) = (files(volume), None, Vec::new());
     // An init container may have passed on the files that the others see updated.
     let mut initialized = None;
     for (container, run) in containers {
@@ -383,16 +391,19 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], u
                 is_expression: expression.is_some() || base.from == InputKind::ProviderClass,
                 ..base.clone()
             };
+            let mount =
+                Mount { container: (*mounted.container).into(), path: clean(&mounted.mount_path).into() };
             if mounted.sub_path.is_empty() {
+                mounts.push(mount);
                 let first =
                     if matches!(run, Some(Run::Initialized(_))) { &mut initialized } else { &mut whole };
                 first.get_or_insert(mounted);
             } else {
-                split(&Use { kind: UseKind::SubPath, ..mounted }, &parts, uses);
+                split(&Use { kind: UseKind::SubPath, mounts: [mount].into(), ..mounted }, &parts, uses);
             }
         }
     }
-    for usage in [whole.or(initialized.is_none().then_some(base)), initialized].iter().flatten() {
-        split(usage, &parts, uses);
+    for usage in [whole.or(initialized.is_none().then_some(base)), initialized].into_iter().flatten() {
+        split(&Use { mounts: mounts.as_slice().into(), ..usage }, &parts, uses);
     }
 }

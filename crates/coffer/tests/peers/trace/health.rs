@@ -98,12 +98,18 @@ pub(super) fn so_does_the_switch_of_a_mount(ns: &Namespace<'_>) {
     ["db", "db2"].iter().for_each(|name| ns.secret(name));
     next_second();
     let volumes = ["db", "db2"].map(|name| json!({"name": name, "secret": {"secretName": name}}));
-    let container = json!({"name": "c", "image": "app", "volumeMounts": [{"name": "db", "mountPath": "/p"}]});
-    ns.deployment("web", json!({}), &json!({"containers": [container], "volumes": volumes}));
+    let container = |name: &str, volume: &str| json!({"name": name, "image": "app", "volumeMounts": [{"name": volume, "mountPath": "/p"}]});
+    let cases = [("web", "db"), ("shared", "db2")];
+    for (name, of_sidecar) in cases {
+        let containers = [container("c", "db"), container("sidecar", of_sidecar)];
+        ns.deployment(name, json!({}), &json!({"containers": containers, "volumes": volumes}));
+    }
     ns.expect("trace db2", 0, &[]);
     let patch = json!([{"op": "replace", "path": "/spec/template/spec/containers/0/volumeMounts/0/name", "value": "db2"}]);
-    ns.kubectl(&format!("patch deployment web --type=json -p {patch}"));
-    ns.expect("trace db2", 4, &["Deployment/web has 1 pod of another template"]);
+    for (name, _) in cases {
+        ns.kubectl(&format!("patch deployment {name} --type=json -p {patch}"));
+        ns.expect("trace db2", 4, &[&format!("Deployment/{name} has 1 pod of another template")]);
+    }
 }
 
 pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {

@@ -108,7 +108,7 @@ impl Families {
             ),
             secret_sync_problem: registry.gauge(
                 "coffer_monitor_secret_sync_problem",
-                "1 for the problem of the Secret's ExternalSecret or PushSecret: failed, overdue, outdated, edited, or orphaned if it is gone. A mirror that is behind is outdated.",
+                "1 for the problem of the Secret's ExternalSecret or PushSecret: failed, overdue, outdated, edited, or orphaned if it is gone. A mirror that is behind is outdated, and a credential that was not replaced in time is expired.",
                 &["namespace", "secret", "reason"],
             ),
             secret_changed: registry.gauge(

@@ -6,7 +6,7 @@ use coffer_types::time::Timestamp;
 use crate::cluster::{Inventory, kinds};
 use crate::copies::lag::Lag;
 use crate::secret::Outline;
-use crate::{ListedSecret, Options, Verdict, judge, row};
+use crate::{ListedSecret, Options, Verdict, judge, lifetimes, row};
 
 /// The seconds that a forecast covers. Only a sync window can change a status and change it back within them.
 pub(super) const HORIZON: i64 = 300;
@@ -60,6 +60,8 @@ impl Status {
         let is_orphaned = row.sync.is_empty()
             && secret.is_some_and(|it| it.was_synced && it.edited.is_some())
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
+        let has_expired =
+            secret.and_then(|it| lifetimes::finding(it.credential_expiry?, inventory.now)).is_some();
         Self {
             verdict: row.verdict,
             metadata_only: secret.is_some_and(|secret| secret.timeline.metadata_only),
@@ -67,6 +69,7 @@ impl Status {
             missing,
             sync_problem: Some(row.sync)
                 .filter(|sync| !matches!(*sync, "" | "synced"))
+                .or(has_expired.then_some("expired"))
                 .or(is_orphaned.then_some("orphaned")),
             changed: secret.and_then(|secret| secret.timeline.last_change()),
             expiring: expiry.filter(|expiry| judge::certificate(*expiry, inventory, options).is_some()),

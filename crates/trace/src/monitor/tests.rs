@@ -185,6 +185,15 @@ fn a_certificate_is_reported_as_it_nears_and_passes_its_expiry() {
 }
 
 #[test]
+fn an_expired_credential_is_a_problem_even_if_no_operator_reports_it() {
+    let (mut cluster, expiry) = (Cluster::new(Settings::default()), NOW + 100);
+    let outline = Outline { credential_expiry: Some(expiry), ..Secret::default().outline() };
+    cluster.state.replace_secret(&ObjectKey::new("ns", "db"), Some(Arc::new(outline)));
+    assert_eq!(cluster.series(expiry - 1, "secret_sync_problem"), [""; 0]);
+    assert_eq!(cluster.series(expiry, "secret_sync_problem"), ["ns db expired=1"]);
+}
+
+#[test]
 fn nodes_events_and_replica_sets_reach_the_secrets_of_their_pods() {
     let mut cluster = Cluster::new(Settings::default());
     let owned_by = |kind: &str, name: &str| json!([{"kind": kind, "name": name, "controller": true, "apiVersion": "apps/v1", "uid": "u"}]);

@@ -233,6 +233,15 @@ impl<'a> Member<'a> {
         })
     }
 
+    /// Whether an init container of the pod has ended without a change, and no container is about to try that.
+    pub(super) fn was_initialized_earlier(&self, pod: &Pod) -> bool {
+        self.changes.iter().any(|(input, KeyChange { changed, .. })| {
+            let runs = || self.readers(pod, input).map(|(_, run)| *run);
+            runs().any(|it| matches!(it, Run::Initialized(at) if at <= *changed))
+                && (runs().all(|it| it != Run::Stopped) || *changed < self.last_read(pod, input))
+        })
+    }
+
     fn readers<'p>(&self, pod: &'p Pod, input: &Input) -> impl Iterator<Item = &'p (String, Run)> {
         let reads =
             |name: &str| pod.uses.iter().any(|it| it.container == name && it.is_of(input.kind, &input.name));

@@ -9,7 +9,7 @@
 //! | Coffer replaces the pods, and a scale-down has removed the only successor before it worked | failed |
 //! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
 //! | evictions are allowed, and a StatefulSet's controller waits for an old pod that does not work | that pod can be evicted |
-//! | they are not, and that pod keeps running with an old value | failed |
+//! | they are not, and that pod keeps running with an old value, or has it from an init container | failed |
 //! | no pod has been created within the workload's deadline | failed |
 //! | otherwise | rolling |
 
@@ -103,10 +103,12 @@ pub(super) fn of<'a>(member: &Member<'a>, attempt: &Attempt, may_evict: bool) ->
             return Progress::Rolling(state, Some(pod));
         }
         state += &format!("; unless the old pod {} becomes ready, only an eviction replaces it", pod.name);
-        // A container that crashes gets the new value at its next start.
-        let is_stuck = member.stale_pods.contains_key(pod.name.as_str())
-            && trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Unknown)
+        // A container that crashes gets the new value at its next start, but an init container does not run again.
+        let hangs = trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Unknown)
             && pod.steady_since().is_some_and(|since| since + GRACE <= now);
+        let crashes = trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Stale);
+        let is_stuck = member.stale_pods.contains_key(pod.name.as_str())
+            && (hangs || crashes && member.was_initialized_earlier(pod));
         if is_stuck && started + SLOW <= now {
             return Progress::Failed(format!("{state}: run coffer restart with --evict"));
         }

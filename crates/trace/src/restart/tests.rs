@@ -556,6 +556,41 @@ fn a_stateful_set_that_is_stuck_on_an_image_takes_no_turn() {
 }
 
 #[test]
+fn a_crashing_pod_needs_an_eviction_if_its_init_container_has_read_the_earlier_value() {
+    let mut workload = workload(&json!({}), &json!({}));
+    workload["kind"] = "StatefulSet".into();
+    workload["status"] = json!({"replicas": 1, "updatedReplicas": 0});
+    for (secret, of_program, evict, expected) in [
+        ("db", "other", false, "failed"),
+        ("db", "other", true, "evicted"),
+        ("db", "db", false, "awaited"),
+        ("other", "db", false, "awaited"),
+    ] {
+        let mut pod = pod(&Value::Null);
+        pod["metadata"]["creationTimestamp"] = time(NOW - 100).into();
+        pod["spec"]["initContainers"] = json!([{"name": "i", "envFrom": [{"secretRef": {"name": secret}}]}]);
+        pod["spec"]["containers"][0]["envFrom"][0]["secretRef"]["name"] = of_program.into();
+        let ended = json!({"terminated": {"exitCode": 0, "startedAt": time(NOW - 99)}});
+        pod["status"] = json!({"conditions": [{"type": "Ready", "status": "False"}],
+            "initContainerStatuses": [{"name": "i", "state": ended}],
+            "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]});
+        let ((controller, pod), input) = (parse(&workload, &pod), Input::new(InputKind::Secret, "db"));
+        let mut member = Member { pods: vec![&pod], ..Member::new(&controller, NOW) };
+        let change = KeyChange { changed: NOW - 20, keys: ["a".to_owned()].into(), earlier: [].into() };
+        member.changes.insert(input.clone(), change);
+        member.stale_pods.insert(&pod.name, &pod);
+        let found =
+            match progress::of(&member, &Attempt::new(NOW - 10, Method::Template, [input].into()), evict) {
+                progress::Progress::Failed(why) if why.ends_with("with --evict") => "failed",
+                progress::Progress::Rolling(_, Some(_)) => "evicted",
+                progress::Progress::Rolling(_, None) => "awaited",
+                _ => "other",
+            };
+        assert_eq!(found, expected, "{secret} {of_program} {evict}");
+    }
+}
+
+#[test]
 fn only_a_pod_in_trouble_with_an_earlier_value_opens_a_closed_window() {
     let workload = workload(&json!({"coffer.dev/restart-window": "0 2 * * 6 4h"}), &json!({}));
     let mut pod = pod(&Value::Null);

@@ -11,6 +11,10 @@ fields:
 - {group: networking.istio.io, kind: DestinationRule, path: "spec.subsets[].trafficPolicy.tls.credentialName", anyNamespace: true}
 - {group: networking.istio.io, kind: DestinationRule, path: "spec.subsets[].trafficPolicy.portLevelSettings[].tls.credentialName", anyNamespace: true}
 - {group: monitoring.coreos.com, kind: Alertmanager, path: metadata.name, prefix: alertmanager-}
+- {group: ceph.rook.io, kind: CephCluster, path: spec.security.kms.connectionDetails.VAULT_CACERT}
+- {group: ceph.rook.io, kind: CephObjectRealm, path: metadata.name, suffix: -keys}
+- {group: ceph.rook.io, kind: CephObjectStore, path: spec.gateway.caBundleRef}
+- {group: ceph.rook.io, kind: CephObjectStore, path: spec.gateway.sslCertificateRef}
 - {group: keda.sh, kind: TriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
 - {group: keda.sh, kind: ClusterTriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
 

@@ -102,7 +102,13 @@ fn install(server: &KubeApiserver) -> Vec<Value> {
 fn definition(object: &Value) -> Option<(String, Value)> {
     let (group, version) = text(&object["apiVersion"]).split_once('/')?;
     if !group.contains('.')
-        || ["rbac.authorization.k8s.io", "networking.k8s.io", "admissionregistration.k8s.io"].contains(&group)
+        || [
+            "rbac.authorization.k8s.io",
+            "networking.k8s.io",
+            "admissionregistration.k8s.io",
+            "storage.k8s.io",
+        ]
+        .contains(&group)
     {
         return None;
     }

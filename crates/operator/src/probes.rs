@@ -113,3 +113,28 @@ fn is_fault(error: &watcher::Error) -> bool {
         _ => true,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coffer_runtime::queue::{QueueConfig, Urgency};
+    use coffer_sim::clock::SimClock;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stuck_controller_fails_its_probe_until_it_continues() {
+        let clock = Arc::new(SimClock::default());
+        let probes = Probes { health: Arc::default(), registry: Arc::default(), clock: clock.clone() };
+        let queue = Arc::new(WorkQueue::new(QueueConfig::default(), clock.clone()));
+        probes.queue("stores", &queue);
+        let mut run = Box::pin(queue.clone().run(CancellationToken::new(), |_| std::future::pending()));
+        assert!((&mut run).now_or_never().is_none());
+        queue.add(1, "lane", Urgency::Fresh);
+        clock.advance(STALL_TIMEOUT / 2);
+        assert_eq!(probes.health.failing(), [""; 0]);
+        clock.advance(STALL_TIMEOUT / 2);
+        assert_eq!(probes.health.failing(), ["queue/stores"]);
+        assert!((&mut run).now_or_never().is_none());
+        assert_eq!(probes.health.failing(), [""; 0]);
+    }
+}

@@ -36,7 +36,10 @@ pub(super) fn the_command_stops_at_the_first_failure_and_repairs_that_workload_f
     assert_eq!(ns.restarted(), ["a"]);
 
     ns.rotate(NEW);
-    ns.restart("secret/db --wait", 0);
+    let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --probation=0s", ns.name));
+    assert_eq!(output.code, 0, "{output:?}");
+    let steps = ["b: restarting", "b: done", "c: restarting"].map(|it| output.stderr.find(it));
+    assert!(steps[0].is_some() && steps.is_sorted(), "the progress is shown: {}", output.stderr);
     ns.wait_for(&["a", "b", "c"], NEW);
     assert_eq!(ns.turns(start), ["a", "b", "c"]);
     assert_eq!(["a", "b", "c"].map(|it| ns.fewest_ready(it, start)), [2; 3]);

@@ -28,6 +28,11 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     assert_eq!(life["workloads"][0]["fix"], "coffer restart -n rotation secret/db --wait");
     assert_eq!(rows(&ns.json("trace pod/web secret/absent", 1)["items"], &["name"]), ["absent", "db"]);
     ns.expect("trace db --wait --timeout 2s", 124, &[]);
+    ns.expect("trace db", 1, &["\nSearched\n"]);
+    let short =
+        run(crate::quiet().env("KUBECONFIG", &ns.kubeconfig).args(["trace", "db", "-n", ns.name])).stdout;
+    let sections = ["✗ Deployment/web", "\nKeys\n", "\nConsumers\n"].map(|it| short.find(it));
+    assert!(sections[0].is_some() && sections.is_sorted() && !short.contains("Searched"), "{short}");
     ns.expect("trace --all", 1, &["db     possibly stale"]);
     Namespace { name: "misspelt", ..ns.clone() }.expect("trace --all", 3, &[]);
 

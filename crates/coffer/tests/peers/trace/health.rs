@@ -103,6 +103,9 @@ pub(super) fn so_does_the_switch_of_a_mount(ns: &Namespace<'_>) {
     for (name, of_sidecar) in cases {
         let containers = [container("c", "db"), container("sidecar", of_sidecar)];
         ns.deployment(name, json!({}), &json!({"containers": containers, "volumes": volumes}));
+        let running =
+            ["c", "sidecar"].map(|it| json!({"name": it, "state": {"running": {"startedAt": time(0)}}}));
+        ns.status(&format!("pod/{name}"), json!({"containerStatuses": running}));
     }
     ns.expect("trace db2", 0, &[]);
     let patch = json!([{"op": "replace", "path": "/spec/template/spec/containers/0/volumeMounts/0/name", "value": "db2"}]);

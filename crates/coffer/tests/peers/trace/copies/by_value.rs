@@ -49,6 +49,11 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let leaked = format!("trace --value-file {}", file("old", OLD));
     let found = rows(&hub.json(&leaked, 1)["locations"], &["object", "keys", "workloads"]);
     assert_eq!(found, [r#"ConfigMap/settings ["file"] []"#, r#"Secret/url ["a"] ["Pod/web"]"#]);
+    let mut piped = crate::quiet();
+    piped.env("KUBECONFIG", &hub.kubeconfig).args(["trace", "--value-file", "-", "-ojson"]);
+    let output = piped.stdin(std::fs::File::open(file("old", OLD)).expect("opened")).output().expect("run");
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(rows(&report["locations"], &["object", "keys", "workloads"]), found);
     let unread = ["Not checked: secrets in other namespaces, configmaps"];
     let user = hub.restricted("secrets");
     user.expect(&leaked, 4, &unread);

@@ -17,6 +17,7 @@ use crate::gather::Subject;
 use crate::holders::Match;
 use crate::holders::unchecked::{Acknowledged, UncheckedHolder};
 use crate::judge::Conclusion;
+use crate::losses::Loss;
 use crate::owner::{OwnerCondition, OwnerStatus};
 use crate::restart::Decision;
 use crate::secret::Owner;
@@ -43,6 +44,10 @@ pub(crate) struct Facts<'a> {
     /// One for each workload of `holders`, in the order of the workloads.
     pub(crate) decisions: Vec<Decision<'a>>,
     pub(crate) vacancies: Vec<Vacancy<'a>>,
+    /// Whether it is examined for the report on another Secret.
+    pub(crate) is_copy: bool,
+    /// By key.
+    pub(crate) losses: BTreeMap<String, Loss>,
     pub(crate) referrers: Vec<Referrer<'a>>,
     /// The references that were found by a search, rather than known from the API.
     pub(crate) matches: Vec<Match>,

@@ -98,8 +98,8 @@ impl Judge<'_> {
         }
         self.origin(facts, found.of(Part::Sync));
         self.secret(facts, found.of(Part::Secret));
+        self.losses(facts, &mut found);
         if self.subject.kind == InputKind::Secret {
-            self.emptied(facts, &mut found);
             self.at_rest(&facts.at_rest, found.of(Part::AtRest));
         }
         self.consumers(facts, found.of(Part::Workload));
@@ -305,13 +305,14 @@ impl Judge<'_> {
         }
     }
 
-    /// A script with an unset variable writes an empty value, and every pod can be current with that.
-    fn emptied(&self, facts: &Facts<'_>, found: &mut Findings) {
+    fn losses(&self, facts: &Facts<'_>, found: &mut Findings) {
         let revokes = self.options.value_search.as_ref().is_some_and(|it| it.has_given_value());
-        for key in self.subject.emptied_keys(revokes) {
-            let (object, message) =
-                (ObjectRef::new("Key", "", key), format!("the new value of key {key} is empty"));
-            match revokes && !facts.acknowledged.covers(&object) {
+        for (key, loss) in &facts.losses {
+            // The longer name excuses no key of another object.
+            let names = [format!("{}.{key}", self.subject.key.name), key.clone()];
+            let [own, any] = names.map(|name| ObjectRef::new("Key", "", name));
+            let (object, message) = (if facts.is_copy { &own } else { &any }, loss.describe(key));
+            match revokes && !facts.acknowledged.covers(&own) && !facts.acknowledged.covers(&any) {
                 true => found.gap(Gap {
                     message,
                     flag: format!("--acknowledge {}", text::quote(&object.to_string())),

@@ -37,6 +37,7 @@ mod input;
 mod judge;
 mod lifetimes;
 mod links;
+mod losses;
 pub mod monitor;
 mod overview;
 mod owner;

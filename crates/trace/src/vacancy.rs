@@ -74,7 +74,7 @@ pub(crate) fn find<'a>(
 /// location of a mount counts only while the workload has pods of another template.
 fn follows(usage: &Use, stated: &Usage, timeline: Option<&Timeline>) -> bool {
     let Usage::PodTemplate(stated) = stated else { return false };
-    let Stated { kind, place, keys, mounts, later } = &**stated;
+    let Stated { kind, place, keys, mounts, later, .. } = &**stated;
     let has_mount = |mount| usage.mounts.iter().any(|it| later.is_none() || it == mount);
     usage.kind == *kind
         && usage.place() == *place

@@ -84,6 +84,7 @@ pub(crate) struct Stated {
     pub(crate) place: String,
     /// Its [`uses::Use::named_keys`].
     pub(crate) keys: Box<[(String, String)]>,
+    pub(crate) takes_any_key: bool,
     pub(crate) mounts: Box<[uses::Mount]>,
     /// Its [`uses::Use::later_parts`], while the workload has pods of another template.
     pub(crate) later: Option<Box<[uses::Part]>>,
@@ -335,7 +336,14 @@ impl Finder<'_> {
             let keys = usage.named_keys().collect();
             let later = is_updating.then(|| usage.later_parts().cloned().collect());
             let mounts = usage.mounts.clone();
-            let stated = Stated { kind: usage.kind, place: usage.place(), keys, mounts, later };
+            let stated = Stated {
+                kind: usage.kind,
+                place: usage.place(),
+                keys,
+                takes_any_key: usage.takes_any_key(),
+                mounts,
+                later,
+            };
             let stated = Usage::PodTemplate(Box::new(stated));
             let mention = self.mention(None, &usage.secret, stated);
             self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });

@@ -66,7 +66,7 @@ pub(crate) struct Use {
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Mount {
-    container: Box<str>,
+    pub(crate) container: Box<str>,
     path: Box<str>,
 }
 

@@ -92,6 +92,7 @@ pub(crate) async fn search(
         ((has_files || scope.has_given_value) && !options.files_read_once)
             .then_some("what programs have kept from their files (--files-read-once)"),
     );
+    found.gaps.extend(scope.has_given_value.then_some("what programs have written to volumes"));
     Found { stale: stale.into_values().collect(), ..found }
 }
 
@@ -117,6 +118,9 @@ fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
         Some(Doubt::Rewritten) => format!("a variable may have an earlier value of its {}", usage.secret),
         Some(Doubt::Undated { .. }) => format!("{object} may have lost a key since it started"),
         Some(Doubt::Reapplied) => format!("server-side apply may hide a change of {object} since it started"),
+        Some(Doubt::Leftover) => {
+            format!("an earlier run in pod {} may have left a value of {object} in an emptyDir", pod.name)
+        }
         Some(Doubt::Cached(_)) => format!("node {} may cache an immutable predecessor of {object}", pod.node),
     }
 }
@@ -124,6 +128,7 @@ fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
 fn remedy(check: &Check<'_>) -> &'static str {
     match check.doubt {
         None | Some(Doubt::Deleted) => "",
+        Some(Doubt::Leftover) => "; replace that pod",
         Some(Doubt::Changed | Doubt::Rewritten) => "; restart it",
         Some(Doubt::Absent | Doubt::Undated { .. } | Doubt::Reapplied) => "; restart it while a wait runs",
         Some(Doubt::Cached(_)) => {

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use coffer_runtime::api::ObjectKey;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value as Json;
 
 use super::ledger::{Cache, Content, Entry, Ledger, Name, Nodes};
 use crate::cluster::object::{Object, items, string};
@@ -38,6 +39,8 @@ pub(super) enum Doubt {
     Undated { is_brief: bool },
     /// A key may have changed after it was read, and then passed to a manager with an older time.
     Reapplied,
+    /// An earlier run of the container may have left an earlier value in an `emptyDir`.
+    Leftover,
     /// The node may serve an immutable predecessor.
     Cached(Cache),
 }
@@ -49,6 +52,8 @@ pub(crate) struct Drift {
     pods: Vec<Pod>,
     /// The variables that are [`Doubt::Rewritten`]. The name of each use is the path of its field.
     pub(super) rewritten: Vec<(Pod, Use)>,
+    /// The containers that were restarted with an `emptyDir` to which they can write, by pod.
+    resumed: HashMap<ObjectKey, Vec<String>>,
     /// By revision, once concluded.
     writes: Vec<Write>,
     ledger: Ledger,
@@ -83,11 +88,18 @@ impl Drift {
         self.pods.extend((!pod.uses.is_empty()).then_some(pod));
     }
 
-    /// Notes the variables that the downward API filled before the last write of their field.
-    pub(super) fn add_variables(&mut self, pod: &Pod, object: &Object) {
+    /// Notes the containers that can have files of an earlier run, and the variables that the downward API filled
+    /// before the last write of their field.
+    pub(super) fn add_containers(&mut self, pod: &Pod, object: &Object) {
         let lists = ["initContainers", "containers", "ephemeralContainers"];
         for container in lists.into_iter().flat_map(|list| items(&object.spec[list])) {
             let name = string(&container["name"]);
+            if has_earlier_files(object, container) {
+                self.resumed
+                    .entry(ObjectKey::new(&pod.namespace, &pod.name))
+                    .or_default()
+                    .push(name.to_owned());
+            }
             let Some(Run::Running(at) | Run::Initialized(at)) = pod.run(name) else { continue };
             let read = Some(pod.created.max(at - START_MARGIN));
             let mut paths =
@@ -188,6 +200,22 @@ impl Drift {
         age.into_iter().chain(cache.copied().map(Doubt::Cached)).collect()
     }
 
+    /// Whether the use has [`Doubt::Leftover`]. An entrypoint may write its configuration only if there is none.
+    pub(super) fn may_have_leftover(&self, pod: &Pod, usage: &Use, options: &Options) -> bool {
+        let mut resumed = self.resumed.get(&ObjectKey::new(&pod.namespace, &pod.name)).into_iter().flatten();
+        let has_use =
+            |name: &String| *name == usage.container || usage.mounts.iter().any(|it| *it.container == **name);
+        let has_changed = |entry: &Entry| {
+            let Some(content) = &entry.content else { return pod.created < entry.since };
+            let changed = |key: String| content.keys.get(&key).copied().flatten().unwrap_or(content.written);
+            let times = usage.named_keys().map(|(key, _)| changed(key));
+            times.chain(usage.takes_any_key().then_some(content.written)).any(|it| pod.created < it)
+        };
+        resumed.any(has_use)
+            && !sees_updates(pod, usage, options)
+            && self.ledger.entries.get(&name(pod, usage)).is_some_and(has_changed)
+    }
+
     /// A time such that the use has every earlier write. `None` if it has yet to read the object.
     fn read(&self, pod: &Pod, usage: &Use, options: &Options) -> Option<i64> {
         let lag = i64::try_from(options.kubelet_sync_period.as_secs().saturating_mul(2)).unwrap_or(i64::MAX);
@@ -269,6 +297,19 @@ impl Drift {
                 && ["", namespace].contains(&it.namespace.as_str())
         })
     }
+}
+
+fn has_earlier_files(pod: &Object, container: &Json) -> bool {
+    let mut statuses =
+        ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|it| items(&pod.status[it]));
+    let is_scratch = |mount: &Json| {
+        mount["readOnly"] != true
+            && items(&pod.spec["volumes"])
+                .iter()
+                .any(|it| it["name"] == mount["name"] && it["emptyDir"].is_object())
+    };
+    statuses.any(|it| it["name"] == container["name"] && Some(0) < it["restartCount"].as_i64())
+        && items(&container["volumeMounts"]).iter().any(is_scratch)
 }
 
 pub(super) fn name(pod: &Pod, usage: &Use) -> Name {

@@ -15,6 +15,7 @@ use super::ledger::{Ledger, Name};
 use super::past::Past;
 use super::readers::Pushes;
 use crate::gather::Subject;
+use crate::losses::{Filled, Loss};
 use crate::secret::Timeline;
 
 /// Each object, with its values at the last time that it was a declared copy.
@@ -26,6 +27,7 @@ pub(crate) struct Memory {
     copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
     /// The last change of each key.
     changes: Mutex<HashMap<Name, BTreeMap<String, i64>>>,
+    filled: Mutex<HashMap<Name, Filled>>,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) past: Past,
     pub(crate) pushes: Mutex<Pushes>,
@@ -46,6 +48,19 @@ impl Memory {
     pub(crate) fn date_all<'a>(&self, subjects: impl IntoIterator<Item = &'a mut Subject>) {
         for Subject { key, timeline, .. } in subjects {
             timeline.iter_mut().for_each(|it| self.date(key, it));
+        }
+    }
+
+    /// [`Filled::losses`], with the versions that earlier attempts have seen if a person `revokes` a value.
+    pub(crate) fn losses(&self, subject: &Subject, revokes: bool) -> BTreeMap<String, Loss> {
+        match revokes {
+            true => self
+                .filled
+                .lock()
+                .entry((subject.kind, subject.key.clone()))
+                .or_default()
+                .losses(subject, true),
+            false => Filled::default().losses(subject, false),
         }
     }
 

@@ -261,7 +261,7 @@ impl Scan {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
                 readers.add_pod(&pod, object);
-                drift.lock().add_variables(&pod, object);
+                drift.lock().add_containers(&pod, object);
                 drift.lock().add_pod(pod, object.metadata.written());
             }
         };

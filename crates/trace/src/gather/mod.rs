@@ -8,7 +8,6 @@ use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, percent_encode};
 use coffer_runtime::clock::SystemClock;
-use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
@@ -26,11 +25,11 @@ use crate::copies::values::{self, Needles};
 use crate::copies::{CopyKind, OtherCopy, containers, manifests, remote};
 use crate::facts::Facts;
 use crate::holders::literals::OldValues;
-use crate::holders::table::names_credential;
 use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Holds, Match, Matches};
 use crate::judge::Judge;
 use crate::lifetimes::Lifetimes;
+use crate::losses::Loss;
 use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{HistoryEnd, Secret, Timeline, is_unreadable};
@@ -287,19 +286,6 @@ impl Subject {
         self.secret.is_none() && !self.unreadable
     }
 
-    /// The empty keys that had a value. With `may_be_rotated`, also the credentials that can have had one.
-    pub(crate) fn emptied_keys(&self, may_be_rotated: bool) -> impl Iterator<Item = &String> {
-        let is_empty = |value: &SecretBytes| value.expose().trim_ascii().is_empty();
-        // One that was never updated may have replaced another.
-        let is_known = self.timeline.as_ref().is_some_and(|it| it.is_complete) && !self.earlier.is_empty();
-        let was_filled = move |key: &&String| {
-            self.earlier.iter().any(|old| old.data.get(*key).is_some_and(|it| !is_empty(it)))
-                || may_be_rotated && !is_known && names_credential(key)
-        };
-        let data = self.secret.iter().flat_map(|it| &it.data);
-        data.filter(move |(_, value)| is_empty(value)).map(|(key, _)| key).filter(was_filled)
-    }
-
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
         Self::read_again(client, key, None).await
     }
@@ -532,10 +518,31 @@ impl Tracer<'_> {
             .into_iter()
             .map(|it| it.with_mark(local).with_health(local, self.options))
             .collect();
+        facts.losses = self.losses(subject, local, &facts);
         facts.vacancies = vacancy::find(subject.kind, &key.name, timeline, local, &facts.referrers);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
         facts
+    }
+
+    /// Only a revocation makes more than an emptied Secret worth a finding.
+    fn losses(&self, subject: &Subject, local: &Inventory, facts: &Facts<'_>) -> BTreeMap<String, Loss> {
+        let Subject { kind, key, .. } = subject;
+        let revokes = self.options.value_search.as_ref().is_some_and(|it| it.has_given_value());
+        let mut losses = self.options.copies.losses(subject, revokes);
+        let is_missed = |lost: &String| {
+            let pods = local.users_of(*kind, key);
+            let mut uses = pods.iter().flat_map(|pod| pod.uses_of(*kind, &key.name));
+            let is_stated = |usage: &Usage| matches!(usage, Usage::PodTemplate(it) if it.takes_any_key || it.keys.iter().any(|key| key.0 == *lost));
+            uses.any(|it| it.takes_any_key() || it.named_keys().any(|(name, _)| name == *lost))
+                || facts.referrers.iter().any(|it| is_stated(it.usage))
+        };
+        losses.retain(|lost, loss| match loss {
+            Loss::Emptied => revokes || *kind == InputKind::Secret,
+            Loss::Removed => revokes && is_missed(lost),
+            Loss::Inner => revokes,
+        });
+        losses
     }
 
     fn matches_of(&self, subject: &Subject) -> Vec<Match> {
@@ -631,7 +638,7 @@ impl Tracer<'_> {
 
     /// The report on another Secret's source, and on the consumers that `local` has.
     async fn life(&self, subject: &Subject, local: &Inventory, acknowledged: Acknowledged) -> Life {
-        let facts = Facts { acknowledged, ..self.delivery(subject, local).await };
+        let facts = Facts { acknowledged, is_copy: true, ..self.delivery(subject, local).await };
         // The stored copies are those of the traced Secrets, which can have the same names.
         let options = &Options { at_rest: BTreeMap::new(), ..self.options.clone() };
         let conclusion = Judge { subject, inventory: local, options }.conclude(&facts);

@@ -109,6 +109,8 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
         {
             doubts.retain(|it| !matches!(it, Doubt::Cached(_)));
         }
+        let has_leftover = is_traced && scope.has_given_value && drift.may_have_leftover(pod, usage, options);
+        doubts.extend(has_leftover.then_some(Doubt::Leftover));
         let mut doubts = Vec::from_iter(doubts.into_iter().map(Some));
         // An entrypoint or an init container may have passed on an earlier value.
         doubts.extend((is_own && doubts.is_empty()).then_some(None));
@@ -182,9 +184,12 @@ fn counts(doubt: Doubt, is_traced: bool, scope: &Scope<'_>) -> bool {
     match doubt {
         // Most changes are unrelated, and the consumers of the Secret and its copies have verdicts of their own.
         _ if !scope.has_given_value => doubt == Doubt::Deleted && !is_traced,
-        Doubt::Deleted | Doubt::Absent | Doubt::Changed | Doubt::Rewritten | Doubt::Cached(Cache::Likely) => {
-            true
-        }
+        Doubt::Deleted
+        | Doubt::Absent
+        | Doubt::Changed
+        | Doubt::Rewritten
+        | Doubt::Leftover
+        | Doubt::Cached(Cache::Likely) => true,
         // The first pod of most objects has this doubt.
         Doubt::Undated { is_brief: true } => false,
         // The revoked value was in the Secret and its copies, so they have changed at some time.
@@ -203,6 +208,7 @@ fn files(
     options: &Options,
 ) -> Option<Vec<String>> {
     match (usage.kind, doubt) {
+        (_, Some(Doubt::Leftover)) => None,
         (UseKind::Environment, _) => Some(vec![ENVIRONMENT.to_owned()]),
         (UseKind::SubPath, _) => Some(vec![format!("/{}", usage.mount_path.trim_start_matches('/'))]),
         // A file does not show what a process read from it earlier, but one from a cache has never changed.

@@ -121,7 +121,7 @@ impl Cluster {
         for pod in self.pods.values() {
             let object: Object = serde_json::from_value(pod.clone()).unwrap();
             let pod = Pod::new(&object, &InputKind::ALL);
-            drift.add_variables(&pod, &object);
+            drift.add_containers(&pod, &object);
             drift.add_pod(pod, object.metadata.written());
         }
         drift.conclude(&mut self.ledger, &[&subject], &[Search::new("secrets", "", Ok(()))], now..now + 2);

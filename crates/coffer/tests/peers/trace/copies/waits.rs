@@ -12,6 +12,7 @@ pub(super) const CONCURRENT: &[Across] = &[
     with_an_old_value_and_no_secret,
     of_an_unrecognized_field,
     of_a_value_that_was_emptied,
+    of_values_that_a_rotation_has_lost,
     in_the_cache_of_a_node,
     in_a_deleted_config_map_that_is_written,
 ];
@@ -237,6 +238,45 @@ fn of_a_value_that_was_emptied(hub: &Namespace<'_>, _: &Namespace<'_>) {
     hub.expect("trace emptied", 0, &["! the new value of key a is empty"]);
     hub.expect(&line, 4, &["--acknowledge Key/a"]);
     hub.expect(&format!("{line} --acknowledge Key/a"), 0, &[]);
+}
+
+fn of_values_that_a_rotation_has_lost(hub: &Namespace<'_>, _: &Namespace<'_>) {
+    hub.kubectl("create secret generic lossy --from-literal=url=db://app:lossy-001@db --from-literal=b=1");
+    hub.kubectl(r#"patch secret lossy -p {"data":{"b":null},"stringData":{"url":"db://app:@db"}}"#);
+    let file = file_with("lossy-001");
+    let line = format!("trace lossy --old-value-file {}", file.path().display());
+    hub.expect(&line, 4, &["the new value of key url has lost a credential"]);
+    hub.expect(&format!("{line} --acknowledge Key/url"), 0, &[]);
+    let container = json!({"name": "c", "image": "app", "envFrom": [{"secretRef": {"name": "lossy"}}]});
+    let template = json!({"spec": {"restartPolicy": "Never", "containers": [container]}});
+    hub.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "lossy"},
+        "spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": template}}}}));
+    hub.expect(&format!("{line} --acknowledge Key/url"), 4, &["key b was removed", "--acknowledge Key/b"]);
+    hub.expect("trace lossy", 0, &[]);
+}
+
+pub(super) fn in_the_files_of_an_earlier_run(hub: &Namespace<'_>) {
+    hub.kubectl("create secret generic rendered --from-literal=a=rendered-001");
+    let mut spec = variable(&["rendered"], "a");
+    spec["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+    spec["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 80}});
+    hub.pod(json!({"name": "plain"}), &spec);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+    hub.pod(json!({"name": "rendering"}), &spec);
+    next_second();
+    hub.kubectl(r#"patch secret rendered -p {"stringData":{"a":"rendered-002"}}"#);
+    let state = json!({"running": {"startedAt": "2100-01-01T00:00:00Z"}});
+    for pod in ["pod/plain", "pod/rendering"] {
+        hub.status(pod, json!({"containerStatuses": [{"name": "c", "restartCount": 1, "state": state}]}));
+    }
+    let file = file_with("rendered-001");
+    let waiting = hub.wait(
+        &format!("rendered --old-value-file {}", file.path().display()),
+        "an earlier run in pod rendering",
+    );
+    hub.kubectl("delete pod rendering --force");
+    waiting.passes();
+    hub.kubectl("delete pod plain --force");
 }
 
 fn in_a_deleted_config_map_that_is_written(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

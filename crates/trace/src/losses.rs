@@ -1,0 +1,119 @@
+//! The values that a change has lost instead of replacing them. Pure.
+//!
+//! A script with an unset variable writes an empty value, and `vault kv put` drops the keys that it does not name.
+//! Every pod can be current with that, and a revocation would then close the way back.
+
+use std::collections::BTreeMap;
+
+use coffer_types::SecretBytes;
+use memchr::memmem;
+
+use crate::copies::credentials;
+use crate::gather::Subject;
+use crate::holders::table::names_credential;
+
+/// What shells, jq, JavaScript and Go's templates print for a value that is missing.
+const BLANKS: [&[u8]; 4] = [b"", b"null", b"undefined", b"<no value>"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    Emptied,
+    Removed,
+    /// A URL or a file lacks a credential.
+    Inner,
+}
+
+impl Loss {
+    pub(crate) fn describe(self, key: &str) -> String {
+        match self {
+            Self::Emptied => format!("the new value of key {key} is empty or a placeholder"),
+            Self::Removed => format!("key {key} was removed, and a workload would take it"),
+            Self::Inner => format!("the new value of key {key} has lost a credential"),
+        }
+    }
+}
+
+/// The keys of one object that have had a value, each with the most credentials that were inside it.
+#[derive(Default)]
+pub(crate) struct Filled(BTreeMap<String, usize>);
+
+impl Filled {
+    /// Adds the versions of `subject`, and returns what the last one lacks. With `may_be_rotated`, that includes the
+    /// empty credentials that can have had a value.
+    pub(crate) fn losses(&mut self, subject: &Subject, may_be_rotated: bool) -> BTreeMap<String, Loss> {
+        let Some(secret) = &subject.secret else { return BTreeMap::new() };
+        let values = subject.earlier.iter().chain([secret]).flat_map(|it| &it.data);
+        for (key, value) in values.filter(|(_, value)| !is_blank(value)) {
+            let most = self.0.entry(key.clone()).or_default();
+            *most = inner(key, value).max(*most);
+        }
+        let seen = self.0.iter().filter_map(|(key, most)| match secret.data.get(key) {
+            None => Some((key, Loss::Removed)),
+            Some(value) if is_blank(value) => Some((key, Loss::Emptied)),
+            Some(value) => (inner(key, value) < *most).then_some((key, Loss::Inner)),
+        });
+        // One that was never updated may have replaced another.
+        let is_known =
+            subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !subject.earlier.is_empty();
+        let presumed =
+            secret.data.iter().filter(|_| may_be_rotated && !is_known).filter_map(|(key, value)| {
+                match is_blank(value) {
+                    true => names_credential(key).then_some((key, Loss::Emptied)),
+                    false => has_empty_login(value.expose()).then_some((key, Loss::Inner)),
+                }
+            });
+        presumed.chain(seen).map(|(key, loss)| (key.clone(), loss)).collect()
+    }
+}
+
+fn is_blank(value: &SecretBytes) -> bool {
+    BLANKS.contains(&value.expose().trim_ascii())
+}
+
+/// A random password can look like a login by chance.
+fn inner(key: &str, value: &SecretBytes) -> usize {
+    match names_credential(key) && memmem::find(value.expose(), b"://").is_none() {
+        true => 0,
+        false => credentials::within(value.expose()).iter().filter(|(_, it)| !is_blank(it)).count(),
+    }
+}
+
+/// Whether it has a URL with `USER:@`.
+fn has_empty_login(text: &[u8]) -> bool {
+    memmem::find_iter(text, b"://").any(|at| {
+        let mut authorities = text[at + 3..].split(|it| *it == b'/' || it.is_ascii_whitespace());
+        authorities.next().is_some_and(|it| memmem::find(it, b":@").is_some())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::secret::Secret;
+
+    #[test]
+    fn a_loss_outlasts_the_history_until_it_is_repaired() {
+        let url = Some("postgres://app:first-001@db/app");
+        for (key, old, new, expected) in [
+            ("a", Some("1"), Some("2"), None),
+            ("a", Some(""), None, None),
+            ("a", Some("1"), None, Some(Loss::Removed)),
+            ("a", Some("1"), Some("null\n"), Some(Loss::Emptied)),
+            ("token", None, Some(""), Some(Loss::Emptied)),
+            ("url", url, Some("postgres://app:second-002@db/app"), None),
+            ("url", url, Some("postgres://app@db/app"), Some(Loss::Inner)),
+            ("url", None, Some("postgres://app:@db/app"), Some(Loss::Inner)),
+            ("db-secret", url, Some("postgres://app:@db/app"), Some(Loss::Inner)),
+            ("password", Some("ab:cdefghij@kl"), Some("abcdefghijkl"), None),
+        ] {
+            let mut filled = Filled::default();
+            let mut attempt = |value: Option<&str>| {
+                let mut secret = Secret::default();
+                secret.data.extend(value.map(|it| (key.to_owned(), it.to_owned().into())));
+                filled.losses(&Subject { secret: Some(secret), ..Subject::absent() }, true).remove(key)
+            };
+            assert_eq!([attempt(old), attempt(new)], [None, expected], "{key} {new:?}");
+            assert!(old.is_none() || attempt(old).is_none(), "{key} {new:?}");
+        }
+    }
+}

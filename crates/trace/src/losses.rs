@@ -9,6 +9,7 @@ use coffer_types::SecretBytes;
 use memchr::memmem;
 
 use crate::copies::credentials;
+use crate::copies::memory::{Memory, Versions};
 use crate::gather::Subject;
 use crate::holders::table::names_credential;
 
@@ -21,6 +22,8 @@ pub(crate) enum Loss {
     Removed,
     /// A URL or a file lacks a credential.
     Inner,
+    /// It has gained a line end or a blank, as from `echo`.
+    Padded,
 }
 
 impl Loss {
@@ -28,42 +31,40 @@ impl Loss {
         match self {
             Self::Emptied => format!("the new value of key {key} is empty or a placeholder"),
             Self::Removed => format!("key {key} was removed, and a workload would take it"),
+            Self::Padded => format!("the new value of key {key} has gained white space around it"),
             Self::Inner => format!("the new value of key {key} has lost a credential"),
         }
     }
 }
 
-/// The keys of one object that have had a value, each with the most credentials that were inside it.
-#[derive(Default)]
-pub(crate) struct Filled(BTreeMap<String, usize>);
-
-impl Filled {
-    /// Adds the versions of `subject`, and returns what the last one lacks. With `may_be_rotated`, that includes the
-    /// empty credentials that can have had a value.
-    pub(crate) fn losses(&mut self, subject: &Subject, may_be_rotated: bool) -> BTreeMap<String, Loss> {
-        let Some(secret) = &subject.secret else { return BTreeMap::new() };
-        let values = subject.earlier.iter().chain([secret]).flat_map(|it| &it.data);
-        for (key, value) in values.filter(|(_, value)| !is_blank(value)) {
-            let most = self.0.entry(key.clone()).or_default();
-            *most = inner(key, value).max(*most);
-        }
-        let seen = self.0.iter().filter_map(|(key, most)| match secret.data.get(key) {
-            None => Some((key, Loss::Removed)),
-            Some(value) if is_blank(value) => Some((key, Loss::Emptied)),
-            Some(value) => (inner(key, value) < *most).then_some((key, Loss::Inner)),
+/// What the present version of `subject` lacks, by key. If a person `revokes` a value, that includes the empty
+/// credentials that can have had one.
+pub(crate) fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, Loss> {
+    let Some(Versions { present, earlier }) = memory.versions(subject, revokes) else {
+        return BTreeMap::new();
+    };
+    let filled = earlier.iter().flatten().filter(|(_, old)| !is_blank(old));
+    let seen = filled.filter_map(|(key, old)| match present.get(key) {
+        None => Some((key, Loss::Removed)),
+        Some(new) if is_blank(new) => Some((key, Loss::Emptied)),
+        Some(new) if new == old || !revokes => None,
+        Some(new) if is_padded(new) && !is_padded(old) => Some((key, Loss::Padded)),
+        Some(new) => (inner(key, new) < inner(key, old)).then_some((key, Loss::Inner)),
+    });
+    // One that was never updated may have replaced another.
+    let is_known = subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !subject.earlier.is_empty();
+    let presumed =
+        present.iter().filter(|_| revokes && !is_known).filter_map(|(key, value)| match is_blank(value) {
+            true => names_credential(key).then_some((key, Loss::Emptied)),
+            false => has_empty_login(value.expose()).then_some((key, Loss::Inner)),
         });
-        // One that was never updated may have replaced another.
-        let is_known =
-            subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !subject.earlier.is_empty();
-        let presumed =
-            secret.data.iter().filter(|_| may_be_rotated && !is_known).filter_map(|(key, value)| {
-                match is_blank(value) {
-                    true => names_credential(key).then_some((key, Loss::Emptied)),
-                    false => has_empty_login(value.expose()).then_some((key, Loss::Inner)),
-                }
-            });
-        presumed.chain(seen).map(|(key, loss)| (key.clone(), loss)).collect()
-    }
+    presumed.chain(seen).map(|(key, loss)| (key.clone(), loss)).collect()
+}
+
+/// Whether it is one word with white space around it.
+fn is_padded(value: &SecretBytes) -> bool {
+    let word = value.expose().trim_ascii();
+    word.len() < value.len() && word.iter().all(u8::is_ascii_graphic)
 }
 
 fn is_blank(value: &SecretBytes) -> bool {
@@ -99,6 +100,8 @@ mod tests {
             ("a", Some(""), None, None),
             ("a", Some("1"), None, Some(Loss::Removed)),
             ("a", Some("1"), Some("null\n"), Some(Loss::Emptied)),
+            ("a", Some("1"), Some("2\n"), Some(Loss::Padded)),
+            ("a", Some("1\n"), Some("2\n"), None),
             ("token", None, Some(""), Some(Loss::Emptied)),
             ("url", url, Some("postgres://app:second-002@db/app"), None),
             ("url", url, Some("postgres://app@db/app"), Some(Loss::Inner)),
@@ -106,11 +109,11 @@ mod tests {
             ("db-secret", url, Some("postgres://app:@db/app"), Some(Loss::Inner)),
             ("password", Some("ab:cdefghij@kl"), Some("abcdefghijkl"), None),
         ] {
-            let mut filled = Filled::default();
-            let mut attempt = |value: Option<&str>| {
+            let memory = Memory::default();
+            let attempt = |value: Option<&str>| {
                 let mut secret = Secret::default();
                 secret.data.extend(value.map(|it| (key.to_owned(), it.to_owned().into())));
-                filled.losses(&Subject { secret: Some(secret), ..Subject::absent() }, true).remove(key)
+                find(&Subject { secret: Some(secret), ..Subject::absent() }, &memory, true).remove(key)
             };
             assert_eq!([attempt(old), attempt(new)], [None, expected], "{key} {new:?}");
             assert!(old.is_none() || attempt(old).is_none(), "{key} {new:?}");

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
 use super::CopyKind;
@@ -15,11 +16,26 @@ use super::ledger::{Ledger, Name};
 use super::past::Past;
 use super::readers::Pushes;
 use crate::gather::Subject;
-use crate::losses::{Filled, Loss};
 use crate::secret::Timeline;
 
 /// Each object, with its values at the last time that it was a declared copy.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
+
+/// The versions that are kept of one object. The first ones matter most, because they have the old values.
+const MAX_VERSIONS: usize = 16;
+
+/// The values of one object.
+pub(crate) struct Versions<'a> {
+    pub(crate) present: &'a SecretMap,
+    /// Oldest first.
+    pub(crate) earlier: Vec<SecretMap>,
+}
+
+impl Versions<'_> {
+    pub(crate) fn earlier_of(&self, key: &str) -> impl Iterator<Item = &SecretBytes> {
+        self.earlier.iter().filter_map(move |it| it.get(key))
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Memory {
@@ -27,7 +43,7 @@ pub(crate) struct Memory {
     copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
     /// The last change of each key.
     changes: Mutex<HashMap<Name, BTreeMap<String, i64>>>,
-    filled: Mutex<HashMap<Name, Filled>>,
+    versions: Mutex<HashMap<Name, Vec<SecretMap>>>,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) past: Past,
     pub(crate) pushes: Mutex<Pushes>,
@@ -51,17 +67,18 @@ impl Memory {
         }
     }
 
-    /// [`Filled::losses`], with the versions that earlier attempts have seen if a person `revokes` a value.
-    pub(crate) fn losses(&self, subject: &Subject, revokes: bool) -> BTreeMap<String, Loss> {
-        match revokes {
-            true => self
-                .filled
-                .lock()
-                .entry((subject.kind, subject.key.clone()))
-                .or_default()
-                .losses(subject, true),
-            false => Filled::default().losses(subject, false),
+    /// Those of its history and, if a person `revokes` a value, of earlier attempts. `None` if it does not exist.
+    pub(crate) fn versions<'a>(&self, subject: &'a Subject, revokes: bool) -> Option<Versions<'a>> {
+        let (present, mut all, mut unkept) =
+            (&subject.secret.as_ref()?.data, self.versions.lock(), Vec::new());
+        let known =
+            if revokes { all.entry((subject.kind, subject.key.clone())).or_default() } else { &mut unkept };
+        for data in subject.earlier.iter().rev().map(|it| &it.data).chain([present]) {
+            if known.len() < MAX_VERSIONS && !known.contains(data) {
+                known.push(data.clone());
+            }
         }
+        Some(Versions { present, earlier: known.iter().filter(|it| *it != present).cloned().collect() })
     }
 
     pub(super) fn recall(&self, secret: &ObjectKey) -> Earlier {

@@ -5,11 +5,12 @@
 //! `memory` carries the copies from one attempt of a wait to the next. A container can have a value that no object has
 //! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
 //! `candidates` decides what counts, and `containers` reads them. Where no values are compared, `lag` dates the mirrors.
-//! `readers` finds the pods that read the store without a Secret.
+//! `readers` finds the pods that read the store without a Secret, and `corrections` the copies that were mistyped.
 
 mod assignment;
 pub(crate) mod candidates;
 pub(crate) mod containers;
+pub(crate) mod corrections;
 pub(crate) mod credentials;
 pub(crate) mod drift;
 mod fields;

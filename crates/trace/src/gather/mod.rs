@@ -18,6 +18,7 @@ use crate::cluster::references::Usage;
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::{Evaluator, Holder};
 use crate::copies::candidates::Scope;
+use crate::copies::corrections::Original;
 use crate::copies::follow::{self, Followed, Follower};
 use crate::copies::readers::Readers;
 use crate::copies::scan::Scan;
@@ -29,7 +30,7 @@ use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Holds, Match, Matches};
 use crate::judge::Judge;
 use crate::lifetimes::Lifetimes;
-use crate::losses::Loss;
+use crate::losses::{self, Loss};
 use crate::owner::OwnerStatus;
 use crate::restart::Planner;
 use crate::secret::{HistoryEnd, Secret, Timeline, is_unreadable};
@@ -449,8 +450,13 @@ impl Tracer<'_> {
             .filter(|it| !reported.contains(&it.object) && !facts.acknowledged.ignores(&it.object))
             .collect();
         facts.unchecked = facts.acknowledged.holders(holders);
-        let checked: Vec<_> =
-            copies.into_iter().map(|it| self.copy(it, &facts.acknowledged).boxed()).collect();
+        let original = needles.filter(|it| it.has_given_value()).and_then(|needles| {
+            Some(Original { versions: options.copies.versions(subject, true)?, needles })
+        });
+        let checked: Vec<_> = copies
+            .into_iter()
+            .map(|it| self.copy(it, original.as_ref(), &facts.acknowledged).boxed())
+            .collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
         facts.copies.extend(in_containers);
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
@@ -529,7 +535,7 @@ impl Tracer<'_> {
     fn losses(&self, subject: &Subject, local: &Inventory, facts: &Facts<'_>) -> BTreeMap<String, Loss> {
         let Subject { kind, key, .. } = subject;
         let revokes = self.options.value_search.as_ref().is_some_and(|it| it.has_given_value());
-        let mut losses = self.options.copies.losses(subject, revokes);
+        let mut losses = losses::find(subject, &self.options.copies, revokes);
         let is_missed = |lost: &String| {
             let pods = local.users_of(*kind, key);
             let mut uses = pods.iter().flat_map(|pod| pod.uses_of(*kind, &key.name));
@@ -540,7 +546,7 @@ impl Tracer<'_> {
         losses.retain(|lost, loss| match loss {
             Loss::Emptied => revokes || *kind == InputKind::Secret,
             Loss::Removed => revokes && is_missed(lost),
-            Loss::Inner => revokes,
+            Loss::Inner | Loss::Padded => revokes,
         });
         losses
     }
@@ -645,10 +651,11 @@ impl Tracer<'_> {
         Trace::new(subject, facts, conclusion).life
     }
 
-    /// Adds the copy's own source and, if copies are followed, its consumers.
+    /// Adds the copy's own source and, if copies are followed, its consumers. Only a revocation has an `original`.
     async fn copy(
         &self,
         Followed { mut copy, mut subject }: Followed,
+        original: Option<&Original<'_>>,
         acknowledged: &Acknowledged,
     ) -> OtherCopy {
         let (Self { client, options, .. }, is_sibling) = (*self, copy.kind == CopyKind::SameRemoteKey);
@@ -661,6 +668,13 @@ impl Tracer<'_> {
             }
         }
         let Some(subject) = subject.filter(|_| is_sibling || options.follow_copies) else { return copy };
+        if let Some(original) = original
+            && let Some(versions) = options.copies.versions(&subject, true)
+            && copy.verdict != Verdict::Stale
+            && let Some(flaw) = original.flaw(&versions)
+        {
+            copy.add(Verdict::Unknown, &flaw);
+        }
         let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::default() };
         let is_deleted = subject.is_absent();
         if options.follow_copies {

@@ -298,16 +298,6 @@ impl Needle {
         self.0.expose().strip_prefix(other.0.expose()).is_some_and(|rest| (1..=4).contains(&rest.len()))
     }
 
-    /// Whether `whole` has it between separators, and so not as the start of a longer password.
-    fn is_a_word_of(&self, Self(whole): &Self) -> bool {
-        let (part, whole) = (self.0.expose(), whole.expose());
-        let separates = |byte: Option<&u8>| {
-            byte.is_none_or(|it| it.is_ascii_whitespace() || br#""'`:@=;,&/\<>()[]{}"#.contains(it))
-        };
-        memmem::find_iter(whole, part)
-            .any(|at| separates(whole[..at].last()) && separates(whole.get(at + part.len())))
-    }
-
     fn is_in_bytes(&self, bytes: &[u8]) -> bool {
         memmem::find(bytes, self.0.expose()).is_some()
     }
@@ -318,10 +308,27 @@ impl Needle {
             return self.is_in(views);
         };
         let number = |bytes: &[u8]| memmem::find_iter(bytes, self.0.expose()).count();
+        // The text after the old value can complete such an extension, as the `@` of a URL does.
+        let is_ambiguous =
+            other.expose().strip_prefix(self.0.expose()).is_some_and(|rest| separates(rest.first()));
         views.all().any(|view| {
-            number(other.expose()) * memmem::find_iter(view, other.expose()).count() < number(view)
+            let ends = |at: &usize| {
+                !(is_ambiguous && view.get(at + other.len()).is_some_and(u8::is_ascii_alphanumeric))
+            };
+            number(other.expose()) * memmem::find_iter(view, other.expose()).filter(ends).count()
+                < number(view)
         })
     }
+}
+
+/// Whether `whole` has `part` between separators, and so not as the start of a longer password.
+pub(super) fn is_word(part: &[u8], whole: &[u8]) -> bool {
+    memmem::find_iter(whole, part)
+        .any(|at| separates(whole[..at].last()) && separates(whole.get(at + part.len())))
+}
+
+fn separates(byte: Option<&u8>) -> bool {
+    byte.is_none_or(|it| it.is_ascii_whitespace() || br#""'`:@=;,&/\<>()[]{}"#.contains(it))
 }
 
 /// Whether `line` can only be a value, and no assignment, section or comment.
@@ -606,6 +613,16 @@ impl Needles {
         values.any(|it| memmem::find(it.0.expose(), b"PRIVATE KEY-----").is_some())
     }
 
+    /// The current values that a text has `now`, and lacked `before`.
+    pub(super) fn gained(&self, before: &[u8], now: &[u8]) -> Vec<&[u8]> {
+        let [before, now] = [before, now].map(Views::new);
+        self.current
+            .values()
+            .filter(|it| it.is_in(&now) && !it.is_in(&before))
+            .map(|it| it.0.expose())
+            .collect()
+    }
+
     /// Whether `text` has an old value.
     pub(crate) fn finds_old(&self, text: &[u8]) -> bool {
         self.knows_old_value() && self.has_old(text) == Some(true)
@@ -645,8 +662,9 @@ impl Needles {
             // A template can have put this credential into a longer value of the Secret.
             let part =
                 names_credential(name).then(|| Needle::distinctive(&views.plain.to_vec().into())).flatten();
-            let encloses =
-                |whole: &Needle| part.as_ref().is_some_and(|it| it != whole && it.is_a_word_of(whole));
+            let encloses = |whole: &Needle| {
+                part.as_ref().is_some_and(|it| it != whole && is_word(it.0.expose(), whole.0.expose()))
+            };
             let is_current = self.current.values().any(|value| value.is_in(views) || encloses(value));
             if self.old.iter().any(|old| is_old(old) || (!is_current && encloses(&old.1))) {
                 found.old.push((*name).to_owned());

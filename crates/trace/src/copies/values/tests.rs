@@ -369,3 +369,13 @@ fn the_end_of_a_pem_block_in_json_is_no_old_value() {
     let replaced = crate::copies::fields::replaced(old.as_bytes(), &[new.as_bytes()]);
     assert!(!replaced.is_empty() && replaced.iter().all(|it| memmem::find(new.as_bytes(), it).is_none()));
 }
+
+#[test]
+fn the_text_after_an_old_value_does_not_turn_it_into_the_new_one() {
+    let [old, new] = ["first-001", "first-001@"].map(|it| Needle::new(it.as_bytes()).unwrap());
+    for (text, expected) in
+        [("db://a:first-001@db", true), ("db://a:first-001@@db", false), ("first-001@", false)]
+    {
+        assert_eq!(old.is_outside(Some(&new), &Views::new(text.as_bytes())), expected, "{text}");
+    }
+}

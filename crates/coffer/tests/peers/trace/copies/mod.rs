@@ -39,6 +39,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
     waits::in_what_comes_back_after_a_revocation(&hub);
     waits::behind_a_correction_that_a_sync_will_undo(&hub, &spoke);
     waits::in_the_files_of_an_earlier_run(&hub);
+    waits::after_a_mistyped_correction(&hub);
     waits::with_a_file_that_hides_the_value(&hub);
     waits::unless_the_old_value_is_given(&hub);
     let scenarios = [by_value::CONCURRENT, declared::CONCURRENT, waits::CONCURRENT].concat();

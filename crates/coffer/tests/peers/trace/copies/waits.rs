@@ -255,6 +255,18 @@ fn of_values_that_a_rotation_has_lost(hub: &Namespace<'_>, _: &Namespace<'_>) {
     hub.expect("trace lossy", 0, &[]);
 }
 
+pub(super) fn after_a_mistyped_correction(hub: &Namespace<'_>) {
+    write(hub, "typed", "typed-002", json!({}));
+    write(hub, "mistyped", "db://app:typed-001@db", json!({}));
+    let file = file_with("typed-001");
+    let waiting =
+        hub.wait(&format!("typed --old-value-file {}", file.path().display()), "an old value is in key a");
+    write(hub, "mistyped", "db://app:typed-00@db", json!({}));
+    waiting.shows("key a had an old value, and lacks a current one");
+    write(hub, "mistyped", "db://app:typed-002@db", json!({}));
+    waiting.passes();
+}
+
 pub(super) fn in_the_files_of_an_earlier_run(hub: &Namespace<'_>) {
     hub.kubectl("create secret generic rendered --from-literal=a=rendered-001");
     let mut spec = variable(&["rendered"], "a");

@@ -1,0 +1,163 @@
+//! Whether a copy has got the new values in place of the old ones. Pure.
+//!
+//! A mistyped correction removes the old value too, so the search for that alone would pass it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
+use memchr::memmem;
+
+use super::memory::Versions;
+use super::values::{self, Needles};
+use super::views::Views;
+
+/// The traced Secret.
+pub(crate) struct Original<'a> {
+    pub(crate) versions: Versions<'a>,
+    pub(crate) needles: &'a Needles,
+}
+
+impl Original<'_> {
+    /// Describes the first key of `copy` that has not followed.
+    pub(crate) fn flaw(&self, copy: &Versions<'_>) -> Option<String> {
+        copy.present.iter().find_map(|(name, now)| {
+            let lack = copy.earlier_of(name).chain([now]).find_map(|before| self.lack(name, before, now))?;
+            Some(format!("key {name} {lack}"))
+        })
+    }
+
+    fn lack(&self, name: &str, before: &SecretBytes, now: &SecretBytes) -> Option<String> {
+        let Self { versions, needles } = self;
+        let (had_old, entry) = (needles.finds_old(before.expose()), [(name, Views::new(now.expose()))]);
+        let (was, is) = (before.expose().trim_ascii(), now.expose().trim_ascii());
+        let has = |new: &SecretBytes| {
+            let word = new.expose().trim_ascii();
+            (values::has(&entry, new) || values::is_word(word, is)) && !is_overrun(word, is)
+        };
+        // Each key whose earlier value it had, with whether it has the new one in the same way.
+        let (mut wholes, mut parts) = (Vec::new(), Vec::new());
+        for (key, new) in versions.present {
+            if breaks_url(new.expose(), is) {
+                return Some(format!("has the value of key {key} in a URL without percent-encoding"));
+            }
+            // Other settings are in a copy by chance.
+            let matters = |old: &&[u8]| match names_user(key) {
+                true => !old.is_empty() && (had_old || names_user(name)),
+                false => needles.finds_old(old),
+            };
+            for old in versions
+                .earlier_of(key)
+                .filter(|it| *it != new)
+                .map(|it| it.expose().trim_ascii())
+                .filter(matters)
+            {
+                if old == was {
+                    wholes.push((key, new.expose().trim_ascii() == is));
+                } else if values::is_word(old, was) {
+                    parts.push((key, has(new)));
+                }
+            }
+        }
+        // A value can have moved from one key to another.
+        if wholes.iter().any(|it| it.1) {
+            return None;
+        }
+        if let Some((key, _)) = wholes.iter().chain(&parts).find(|it| !it.1) {
+            return Some(format!("had an earlier value of key {key}, and lacks exactly the new one"));
+        }
+        // Only the value that a person gave is known once the history has ended.
+        let is_open = had_old && parts.iter().all(|(key, _)| names_user(key));
+        (is_open && !self.has_successor(was, is))
+            .then(|| "had an old value, and lacks a current one in the same form".to_owned())
+    }
+
+    /// Whether the text that `is` there has a current value in place of the old one that `was`.
+    fn has_successor(&self, was: &[u8], is: &[u8]) -> bool {
+        let mut current = self
+            .versions
+            .present
+            .iter()
+            .filter(|(key, _)| !names_user(key))
+            .map(|(_, it)| it.expose().trim_ascii());
+        let decoded = |it: &[u8]| STANDARD.decode(it).ok().map(SecretBytes::new);
+        if decoded(is).is_some_and(|text| current.clone().any(|it| it == text.expose().trim_ascii())) {
+            return decoded(was).is_some_and(|it| self.needles.finds_old(it.expose()));
+        }
+        // The search leaves out a short value, and a template can have put this one into a longer one.
+        let is_gained =
+            |new: &[u8]| values::is_word(new, is) && !values::is_word(new, was) && !is_overrun(new, is);
+        self.needles.gained(was, is).iter().any(|new| !is_overrun(new, is))
+            || current.any(|new| {
+                !new.is_empty() && is_gained(new) || values::MIN_BYTES <= is.len() && values::is_word(is, new)
+            })
+    }
+}
+
+fn names_user(key: &str) -> bool {
+    ["user", "username", "user_name", "login"].iter().any(|it| key.to_ascii_lowercase().ends_with(it))
+}
+
+/// Whether `text` has `value`, but only with a stray character after it.
+fn is_overrun(value: &[u8], text: &[u8]) -> bool {
+    let mut rests = memmem::find_iter(text, value).map(|at| &text[at + value.len()..]).peekable();
+    rests.peek().is_some()
+        && rests.all(|rest| rest.first().is_some_and(u8::is_ascii_alphanumeric) || rest.starts_with(b"\n@"))
+}
+
+/// Whether `text` has a URL whose authority ends inside its `password`.
+fn breaks_url(password: &[u8], text: &[u8]) -> bool {
+    password.iter().any(|it| b"/?#".contains(it))
+        && memmem::find_iter(text, password).any(|at| {
+            let word = text[..at].rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+            word.ends_with(b":")
+                && memmem::find(word, b"://").is_some()
+                && text.get(at + password.len()) == Some(&b'@')
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_providers::contract::SecretMap;
+
+    use super::*;
+    use crate::ReferenceTable;
+    use crate::copies::values::{Value, ValueSearch};
+    use crate::gather::Subject;
+    use crate::secret::Secret;
+
+    fn map(pairs: &[(&str, &str)]) -> SecretMap {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned().into())).collect()
+    }
+
+    #[test]
+    fn a_correction_has_the_new_values_in_the_form_of_the_old() {
+        let old = map(&[("user", "blue"), ("password", "first-001"), ("token", "kept-0001")]);
+        let new = map(&[("user", "green"), ("password", "second/02"), ("token", "kept-0001")]);
+        let subject =
+            Subject { secret: Some(Secret::of(Default::default(), new.clone())), ..Subject::absent() };
+        let search = ValueSearch::new(Value::from_file(b"first-001").unwrap());
+        let needles = &search.needles(&subject, &ReferenceTable::built_in());
+        let url = "db://blue:first-001@db";
+        // Whether it is flawed with the Secret's history, and without.
+        for (before, now, expected) in [
+            (url, "db://green:second%2F02@other", [false, false]),
+            (url, "db://green:second/02@db", [true, true]),
+            (url, "db://green:$PASSWORD@db", [true, true]),
+            (url, "db://blue:second%2F02@db", [true, false]),
+            ("first-001", "second/02", [false, false]),
+            ("first-001", "second/0", [true, true]),
+            ("first-001", "c2Vjb25kLzAy", [true, true]),
+            ("Zmlyc3QtMDAx", "c2Vjb25kLzAy", [false, false]),
+            ("first-001", "green", [true, true]),
+            ("a=kept-0001 b=first-001", "a=kept-0001 b=second/02x", [true, true]),
+            ("blue", "blue", [false, false]),
+            ("unrelated", "edited", [false, false]),
+        ] {
+            let copy = Versions { present: &map(&[("k", now)]), earlier: vec![map(&[("k", before)])] };
+            let found = [vec![old.clone()], Vec::new()].map(|earlier| {
+                Original { versions: Versions { present: &new, earlier }, needles }.flaw(&copy).is_some()
+            });
+            assert_eq!(found, expected, "{before} {now}");
+        }
+    }
+}

@@ -11,6 +11,9 @@ use super::memory::Versions;
 use super::values::{self, Needles};
 use super::views::Views;
 
+/// The scheme and the user name of a URL are within this distance of its password.
+const MAX_PREFIX_BYTES: usize = 256;
+
 /// The traced Secret.
 pub(crate) struct Original<'a> {
     pub(crate) versions: Versions<'a>,
@@ -21,7 +24,9 @@ impl Original<'_> {
     /// Describes the first key of `copy` that has not followed.
     pub(crate) fn flaw(&self, copy: &Versions<'_>) -> Option<String> {
         copy.present.iter().find_map(|(name, now)| {
-            let lack = copy.earlier_of(name).chain([now]).find_map(|before| self.lack(name, before, now))?;
+            let mut states = Vec::from_iter(copy.earlier_of(name).chain([now]));
+            states.dedup();
+            let lack = states.into_iter().find_map(|before| self.lack(name, before, now))?;
             Some(format!("key {name} {lack}"))
         })
     }
@@ -43,7 +48,7 @@ impl Original<'_> {
             // Other settings are in a copy by chance.
             let matters = |old: &&[u8]| match names_user(key) {
                 true => !old.is_empty() && (had_old || names_user(name)),
-                false => needles.finds_old(old),
+                false => had_old && needles.finds_old(old),
             };
             for old in versions
                 .earlier_of(key)
@@ -108,10 +113,9 @@ fn is_overrun(value: &[u8], text: &[u8]) -> bool {
 fn breaks_url(password: &[u8], text: &[u8]) -> bool {
     password.iter().any(|it| b"/?#".contains(it))
         && memmem::find_iter(text, password).any(|at| {
-            let word = text[..at].rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
-            word.ends_with(b":")
-                && memmem::find(word, b"://").is_some()
-                && text.get(at + password.len()) == Some(&b'@')
+            let mut words = text[at.saturating_sub(MAX_PREFIX_BYTES)..at].rsplit(u8::is_ascii_whitespace);
+            text.get(at + password.len()) == Some(&b'@')
+                && words.next().is_some_and(|it| it.ends_with(b":") && memmem::find(it, b"://").is_some())
         })
 }
 

@@ -80,7 +80,7 @@ fn inner(key: &str, value: &SecretBytes) -> usize {
 }
 
 /// Whether it has a URL with `USER:@`.
-fn has_empty_login(text: &[u8]) -> bool {
+pub(crate) fn has_empty_login(text: &[u8]) -> bool {
     memmem::find_iter(text, b"://").any(|at| {
         let mut authorities = text[at + 3..].split(|it| *it == b'/' || it.is_ascii_whitespace());
         authorities.next().is_some_and(|it| memmem::find(it, b":@").is_some())

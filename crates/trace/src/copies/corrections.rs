@@ -4,6 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
@@ -42,7 +43,7 @@ impl Original<'_> {
         // Each key whose earlier value it had, with whether it has the new one in the same way.
         let (mut wholes, mut parts) = (Vec::new(), Vec::new());
         for (key, new) in versions.present {
-            if breaks_url(new.expose(), is) {
+            if is_in_url(new.expose(), is) && needs_encoding(new.expose(), versions.present) {
                 return Some(format!("has the value of key {key} in a URL without percent-encoding"));
             }
             // Other settings are in a copy by chance.
@@ -109,20 +110,25 @@ fn is_overrun(value: &[u8], text: &[u8]) -> bool {
         && rests.all(|rest| rest.first().is_some_and(u8::is_ascii_alphanumeric) || rest.starts_with(b"\n@"))
 }
 
-/// Whether `text` has a URL whose authority ends inside its `password`.
-fn breaks_url(password: &[u8], text: &[u8]) -> bool {
-    password.iter().any(|it| b"/?#".contains(it))
-        && memmem::find_iter(text, password).any(|at| {
-            let mut words = text[at.saturating_sub(MAX_PREFIX_BYTES)..at].rsplit(u8::is_ascii_whitespace);
-            text.get(at + password.len()) == Some(&b'@')
-                && words.next().is_some_and(|it| it.ends_with(b":") && memmem::find(it, b"://").is_some())
-        })
+/// Whether a URL would end its authority inside `password`, or decode a part of it. A `secret` can have a
+/// password in both forms.
+pub(super) fn needs_encoding(password: &[u8], secret: &SecretMap) -> bool {
+    let is_decoded =
+        |it: &[u8]| it != password && percent_encoding::percent_decode(password).eq(it.iter().copied());
+    password.iter().any(|it| b"/?#%".contains(it)) && !secret.values().any(|it| is_decoded(it.expose()))
+}
+
+/// Whether `text` has a URL with `password` as it is.
+fn is_in_url(password: &[u8], text: &[u8]) -> bool {
+    memmem::find_iter(text, password).any(|at| {
+        let mut words = text[at.saturating_sub(MAX_PREFIX_BYTES)..at].rsplit(u8::is_ascii_whitespace);
+        text.get(at + password.len()) == Some(&b'@')
+            && words.next().is_some_and(|it| it.ends_with(b":") && memmem::find(it, b"://").is_some())
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use coffer_providers::contract::SecretMap;
-
     use super::*;
     use crate::ReferenceTable;
     use crate::copies::values::{Value, ValueSearch};
@@ -131,6 +137,15 @@ mod tests {
 
     fn map(pairs: &[(&str, &str)]) -> SecretMap {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned().into())).collect()
+    }
+
+    #[test]
+    fn the_encoded_form_of_another_key_needs_no_encoding() {
+        let secret = map(&[("plain", "a/b"), ("encoded", "a%2Fb"), ("other", "a%41")]);
+        assert_eq!(
+            ["a/b", "a%2Fb", "a%41"].map(|it| needs_encoding(it.as_bytes(), &secret)),
+            [true, false, true]
+        );
     }
 
     #[test]

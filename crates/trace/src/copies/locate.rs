@@ -80,7 +80,7 @@ pub fn locate<'a>(
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
-        let mut searched = scan::each(client, namespace, Revisions::All, &mut visit, &mut |_, _| ()).await;
+        let mut searched = scan::each(client, namespace, Revisions::All, &mut visit, &mut |_, _, _| ()).await;
         let mut custom = |reference: ObjectRef, object: &Json| {
             visit(&reference.kind, &as_secret(&reference, object), &|| {
                 Parts::new(&object["metadata"]["labels"], &Json::Null, [])

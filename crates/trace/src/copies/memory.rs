@@ -15,6 +15,7 @@ use super::follow::Followed;
 use super::ledger::{Ledger, Name};
 use super::past::Past;
 use super::readers::Pushes;
+use super::workloads::Awaited;
 use crate::gather::Subject;
 use crate::secret::Timeline;
 
@@ -44,6 +45,7 @@ pub(crate) struct Memory {
     /// The last change of each key.
     changes: Mutex<HashMap<Name, BTreeMap<String, i64>>>,
     versions: Mutex<HashMap<Name, Vec<SecretMap>>>,
+    pub(super) awaited: Mutex<Awaited>,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) past: Past,
     pub(crate) pushes: Mutex<Pushes>,

@@ -5,7 +5,7 @@
 //! `memory` carries the copies from one attempt of a wait to the next. A container can have a value that no object has
 //! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
 //! `candidates` decides what counts, and `containers` reads them. Where no values are compared, `lag` dates the mirrors.
-//! `readers` finds the pods that read the store without a Secret, and `corrections` the copies that were mistyped.
+//! `readers` finds the pods that read the store without a Secret, and `corrections` and `workloads` the mistyped corrections.
 
 mod assignment;
 pub(crate) mod candidates;
@@ -26,6 +26,7 @@ pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod values;
 mod views;
+mod workloads;
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};
@@ -78,6 +79,11 @@ impl OtherCopy {
     /// A workload in one of whose containers an old value was read.
     pub(crate) fn in_container(workload: ObjectRef, message: String) -> Self {
         Self { verdict: Verdict::Stale, message, ..Self::new(CopyKind::OldValue, workload) }
+    }
+
+    /// An object whose correction looks wrong.
+    fn flawed((object, message): (ObjectRef, String)) -> Self {
+        Self { message, ..Self::new(CopyKind::SameValue, object) }
     }
 
     fn secret(kind: CopyKind, key: &ObjectKey) -> Self {

@@ -15,19 +15,24 @@ use kube::Client;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
+use super::corrections::Original;
 use super::drift::Drift;
+use super::follow::Followed;
 use super::manifests::unpack_release;
 use super::readers::Readers;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
+use super::workloads::Workloads;
+use super::{CopyKind, OtherCopy, candidates};
 use crate::cluster::object::{Object, items, members, string};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::Pod;
+use crate::gather::Subject;
 use crate::holders::literals::{self, Parts};
 use crate::holders::{Confidence, Holds, Match, Need};
-use crate::secret::{Outline, Secret};
-use crate::{InputKind, Options, Search, SearchResult, UseKind};
+use crate::secret::{Outline, Secret, Timeline};
+use crate::{InputKind, Options, Search, SearchResult, UseKind, Verdict, losses};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
@@ -44,13 +49,14 @@ pub(super) enum Revisions {
 pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
 
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
-/// under the name of its workload, which can therefore occur more than once. `visit_pod` then gets the pod itself.
+/// under the name of its workload, which can therefore occur more than once. `visit_program` then gets the pod or
+/// template itself, with its kind.
 pub(super) async fn each(
     client: &Client,
     namespace: &str,
     revisions: Revisions,
     visit: &mut (dyn FnMut(&str, &Secret, Rest<'_>) + Send),
-    visit_pod: &mut (dyn FnMut(&Object, &ObjectRef) + Send),
+    visit_program: &mut (dyn FnMut(&str, &Object, &ObjectRef) + Send),
 ) -> Vec<Search> {
     let mut secret = |secret: Secret| visit(SECRETS.kind, &secret, &|| metadata(&secret));
     let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, namespace, "", &mut secret).await;
@@ -97,9 +103,7 @@ pub(super) async fn each(
                 }
             };
             visit(&workload.kind, &named(&workload, literals(spec, annotations)), &|| whole(&object));
-            if resource == kinds::PODS {
-                visit_pod(&object, &workload);
-            }
+            visit_program(resource.kind, &object, &workload);
         };
         searched
             .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
@@ -182,6 +186,10 @@ pub(crate) struct Scan {
     newest: HashMap<ObjectKey, u64>,
     /// The Secrets without an operator's hash that matches. Only before a revocation.
     edited: HashMap<ObjectKey, Outline>,
+    /// Only before a revocation.
+    workloads: Workloads,
+    /// The objects with a URL whose password is empty, each with the key and its last write. Only before a revocation.
+    blanks: BTreeMap<ObjectRef, (String, Option<i64>)>,
     /// Only for a wait.
     pub(crate) drift: Drift,
     pub(crate) searched: Vec<Search>,
@@ -231,6 +239,14 @@ impl Scan {
             if entries.iter().any(|(_, views)| views.is_cut) {
                 scan.cut.insert(ObjectRef::new(kind, &key.namespace, &key.name));
             }
+            let is_input = InputKind::ALL.iter().any(|it| it.resource().kind == kind);
+            let reference = || ObjectRef::new(kind, &key.namespace, &key.name);
+            if revokes
+                && is_input
+                && let Some((name, _)) = object.data.iter().find(|it| losses::has_empty_login(it.1.expose()))
+            {
+                scan.blanks.insert(reference(), (name.clone(), object.written()));
+            }
             let rest = LazyCell::new(rest);
             for (index, (needles, contained)) in needles.iter().zip(&mut scan.contained).enumerate() {
                 let mut found = needles.search(&entries);
@@ -245,6 +261,9 @@ impl Scan {
                         scan.records.insert((index, literals::find(object, &part, Holds::Record)));
                     }
                 }
+                if revokes && !is_input && !found.old.is_empty() {
+                    options.copies.awaited.lock().entry(reference()).or_insert_with(|| object.data.clone());
+                }
                 if !(found.current.is_empty() && found.old.is_empty()) {
                     let known = contained.entry(ObjectRef::new(kind, &key.namespace, &key.name)).or_default();
                     if known.old.is_empty() {
@@ -256,18 +275,64 @@ impl Scan {
                 scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
             }
         };
-        let mut visit_pod = |object: &Object, workload: &ObjectRef| {
-            if options.follow_copies {
-                let mut pod = Pod::new(object, &InputKind::ALL);
+        let mut workloads = Workloads::default();
+        let mut visit_program = |kind: &str, object: &Object, workload: &ObjectRef| {
+            let pod = (options.follow_copies && kind == kinds::PODS.kind)
+                .then(|| Pod::new(object, &InputKind::ALL));
+            if revokes {
+                workloads.add(&options.copies.awaited.lock(), workload, object, pod.as_ref());
+            }
+            if let Some(mut pod) = pod {
                 pod.workload = workload.clone();
                 readers.add_pod(&pod, object);
                 drift.lock().add_containers(&pod, object);
                 drift.lock().add_pod(pod, object.metadata.written());
             }
         };
-        let mut searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;
+        let mut searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_program).await;
         searched.extend(classes);
-        Self { searched, readers, drift: drift.into_inner(), ..scan }
+        Self { searched, readers, workloads, drift: drift.into_inner(), ..scan }
+    }
+
+    /// The objects besides the `copies` of `subject` that a correction has broken. It also notes the users of the stale
+    /// ones for later attempts.
+    pub(crate) fn flaws(
+        &self,
+        (subject, original): (&Subject, &Original<'_>),
+        copies: &[&Followed],
+        options: &Options,
+        now: i64,
+    ) -> Vec<OtherCopy> {
+        let stale = BTreeSet::from_iter(
+            copies.iter().filter(|it| it.copy.verdict == Verdict::Stale).map(|it| &it.copy.object),
+        );
+        for (pod, _) in
+            self.drift.uses().filter(|(pod, usage)| stale.contains(&candidates::object(pod, usage)))
+        {
+            options.copies.awaited.lock().entry(pod.workload.clone()).or_default();
+        }
+        let mut found = BTreeMap::from_iter(self.workloads.flaws(original, &self.drift, options, now));
+        let secrets = copies
+            .iter()
+            .filter_map(|it| it.subject.as_ref())
+            .chain([subject])
+            .filter_map(|it| it.secret.as_ref());
+        found.extend(secrets.flat_map(|it| self.workloads.broken_urls(&it.key(), &it.data)));
+        let (own, changed) = (
+            OtherCopy::secret(CopyKind::SameValue, &subject.key).object,
+            subject.timeline.as_ref().and_then(Timeline::last_change),
+        );
+        for (object, (key, written)) in &self.blanks {
+            if changed <= *written && *object != own && copies.iter().all(|it| it.copy.object != *object) {
+                found.insert(
+                    object.clone(),
+                    format!(
+                        "it may have been written since the change, and key {key} has a URL with an empty password"
+                    ),
+                );
+            }
+        }
+        found.into_iter().filter(|(object, _)| !stale.contains(object)).map(OtherCopy::flawed).collect()
     }
 
     /// Releases are large, so they are searched only before a revocation.

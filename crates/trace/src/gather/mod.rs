@@ -453,12 +453,22 @@ impl Tracer<'_> {
         let original = needles.filter(|it| it.has_given_value()).and_then(|needles| {
             Some(Original { versions: options.copies.versions(subject, true)?, needles })
         });
+        let heeded = Vec::from_iter(copies.iter().filter(|it| !facts.acknowledged.ignores(&it.copy.object)));
+        let flaws = original
+            .as_ref()
+            .map(|it| scan.flaws((subject, it), &heeded, options, inventory.now.as_second()));
         let checked: Vec<_> = copies
             .into_iter()
             .map(|it| self.copy(it, original.as_ref(), &facts.acknowledged).boxed())
             .collect();
         facts.copies = futures::stream::iter(checked).buffered(CONCURRENT).collect().await;
         facts.copies.extend(in_containers);
+        for flaw in flaws.into_iter().flatten() {
+            match facts.copies.iter_mut().find(|it| it.object == flaw.object) {
+                Some(known) => known.add(flaw.verdict, &flaw.message),
+                None => facts.copies.push(flaw),
+            }
+        }
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
         facts.not_checked.extend(unsearched_values(needles, scan).into_iter().chain(matches.gaps.clone()));
         facts

@@ -242,7 +242,7 @@ fn of_a_value_that_was_emptied(hub: &Namespace<'_>, _: &Namespace<'_>) {
 
 fn of_values_that_a_rotation_has_lost(hub: &Namespace<'_>, _: &Namespace<'_>) {
     hub.kubectl("create secret generic lossy --from-literal=url=db://app:lossy-001@db --from-literal=b=1");
-    hub.kubectl(r#"patch secret lossy -p {"data":{"b":null},"stringData":{"url":"db://app:@db"}}"#);
+    hub.kubectl(r#"patch secret lossy -p {"data":{"b":null},"stringData":{"url":"db://app@db"}}"#);
     let file = file_with("lossy-001");
     let line = format!("trace lossy --old-value-file {}", file.path().display());
     hub.expect(&line, 4, &["the new value of key url has lost a credential"]);
@@ -264,6 +264,32 @@ pub(super) fn after_a_mistyped_correction(hub: &Namespace<'_>) {
     write(hub, "mistyped", "db://app:typed-00@db", json!({}));
     waiting.shows("key a had an old value, and lacks a current one");
     write(hub, "mistyped", "db://app:typed-002@db", json!({}));
+    waiting.passes();
+}
+
+pub(super) fn in_a_workload_that_its_correction_breaks(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let deploy = |variables: Value| {
+        let container = json!({"name": "c", "image": "app", "env": variables});
+        let template = json!({"spec": {"restartPolicy": "Never", "containers": [container]}});
+        spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "broken"},
+            "spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": template}}}}));
+    };
+    write(hub, "broken", "broken/002", json!({}));
+    write(hub, "blank", "db://app:@db", json!({}));
+    deploy(json!([{"name": "P", "value": "broken-001"}]));
+    let file = file_with("broken-001");
+    let waiting =
+        hub.wait(&format!("broken --old-value-file {}", file.path().display()), "an old value is in key c/P");
+    deploy(json!([{"name": "P"}]));
+    waiting.shows("key c/P had an old value, and lacks a current one");
+    let reference = json!({"name": "P", "valueFrom": {"secretKeyRef": {"name": "broken", "key": "a"}}});
+    deploy(json!([reference, {"name": "URL", "value": "db://app:$(P)@db"}]));
+    waiting.shows("it requires Secret broken");
+    write(spoke, "broken", "broken/002", json!({}));
+    waiting.shows("into a URL without percent-encoding");
+    deploy(json!([reference]));
+    waiting.shows("key a has a URL with an empty password");
+    hub.kubectl("delete secret blank");
     waiting.passes();
 }
 

@@ -115,7 +115,8 @@ fn is_overrun(value: &[u8], text: &[u8]) -> bool {
 pub(super) fn needs_encoding(password: &[u8], secret: &SecretMap) -> bool {
     let is_decoded =
         |it: &[u8]| it != password && percent_encoding::percent_decode(password).eq(it.iter().copied());
-    password.iter().any(|it| b"/?#%".contains(it)) && !secret.values().any(|it| is_decoded(it.expose()))
+    password.iter().any(|it| b"/?#".contains(it))
+        || password.contains(&b'%') && !secret.values().any(|it| is_decoded(it.expose()))
 }
 
 /// Whether `text` has a URL with `password` as it is.
@@ -141,6 +142,7 @@ mod tests {
 
     #[test]
     fn the_encoded_form_of_another_key_needs_no_encoding() {
+        assert!(needs_encoding(b"a/b%40", &map(&[("plain", "a/b@")])), "it is only partly encoded");
         let secret = map(&[("plain", "a/b"), ("encoded", "a%2Fb"), ("other", "a%41")]);
         assert_eq!(
             ["a/b", "a%2Fb", "a%41"].map(|it| needs_encoding(it.as_bytes(), &secret)),

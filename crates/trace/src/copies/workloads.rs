@@ -2,7 +2,7 @@
 //!
 //! A wrong edit of a pod spec removes the old value or the use of its copy, and with that every link to the Secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
@@ -58,11 +58,7 @@ impl Workloads {
         let Some(earlier) = awaited.get(workload) else { return };
         let state = self.awaited.entry(workload.clone()).or_insert_with(|| State {
             earlier: earlier.clone(),
-            // A variable that expands another may take the value from there.
-            variables: variables(spec)
-                .filter(|(.., text)| !text.contains("$("))
-                .map(|(container, name, text)| (format!("{container}/{name}"), text.to_owned().into()))
-                .collect(),
+            variables: constants(spec),
             uses: uses::of(spec),
             pods: Vec::new(),
         });
@@ -117,17 +113,68 @@ impl Workloads {
     }
 }
 
-/// The container, name and text of each literal variable, also of an empty one.
-fn variables(spec: &Json) -> impl Iterator<Item = (&str, &str, &str)> {
-    ["initContainers", "containers"].into_iter().flat_map(|list| items(&spec[list])).flat_map(|container| {
-        let literal = items(&container["env"]).iter().filter(|it| it["valueFrom"].is_null());
-        literal.map(|it| (string(&container["name"]), string(&it["name"]), string(&it["value"])))
+fn containers(spec: &Json) -> impl Iterator<Item = &Json> {
+    ["initContainers", "containers"].into_iter().flat_map(|list| items(&spec[list]))
+}
+
+/// The variables that take nothing from another, as the kubelet delivers them, under `CONTAINER/VARIABLE`. It turns
+/// `$$` into `$`, and leaves `$(NAME)` as it is unless an earlier definition has that name.
+fn constants(spec: &Json) -> SecretMap {
+    let mut found = SecretMap::new();
+    for container in containers(spec) {
+        let (mut defined, imports) = (BTreeSet::new(), !items(&container["envFrom"]).is_empty());
+        for variable in items(&container["env"]) {
+            let (name, text) = (string(&variable["name"]), string(&variable["value"]));
+            let mut references =
+                text.split("$$").flat_map(|it| it.split("$(").skip(1)).filter_map(|it| it.split_once(')'));
+            if variable["valueFrom"].is_null() && !references.any(|(it, _)| imports || defined.contains(it)) {
+                found
+                    .insert(format!("{}/{name}", string(&container["name"])), text.replace("$$", "$").into());
+            }
+            defined.insert(name);
+        }
+    }
+    found
+}
+
+/// Each container with the `NAME` of each `SCHEME://USER:$(NAME)@`.
+fn expansions(spec: &Json) -> impl Iterator<Item = (&str, &str)> {
+    containers(spec).flat_map(|container| {
+        let urls = items(&container["env"]).iter().flat_map(|it| string(&it["value"]).split("://").skip(1));
+        urls.filter_map(|url| {
+            Some((string(&container["name"]), url.split_once(")@")?.0.rsplit_once(":$(")?.1))
+        })
     })
 }
 
-/// Each container with the `NAME` of a `SCHEME://USER:$(NAME)@`.
-fn expansions(spec: &Json) -> impl Iterator<Item = (&str, &str)> {
-    variables(spec).filter_map(|(container, _, text)| {
-        Some((container, text.split_once("://")?.1.split_once(")@")?.0.rsplit_once(":$(")?.1))
-    })
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn spec(text: &str) -> Json {
+        let reference = |name: &str| json!({"name": name, "valueFrom": {}});
+        json!({"containers": [{"name": "c", "env": [reference("EARLY"), {"name": "V", "value": text}, reference("LATE")]}]})
+    }
+
+    #[test]
+    fn a_literal_is_judged_as_the_kubelet_delivers_it() {
+        for (text, expected) in [
+            ("", Some("")),
+            ("a$$b$$$$", Some("a$b$$")),
+            ("a:$(EARLY)@", None),
+            ("a:$$(EARLY)@", Some("a:$(EARLY)@")),
+            ("a:$(LATE)@", Some("a:$(LATE)@")),
+        ] {
+            let found = constants(&spec(text));
+            assert_eq!(found.get("c/V").map(|it| it.expose()), expected.map(str::as_bytes), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_url_can_expand_a_password() {
+        let spec = spec("db://a:$(P)@x,db://$(U)@y,db://$(U):$(Q)@z");
+        assert_eq!(Vec::from_iter(expansions(&spec)), [("c", "P"), ("c", "Q")]);
+    }
 }

@@ -80,7 +80,7 @@ pub(super) fn a_hung_pod_without_annotations_does_not_hold_the_correction(ns: &N
     ns.rotate(UNREADY);
     ns.delete("pods?labelSelector=app=b");
     until("the new pod", || {
-        let pod = ns.get("pods?labelSelector=app=b")["items"][0].take();
+        let pod = &ns.get("pods?labelSelector=app=b")["items"][0];
         (pod["status"]["containerStatuses"][0]["ready"] == false).then_some(())
     });
     let _operator = ns.operator("");

@@ -31,7 +31,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     ns.expect("trace db", 1, &["\nSearched\n"]);
     let short =
         run(crate::quiet().env("KUBECONFIG", &ns.kubeconfig).args(["trace", "db", "-n", ns.name])).stdout;
-    let sections = ["✗ Deployment/web", "\nKeys\n", "\nConsumers\n"].map(|it| short.find(it));
+    let sections = ["✗ Deployment/web", "\nSource\n", "\nConsumers\n"].map(|it| short.find(it));
     assert!(sections[0].is_some() && sections.is_sorted() && !short.contains("Searched"), "{short}");
     ns.expect("trace --all", 1, &["db     possibly stale"]);
     Namespace { name: "misspelt", ..ns.clone() }.expect("trace --all", 3, &[]);

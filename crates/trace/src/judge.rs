@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
-const ACKNOWLEDGE: &str = "if it does not need the old value, add";
+const ACKNOWLEDGE: &str = "if it works without the old value, add";
 /// A finished rotation and a wrong file look the same, so this does not affect the verdict.
 const UNFOUND: &str = "the given old value was found nowhere";
 const UNFOUND_IN_HISTORY: &str = "the Secret's history has other earlier values, so the file may be wrong";

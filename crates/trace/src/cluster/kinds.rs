@@ -1,6 +1,6 @@
 //! The kinds that are searched.
 
-use coffer_runtime::api::{EVENTS, Resource, SERVICE_ACCOUNTS};
+use coffer_runtime::api::{EVENTS, NAMESPACES, Resource, SERVICE_ACCOUNTS};
 
 pub(crate) const ESO: &str = "external-secrets.io";
 pub(super) const GENERATORS: &str = "generators.external-secrets.io";
@@ -39,6 +39,9 @@ pub(crate) const PROGRAMS: [Resource; 6] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_S
 
 /// The kinds whose annotations configure a proxy or a load balancer, and so can have a token.
 pub(crate) const ANNOTATED: [Resource; 2] = [INGRESSES, SERVICES];
+
+/// The kinds whose annotations configure an agent for their pods, such as a log collector with its token.
+pub(crate) const SCOPES: [Resource; 2] = [NAMESPACES, SERVICE_ACCOUNTS];
 
 /// The kinds whose mount options and parameters can have the password of a file server.
 pub(crate) const STORAGE: [Resource; 2] = [VOLUMES, STORAGE_CLASSES];

@@ -110,12 +110,12 @@ fn is_overrun(value: &[u8], text: &[u8]) -> bool {
         && rests.all(|rest| rest.first().is_some_and(u8::is_ascii_alphanumeric) || rest.starts_with(b"\n@"))
 }
 
-/// Whether a URL would end its authority inside `password`, or decode a part of it. A `secret` can have a
+/// Whether a URL can end its user information inside `password`, or decode a part of it. A `secret` can have a
 /// password in both forms.
 pub(super) fn needs_encoding(password: &[u8], secret: &SecretMap) -> bool {
     let is_decoded =
         |it: &[u8]| it != password && percent_encoding::percent_decode(password).eq(it.iter().copied());
-    password.iter().any(|it| b"/?#".contains(it))
+    password.iter().any(|it| b"/?#@".contains(it))
         || password.contains(&b'%') && !secret.values().any(|it| is_decoded(it.expose()))
 }
 
@@ -145,8 +145,8 @@ mod tests {
         assert!(needs_encoding(b"a/b%40", &map(&[("plain", "a/b@")])), "it is only partly encoded");
         let secret = map(&[("plain", "a/b"), ("encoded", "a%2Fb"), ("other", "a%41")]);
         assert_eq!(
-            ["a/b", "a%2Fb", "a%41"].map(|it| needs_encoding(it.as_bytes(), &secret)),
-            [true, false, true]
+            ["a/b", "a%2Fb", "a%41", "a@b"].map(|it| needs_encoding(it.as_bytes(), &secret)),
+            [true, false, true, true]
         );
     }
 

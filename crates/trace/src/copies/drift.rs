@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
+use std::time::Duration;
 
 use coffer_runtime::api::ObjectKey;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -150,6 +151,15 @@ impl Drift {
             UseKind::PullCredential => false,
             UseKind::VolumeCredential => true,
             _ => !usage.container.is_empty(),
+        })
+    }
+
+    /// The uses of objects that may have been written since `changed` by pods that do not work, each with its trouble.
+    pub(super) fn failures_since(&self, changed: Option<i64>) -> impl Iterator<Item = (&Pod, &Use, String)> {
+        let started = self.pods.iter().filter(|pod| pod.health.has_images());
+        started.flat_map(|pod| pod.uses.iter().map(move |it| (pod, it))).filter_map(move |(pod, usage)| {
+            self.content(&name(pod, usage)).filter(|it| changed <= Some(it.written))?;
+            Some((pod, usage, pod.health.trouble(self.now, Duration::ZERO)?.1))
         })
     }
 

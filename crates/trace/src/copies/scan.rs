@@ -1,4 +1,4 @@
-//! Reads every Secret, ConfigMap, pod spec, Ingress, Service and volume, one page at a time, and keeps the names of those
+//! Reads every Secret, ConfigMap, pod spec and kind with settings, one page at a time, and keeps the names of those
 //! that contain a value.
 
 use std::cell::LazyCell;
@@ -30,6 +30,7 @@ use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::pod::Pod;
 use crate::gather::Subject;
 use crate::holders::literals::{self, Parts};
+use crate::holders::unchecked::Acknowledged;
 use crate::holders::{Confidence, Holds, Match, Need};
 use crate::secret::{Outline, Secret, Timeline};
 use crate::{InputKind, Options, Search, SearchResult, UseKind, Verdict, losses};
@@ -108,7 +109,7 @@ pub(super) async fn each(
         searched
             .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
     }
-    for resource in kinds::ANNOTATED.into_iter().chain(kinds::STORAGE) {
+    for resource in kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE) {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
             visit(resource.kind, &named(&object.reference(resource.kind), data), &|| whole(&object));
@@ -152,19 +153,23 @@ pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
     );
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     for container in lists.into_iter().flat_map(|list| items(&pod_spec[list])) {
-        let line =
-            Vec::from_iter(items(&container["command"]).iter().chain(items(&container["args"])).map(string))
-                .join(" ");
         let variables =
             items(&container["env"]).iter().map(|it| (string(&it["name"]), string(&it["value"]).to_owned()));
         let actions =
             ACTIONS.into_iter().filter_map(|field| Some((field, container.get(field)?.to_string())));
-        let filled = variables.chain([("args", line)]).chain(actions).filter(|(_, text)| !text.is_empty());
+        let filled = variables
+            .chain([("args", command_line(container))])
+            .chain(actions)
+            .filter(|(_, text)| !text.is_empty());
         data.extend(
             filled.map(|(name, text)| (format!("{}/{name}", string(&container["name"])), text.into())),
         );
     }
     data
+}
+
+pub(super) fn command_line(container: &Json) -> String {
+    Vec::from_iter(items(&container["command"]).iter().chain(items(&container["args"])).map(string)).join(" ")
 }
 
 /// What one pass over the cluster found.
@@ -300,6 +305,7 @@ impl Scan {
         &self,
         (subject, original): (&Subject, &Original<'_>),
         copies: &[&Followed],
+        acknowledged: &Acknowledged,
         options: &Options,
         now: i64,
     ) -> Vec<OtherCopy> {
@@ -322,6 +328,18 @@ impl Scan {
             OtherCopy::secret(CopyKind::SameValue, &subject.key).object,
             subject.timeline.as_ref().and_then(Timeline::last_change),
         );
+        // A copy that was mistyped before the wait has no value that connects it with the Secret.
+        for (pod, usage, trouble) in self.drift.failures_since(changed) {
+            let object = candidates::object(pod, usage);
+            if object != own
+                && copies.iter().all(|it| it.copy.object != object)
+                && !acknowledged.ignores(&object)
+            {
+                found.entry(pod.workload.clone()).or_insert_with(|| {
+                    format!("it uses {object}, which may have been written since the change, and pod {}: {trouble}", pod.name)
+                });
+            }
+        }
         for (object, (key, written)) in &self.blanks {
             if changed <= *written && *object != own && copies.iter().all(|it| it.copy.object != *object) {
                 found.insert(

@@ -12,11 +12,12 @@ use serde_json::Value as Json;
 use super::corrections::{self, Original};
 use super::drift::Drift;
 use super::memory::Versions;
+use super::scan;
 use crate::cluster::object::{Object, items, string};
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::{self, OtherKeys, Use};
 use crate::health::Health;
-use crate::{Options, UseKind};
+use crate::{Options, UseKind, losses};
 
 /// The workloads that have had an old value or used a copy, each with its literal variables of that time.
 pub(crate) type Awaited = BTreeMap<ObjectRef, SecretMap>;
@@ -117,8 +118,8 @@ fn containers(spec: &Json) -> impl Iterator<Item = &Json> {
     ["initContainers", "containers"].into_iter().flat_map(|list| items(&spec[list]))
 }
 
-/// The variables that take nothing from another, as the kubelet delivers them, under `CONTAINER/VARIABLE`. It turns
-/// `$$` into `$`, and leaves `$(NAME)` as it is unless an earlier definition has that name.
+/// The variables and arguments that take nothing from elsewhere, as the kubelet delivers them, under `CONTAINER/NAME`.
+/// It turns `$$` into `$`, and leaves `$(NAME)` as it is unless an earlier definition has that name.
 fn constants(spec: &Json) -> SecretMap {
     let mut found = SecretMap::new();
     for container in containers(spec) {
@@ -132,6 +133,12 @@ fn constants(spec: &Json) -> SecretMap {
                     .insert(format!("{}/{name}", string(&container["name"])), text.replace("$$", "$").into());
             }
             defined.insert(name);
+        }
+        // A shell can expand any variable, and a program can take from one what its arguments no longer have.
+        let line = scan::command_line(container);
+        let is_sole_source = !imports && defined.is_empty() && items(&container["volumeMounts"]).is_empty();
+        if is_sole_source || losses::has_empty_login(line.as_bytes()) {
+            found.insert(format!("{}/args", string(&container["name"])), line.replace("$$", "$").into());
         }
     }
     found
@@ -169,6 +176,19 @@ mod tests {
         ] {
             let found = constants(&spec(text));
             assert_eq!(found.get("c/V").map(|it| it.expose()), expected.map(str::as_bytes), "{text}");
+        }
+    }
+
+    #[test]
+    fn arguments_are_judged_unless_a_variable_can_replace_them() {
+        let variables = json!([{"name": "P", "valueFrom": {}}]);
+        for (argument, variables, expected) in [
+            ("--password=", &Json::Null, true),
+            ("db://a@db", &variables, false),
+            ("db://a:@db", &variables, true),
+        ] {
+            let spec = json!({"containers": [{"name": "c", "args": [argument], "env": variables}]});
+            assert_eq!(constants(&spec).contains_key("c/args"), expected, "{argument}");
         }
     }
 

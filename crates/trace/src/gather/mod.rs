@@ -454,9 +454,9 @@ impl Tracer<'_> {
             Some(Original { versions: options.copies.versions(subject, true)?, needles })
         });
         let heeded = Vec::from_iter(copies.iter().filter(|it| !facts.acknowledged.ignores(&it.copy.object)));
-        let flaws = original
-            .as_ref()
-            .map(|it| scan.flaws((subject, it), &heeded, options, inventory.now.as_second()));
+        let flaws = original.as_ref().map(|it| {
+            scan.flaws((subject, it), &heeded, &facts.acknowledged, options, inventory.now.as_second())
+        });
         let checked: Vec<_> = copies
             .into_iter()
             .map(|it| self.copy(it, original.as_ref(), &facts.acknowledged).boxed())

@@ -27,8 +27,8 @@ pub(super) const MIN_BYTES: usize = 8;
 const MIN_WORD_BYTES: usize = 16;
 /// Separates a key from the name of a credential inside its value. No key has it.
 const PART: char = ' ';
-/// How forms, YAML, SQL, shells and variable expansions write a byte. Undoing these in a text would be ambiguous.
-const ESCAPES: [(u8, &[u8]); 7] = [
+/// How forms, YAML, SQL, ODBC, shells and variable expansions write a byte. Undoing these in a text would be ambiguous.
+const ESCAPES: [(u8, &[u8]); 8] = [
     (b' ', b"+"),
     (b'\'', b"''"),
     (b'\'', SHELL_QUOTES[0]),
@@ -36,6 +36,7 @@ const ESCAPES: [(u8, &[u8]); 7] = [
     (b'"', b"\"\""),
     (b'$', b"$$"),
     (b'%', b"%%"),
+    (b'}', b"}}"),
 ];
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The members in which the commands of AWS and Azure print a secret.

@@ -185,6 +185,7 @@ fn a_value_is_found_in_forms_and_with_doubled_characters() {
     for text in ["?password=it%27s+%24ecret", "p: 'it''s $ecret'", "P=it's $$ecret"] {
         assert!(value("it's $ecret").is_in(&Views::new(text.as_bytes())), "{text}");
     }
+    assert!(value("odbc}secret").is_in(&Views::new(b"Uid=app;Pwd={odbc}}secret};")));
 }
 
 #[test]

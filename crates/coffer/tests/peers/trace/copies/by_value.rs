@@ -120,7 +120,7 @@ pub(super) fn beyond_the_limit_of_gzip(hub: &Namespace<'_>, spoke: &Namespace<'_
     write(hub, "alone", "1", json!({}));
     drop(hub.wait(
         "alone",
-        "in nested encodings); if it does not need the old value, add: --acknowledge spoke:ConfigMap/large",
+        "in nested encodings); if it works without the old value, add: --acknowledge spoke:ConfigMap/large",
     ));
 }
 

@@ -160,6 +160,10 @@ fn a_value_in_the_options_of_a_volume(ns: &Namespace<'_>) {
     assert_eq!(rows(&report["copies"], &["object"]), ["PersistentVolume/share", "StorageClass/share"]);
     assert_eq!(locations(ns, "mounted-001").len(), 2);
     revoke(ns, "--ignore-copy PersistentVolume/share --ignore-copy StorageClass/share");
+
+    ns.kubectl("create serviceaccount agent");
+    ns.kubectl(&format!("annotate namespace/{} serviceaccount/agent token=collector-001", ns.name));
+    assert_eq!(locations(ns, "collector-001").len(), 2);
 }
 
 /// The operator writes the records that trace reads.

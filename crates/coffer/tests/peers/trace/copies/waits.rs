@@ -293,6 +293,19 @@ pub(super) fn in_a_workload_that_its_correction_breaks(hub: &Namespace<'_>, spok
     waiting.passes();
 }
 
+pub(super) fn behind_a_copy_that_was_emptied_before_the_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    write(hub, "hasty", "hasty-002", json!({}));
+    spoke.kubectl("create secret generic emptied --from-literal=a=");
+    spoke.pod(json!({"name": "crashing"}), &variable(&["emptied"], "a"));
+    let state = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+    spoke.status("pod/crashing", json!({"containerStatuses": [{"name": "c", "state": state}]}));
+    let file = file_with("hasty-001");
+    let old = format!("hasty --old-value-file {}", file.path().display());
+    let waiting = hub.wait(&old, "it uses Secret/emptied, which may have been written since the change");
+    spoke.kubectl("delete pod crashing --force");
+    waiting.passes();
+}
+
 pub(super) fn in_the_files_of_an_earlier_run(hub: &Namespace<'_>) {
     hub.kubectl("create secret generic rendered --from-literal=a=rendered-001");
     let mut spec = variable(&["rendered"], "a");

@@ -5,7 +5,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
-use std::time::Duration;
 
 use coffer_runtime::api::ObjectKey;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -147,20 +146,37 @@ impl Drift {
     /// Every use through which a container or a storage driver can have received values.
     pub(super) fn uses(&self) -> impl Iterator<Item = (&Pod, &Use)> {
         let pods = self.pods.iter().filter(|pod| pod.containers.iter().any(|(_, run)| *run != Run::Stopped));
-        pods.flat_map(|pod| pod.uses.iter().map(move |it| (pod, it))).filter(|(_, usage)| match usage.kind {
-            UseKind::PullCredential => false,
-            UseKind::VolumeCredential => true,
-            _ => !usage.container.is_empty(),
+        pods.flat_map(delivering)
+    }
+
+    /// The uses through which a write or a deletion since `changed` can have broken a pod.
+    pub(super) fn failures_since(&self, changed: Option<i64>) -> impl Iterator<Item = (&Pod, &Use)> {
+        let reporting = self.pods.iter().filter(|pod| !pod.node.is_empty() && pod.silence.is_none());
+        reporting.flat_map(move |pod| {
+            let (health, has_failed) = (&pod.health, pod.health.has_failed(self.now));
+            let onset = pod.readiness_changed.filter(|_| health.is_unready());
+            let is_new = (has_failed || health.is_down()) && onset.is_none_or(|it| changed <= Some(it));
+            let lasting = onset.filter(|it| it + START_UP <= self.now && health.has_images());
+            delivering(pod).filter(move |(_, usage)| {
+                is_new
+                    && match (self.content(&name(pod, usage)), usage.required()) {
+                        (None, _) if !self.has_listed(usage.from, &pod.namespace) => false,
+                        (None, required) => has_failed || required.is_some(),
+                        (Some(it), Some(keys)) if keys.iter().any(|key| !it.keys.contains_key(key)) => true,
+                        (Some(content), _) => {
+                            let written = Some(self.last_write(content));
+                            // A failure can also come from an earlier write, which has left no time.
+                            changed <= written && (has_failed || written <= lasting)
+                        }
+                    }
+            })
         })
     }
 
-    /// The uses of objects that may have been written since `changed` by pods that do not work, each with its trouble.
-    pub(super) fn failures_since(&self, changed: Option<i64>) -> impl Iterator<Item = (&Pod, &Use, String)> {
-        let started = self.pods.iter().filter(|pod| pod.health.has_images());
-        started.flat_map(|pod| pod.uses.iter().map(move |it| (pod, it))).filter_map(move |(pod, usage)| {
-            self.content(&name(pod, usage)).filter(|it| changed <= Some(it.written))?;
-            Some((pod, usage, pod.health.trouble(self.now, Duration::ZERO)?.1))
-        })
+    /// The earliest possible time of the last write, which may only have removed a key.
+    fn last_write(&self, content: &Content) -> i64 {
+        let earliest = content.revision.filter(|_| !content.is_dated).and_then(|it| self.bounds(it).0);
+        earliest.map_or(content.written, |it| it.max(content.written))
     }
 
     /// The optional objects that pods mount and that do not exist, each with the revision of one such pod.
@@ -309,6 +325,16 @@ impl Drift {
     }
 }
 
+/// The uses that give values to a container or a storage driver.
+fn delivering(pod: &Pod) -> impl Iterator<Item = (&Pod, &Use)> {
+    let delivers = |usage: &&Use| match usage.kind {
+        UseKind::PullCredential => false,
+        UseKind::VolumeCredential => true,
+        _ => !usage.container.is_empty(),
+    };
+    pod.uses.iter().filter(delivers).map(move |it| (pod, it))
+}
+
 fn has_earlier_files(pod: &Object, container: &Json) -> bool {
     let mut statuses =
         ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|it| items(&pod.status[it]));
@@ -341,4 +367,88 @@ fn precedes(pod: &Pod, usage: &Use, time: i64) -> bool {
             (UseKind::Environment | UseKind::PullCredential, _) => false,
             _ => pod.first_started < Some(time) && pod.containers.iter().any(|it| it.1 != Run::Stopped),
         }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::text::time;
+
+    const CHANGED: i64 = 1000;
+    const NOW: i64 = 2000;
+
+    /// The Secret `s` with the key `a`, as of a time and a revision. The change has revision 5.
+    type Written = Option<(i64, u64)>;
+
+    /// Whether a pod that has been unready since `onset` counts.
+    fn counts(written: Written, mut spec: Json, status: &Json, onset: i64) -> bool {
+        let mut drift = Drift::default();
+        for (name, (at, revision)) in [("db", (CHANGED, 5))].into_iter().chain(written.map(|it| ("s", it))) {
+            let metadata = json!({"namespace": "ns", "name": name, "resourceVersion": revision.to_string(),
+                "managedFields": [{"time": time(at), "fieldsV1": {"f:data": {"f:a": {}}}}]});
+            let secret = serde_json::from_value(json!({"metadata": metadata, "data": {"a": ""}})).unwrap();
+            drift.add_object(InputKind::Secret, &secret);
+        }
+        spec["nodeName"] = "n".into();
+        let ready = json!({"type": "Ready", "status": "False", "lastTransitionTime": time(onset)});
+        let pod = json!({"metadata": {"namespace": "ns"}, "spec": spec,
+            "status": {"conditions": [ready], "containerStatuses": [status]}});
+        drift.add_pod(Pod::new(&serde_json::from_value(pod).unwrap(), &InputKind::ALL), None);
+        drift.conclude(&mut Ledger::default(), &[], &[Search::new("secrets", "", Ok(()))], NOW..NOW);
+        drift.failures_since(Some(CHANGED)).next().is_some()
+    }
+
+    fn variable(key: &str, optional: bool) -> Json {
+        let from = json!({"secretKeyRef": {"name": "s", "key": key, "optional": optional}});
+        json!({"containers": [{"name": "c", "env": [{"name": "V", "valueFrom": from}]}]})
+    }
+
+    fn waiting(reason: &str) -> Json {
+        json!({"name": "c", "state": {"waiting": {"reason": reason}}})
+    }
+
+    fn running() -> Json {
+        json!({"name": "c", "state": {"running": {"startedAt": time(NOW - 1)}}})
+    }
+
+    #[test]
+    fn only_a_failure_or_lasting_unreadiness_can_come_from_a_write() {
+        let (after, before, removal) = (Some((1500, 6)), Some((999, 4)), Some((999, 6)));
+        let (crashing, mut restarted) = (waiting("CrashLoopBackOff"), running());
+        restarted["lastState"]["terminated"] =
+            json!({"exitCode": 1, "startedAt": time(NOW - 20), "finishedAt": time(NOW - 10)});
+        for (written, status, onset, expected) in [
+            (after, &crashing, NOW, true),
+            (after, &restarted, NOW, true),
+            (after, &crashing, CHANGED, true),
+            (after, &crashing, CHANGED - 1, false),
+            (before, &crashing, NOW, false),
+            (removal, &crashing, NOW, true),
+            (after, &running(), NOW - START_UP, true),
+            (after, &running(), NOW - START_UP + 1, false),
+            (after, &running(), 1499, false),
+            (after, &waiting("ImagePullBackOff"), 1500, false),
+            (after, &waiting("ContainerCreating"), 1500, false),
+        ] {
+            let found = counts(written, variable("a", false), status, onset);
+            assert_eq!(found, expected, "{written:?} {status} {onset}");
+        }
+    }
+
+    #[test]
+    fn a_pod_that_lacks_an_object_or_a_key_counts_at_once() {
+        let (old, creating) = (Some((1, 1)), waiting("ContainerCreating"));
+        for (written, spec, status, onset, expected) in [
+            (old, variable("gone", false), &creating, NOW, true),
+            (old, variable("gone", true), &creating, NOW, false),
+            (None, variable("a", false), &creating, NOW, true),
+            (None, variable("a", false), &waiting("CreateContainerConfigError"), CHANGED - 1, false),
+            (None, variable("a", true), &running(), 1500, false),
+            (None, variable("a", true), &waiting("CrashLoopBackOff"), NOW, true),
+        ] {
+            assert_eq!(counts(written, spec.clone(), status, onset), expected, "{written:?} {spec} {status}");
+        }
+    }
 }

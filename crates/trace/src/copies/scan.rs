@@ -267,7 +267,12 @@ impl Scan {
                     }
                 }
                 if revokes && !is_input && !found.old.is_empty() {
-                    options.copies.awaited.lock().entry(reference()).or_insert_with(|| object.data.clone());
+                    let mut awaited = options.copies.awaited.lock();
+                    awaited
+                        .entry(reference())
+                        .or_default()
+                        .literals
+                        .get_or_insert_with(|| object.data.clone());
                 }
                 if !(found.current.is_empty() && found.old.is_empty()) {
                     let known = contained.entry(ObjectRef::new(kind, &key.namespace, &key.name)).or_default();
@@ -299,8 +304,8 @@ impl Scan {
         Self { searched, readers, workloads, drift: drift.into_inner(), ..scan }
     }
 
-    /// The objects besides the `copies` of `subject` that a correction has broken. It also notes the users of the stale
-    /// ones for later attempts.
+    /// The objects besides the `copies` of `subject` that a correction has broken. It also notes the workloads that
+    /// later attempts await.
     pub(crate) fn flaws(
         &self,
         (subject, original): (&Subject, &Original<'_>),
@@ -317,6 +322,16 @@ impl Scan {
         {
             options.copies.awaited.lock().entry(pod.workload.clone()).or_default();
         }
+        let own = OtherCopy::secret(CopyKind::SameValue, &subject.key).object;
+        let traced = BTreeSet::from_iter(copies.iter().map(|it| &it.copy.object).chain([&own]));
+        let changed = subject.timeline.as_ref().and_then(Timeline::last_change);
+        // A copy that was mistyped before the wait has no value that connects it with the Secret.
+        for (pod, usage) in self.drift.failures_since(changed) {
+            let object = candidates::object(pod, usage);
+            if !traced.contains(&object) && !acknowledged.ignores(&object) {
+                options.copies.awaited.lock().entry(pod.workload.clone()).or_default().suspect = Some(object);
+            }
+        }
         let mut found = BTreeMap::from_iter(self.workloads.flaws(original, &self.drift, options, now));
         let secrets = copies
             .iter()
@@ -324,24 +339,8 @@ impl Scan {
             .chain([subject])
             .filter_map(|it| it.secret.as_ref());
         found.extend(secrets.flat_map(|it| self.workloads.broken_urls(&it.key(), &it.data)));
-        let (own, changed) = (
-            OtherCopy::secret(CopyKind::SameValue, &subject.key).object,
-            subject.timeline.as_ref().and_then(Timeline::last_change),
-        );
-        // A copy that was mistyped before the wait has no value that connects it with the Secret.
-        for (pod, usage, trouble) in self.drift.failures_since(changed) {
-            let object = candidates::object(pod, usage);
-            if object != own
-                && copies.iter().all(|it| it.copy.object != object)
-                && !acknowledged.ignores(&object)
-            {
-                found.entry(pod.workload.clone()).or_insert_with(|| {
-                    format!("it uses {object}, which may have been written since the change, and pod {}: {trouble}", pod.name)
-                });
-            }
-        }
         for (object, (key, written)) in &self.blanks {
-            if changed <= *written && *object != own && copies.iter().all(|it| it.copy.object != *object) {
+            if changed <= *written && !traced.contains(object) {
                 found.insert(
                     object.clone(),
                     format!(

@@ -19,22 +19,32 @@ use crate::consumers::uses::{self, OtherKeys, Use};
 use crate::health::Health;
 use crate::{Options, UseKind, losses};
 
-/// The workloads that have had an old value or used a copy, each with its literal variables of that time.
-pub(crate) type Awaited = BTreeMap<ObjectRef, SecretMap>;
+/// The workloads that have had an old value, used a stale copy, or failed with an object that may be a copy.
+pub(crate) type Awaited = BTreeMap<ObjectRef, Cause>;
+
+/// Why a workload is awaited.
+#[derive(Default)]
+pub(crate) struct Cause {
+    /// Its literal values when it had an old one.
+    pub(super) literals: Option<SecretMap>,
+    /// The object that may have broken it.
+    pub(super) suspect: Option<ObjectRef>,
+}
 
 /// The present state of the workloads.
 #[derive(Default)]
 pub(crate) struct Workloads {
-    awaited: BTreeMap<ObjectRef, State>,
+    /// Those that were awaited when they were read.
+    specs: BTreeMap<ObjectRef, Spec>,
+    pods: BTreeMap<ObjectRef, Vec<(String, Health)>>,
     /// The variables that a workload expands as the password of a URL, by Secret.
     expanded: BTreeMap<ObjectKey, Vec<(ObjectRef, Use, String)>>,
 }
 
-struct State {
+struct Spec {
     earlier: SecretMap,
     variables: SecretMap,
     uses: Vec<Use>,
-    pods: Vec<(String, Health)>,
 }
 
 impl Workloads {
@@ -56,14 +66,14 @@ impl Workloads {
                 self.expanded.entry(secret).or_default().push((workload.clone(), usage, variable.to_owned()));
             }
         }
-        let Some(earlier) = awaited.get(workload) else { return };
-        let state = self.awaited.entry(workload.clone()).or_insert_with(|| State {
-            earlier: earlier.clone(),
-            variables: constants(spec),
-            uses: uses::of(spec),
-            pods: Vec::new(),
-        });
-        state.pods.extend(pod.map(|it| (it.name.clone(), it.health.clone())));
+        if let Some(pod) = pod {
+            self.pods.entry(workload.clone()).or_default().push((pod.name.clone(), pod.health.clone()));
+        }
+        if let Some(cause) = awaited.get(workload) {
+            self.specs
+                .entry(workload.clone())
+                .or_insert_with(|| Spec::new(spec, cause.literals.clone().unwrap_or_default()));
+        }
     }
 
     /// Describes each awaited workload that is broken at `now`.
@@ -74,27 +84,26 @@ impl Workloads {
         options: &Options,
         now: i64,
     ) -> Vec<(ObjectRef, String)> {
-        let flaw = |workload: &ObjectRef, state: &State| {
+        let flaw = |(workload, cause): (&ObjectRef, &Cause)| {
             let namespace = workload.namespace.as_deref().unwrap_or_default();
-            let absent =
-                state.uses.iter().filter(|it| it.kind != UseKind::PullCredential).find_map(|usage| {
-                    let (keys, shape) =
-                        (usage.required()?, drift.shape(&ObjectKey::new(namespace, &usage.secret))?);
-                    let is_complete = shape.is_some_and(|it| keys.iter().all(|key| it.keys.contains(key)));
-                    (!is_complete).then(|| {
-                        format!("it requires Secret {}, which is absent or lacks a key", usage.secret)
-                    })
-                });
-            let troubled = state.pods.iter().find_map(|(name, health)| {
-                Some(format!("pod {name}: {}", health.trouble(now, options.probation)?.1))
-            });
-            let versions = Versions { present: &state.variables, earlier: vec![state.earlier.clone()] };
-            original.flaw(&versions).or(absent).or(troubled)
+            let stated = self
+                .specs
+                .get(workload)
+                .and_then(|it| it.flaw(original).or_else(|| it.lack(namespace, drift)));
+            let flaw = stated.or_else(|| {
+                self.pods.get(workload)?.iter().find_map(|(name, health)| {
+                    Some(format!("pod {name}: {}", health.trouble(now, options.probation)?.1))
+                })
+            })?;
+            let message = match &cause.suspect {
+                Some(object) => {
+                    format!("{object} may have been written or deleted since the change, and {flaw}")
+                }
+                None => flaw,
+            };
+            Some((workload.clone(), message))
         };
-        self.awaited
-            .iter()
-            .filter_map(|(workload, state)| Some((workload.clone(), flaw(workload, state)?)))
-            .collect()
+        options.copies.awaited.lock().iter().filter_map(flaw).collect()
     }
 
     /// Describes each workload that puts a value of `secret` into a URL, which that value breaks.
@@ -111,6 +120,26 @@ impl Workloads {
                     .then(|| (workload.clone(), message))
             });
         broken.collect()
+    }
+}
+
+impl Spec {
+    fn new(spec: &Json, earlier: SecretMap) -> Self {
+        Self { earlier, variables: constants(spec), uses: uses::of(spec) }
+    }
+
+    fn flaw(&self, original: &Original<'_>) -> Option<String> {
+        original.flaw(&Versions { present: &self.variables, earlier: vec![self.earlier.clone()] })
+    }
+
+    /// Describes the first Secret without which its next pod cannot start.
+    fn lack(&self, namespace: &str, drift: &Drift) -> Option<String> {
+        self.uses.iter().filter(|it| it.kind != UseKind::PullCredential).find_map(|usage| {
+            let (keys, shape) = (usage.required()?, drift.shape(&ObjectKey::new(namespace, &usage.secret))?);
+            let is_complete = shape.is_some_and(|it| keys.iter().all(|key| it.keys.contains(key)));
+            (!is_complete)
+                .then(|| format!("it requires Secret {}, which is absent or lacks a key", usage.secret))
+        })
     }
 }
 

@@ -301,7 +301,7 @@ pub(super) fn behind_a_copy_that_was_emptied_before_the_wait(hub: &Namespace<'_>
     spoke.status("pod/crashing", json!({"containerStatuses": [{"name": "c", "state": state}]}));
     let file = file_with("hasty-001");
     let old = format!("hasty --old-value-file {}", file.path().display());
-    let waiting = hub.wait(&old, "it uses Secret/emptied, which may have been written since the change");
+    let waiting = hub.wait(&old, "Secret/emptied may have been written or deleted since the change");
     spoke.kubectl("delete pod crashing --force");
     waiting.passes();
 }

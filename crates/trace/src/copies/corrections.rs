@@ -43,7 +43,7 @@ impl Original<'_> {
         // Each key whose earlier value it had, with whether it has the new one in the same way.
         let (mut wholes, mut parts) = (Vec::new(), Vec::new());
         for (key, new) in versions.present {
-            if is_in_url(new.expose(), is) && needs_encoding(new.expose(), versions.present) {
+            if is_in_url(new.expose(), is) && self.needs_encoding(new, versions.present) {
                 return Some(format!("has the value of key {key} in a URL without percent-encoding"));
             }
             // Other settings are in a copy by chance.
@@ -75,6 +75,25 @@ impl Original<'_> {
         let is_open = had_old && parts.iter().all(|(key, _)| names_user(key));
         (is_open && !self.has_successor(was, is))
             .then(|| "had an old value, and lacks a current one in the same form".to_owned())
+    }
+
+    /// Whether a URL can end its user information inside `password`, or decode a part of it. A `secret` can have a
+    /// password in both forms.
+    pub(super) fn needs_encoding(&self, password: &SecretBytes, secret: &SecretMap) -> bool {
+        let text = password.expose();
+        let is_decoded =
+            |it: &[u8]| it != text && percent_encoding::percent_decode(text).eq(it.iter().copied());
+        text.iter().any(|it| b"/?#".contains(it))
+            || text.contains(&b'%') && !secret.values().any(|it| is_decoded(it.expose()))
+            // Many parsers split at the last one, so an unchanged password can have worked.
+            || text.contains(&b'@') && self.may_have_gained(password)
+    }
+
+    /// Whether the Secret has `value`, and is not known to have had it in its earlier versions.
+    fn may_have_gained(&self, value: &SecretBytes) -> bool {
+        let Versions { present, earlier } = &self.versions;
+        let has = |data: &SecretMap| values::has(&Views::of(data), value);
+        has(present) && (earlier.is_empty() || !earlier.iter().all(has))
     }
 
     /// Whether the text that `is` there has a current value in place of the old one that `was`.
@@ -110,15 +129,6 @@ fn is_overrun(value: &[u8], text: &[u8]) -> bool {
         && rests.all(|rest| rest.first().is_some_and(u8::is_ascii_alphanumeric) || rest.starts_with(b"\n@"))
 }
 
-/// Whether a URL can end its user information inside `password`, or decode a part of it. A `secret` can have a
-/// password in both forms.
-pub(super) fn needs_encoding(password: &[u8], secret: &SecretMap) -> bool {
-    let is_decoded =
-        |it: &[u8]| it != password && percent_encoding::percent_decode(password).eq(it.iter().copied());
-    password.iter().any(|it| b"/?#@".contains(it))
-        || password.contains(&b'%') && !secret.values().any(|it| is_decoded(it.expose()))
-}
-
 /// Whether `text` has a URL with `password` as it is.
 fn is_in_url(password: &[u8], text: &[u8]) -> bool {
     memmem::find_iter(text, password).any(|at| {
@@ -140,14 +150,27 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned().into())).collect()
     }
 
+    fn needs_encoding(password: &str, present: &SecretMap, earlier: &[&SecretMap]) -> bool {
+        let versions = Versions { present, earlier: earlier.iter().copied().cloned().collect() };
+        Original { versions, needles: &Needles::default() }
+            .needs_encoding(&password.to_owned().into(), present)
+    }
+
     #[test]
     fn the_encoded_form_of_another_key_needs_no_encoding() {
-        assert!(needs_encoding(b"a/b%40", &map(&[("plain", "a/b@")])), "it is only partly encoded");
+        assert!(needs_encoding("a/b%40", &map(&[("plain", "a/b@")]), &[]), "it is only partly encoded");
         let secret = map(&[("plain", "a/b"), ("encoded", "a%2Fb"), ("other", "a%41")]);
-        assert_eq!(
-            ["a/b", "a%2Fb", "a%41", "a@b"].map(|it| needs_encoding(it.as_bytes(), &secret)),
-            [true, false, true, true]
-        );
+        assert_eq!(["a/b", "a%2Fb", "a%41"].map(|it| needs_encoding(it, &secret, &[])), [true, false, true]);
+    }
+
+    #[test]
+    fn an_at_sign_needs_encoding_only_in_a_value_that_may_have_changed() {
+        let [old, new] = ["old@1", "new@2"].map(|it| map(&[("rotated", it), ("kept", "kept@3")]));
+        let check = |earlier: &[&SecretMap]| {
+            ["new@2", "kept@3", "foreign@4"].map(|it| needs_encoding(it, &new, earlier))
+        };
+        assert_eq!(check(&[&old]), [true, false, false]);
+        assert_eq!(check(&[]), [true, true, false], "without the history");
     }
 
     #[test]

@@ -338,7 +338,7 @@ impl Scan {
             .filter_map(|it| it.subject.as_ref())
             .chain([subject])
             .filter_map(|it| it.secret.as_ref());
-        found.extend(secrets.flat_map(|it| self.workloads.broken_urls(&it.key(), &it.data)));
+        found.extend(secrets.flat_map(|it| self.workloads.broken_urls(original, &it.key(), &it.data)));
         for (object, (key, written)) in &self.blanks {
             if changed <= *written && !traced.contains(object) {
                 found.insert(

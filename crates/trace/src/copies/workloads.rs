@@ -9,7 +9,7 @@ use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use serde_json::Value as Json;
 
-use super::corrections::{self, Original};
+use super::corrections::Original;
 use super::drift::Drift;
 use super::memory::Versions;
 use super::scan;
@@ -107,7 +107,12 @@ impl Workloads {
     }
 
     /// Describes each workload that puts a value of `secret` into a URL, which that value breaks.
-    pub(crate) fn broken_urls(&self, secret: &ObjectKey, data: &SecretMap) -> Vec<(ObjectRef, String)> {
+    pub(crate) fn broken_urls(
+        &self,
+        original: &Original<'_>,
+        secret: &ObjectKey,
+        data: &SecretMap,
+    ) -> Vec<(ObjectRef, String)> {
         let keys = Vec::from_iter(data.keys().map(String::as_str));
         let broken =
             self.expanded.get(secret).into_iter().flatten().filter_map(|(workload, usage, variable)| {
@@ -116,8 +121,7 @@ impl Workloads {
                     "it puts key {key} of Secret {} into a URL without percent-encoding",
                     secret.name
                 );
-                corrections::needs_encoding(data.get(&key)?.expose(), data)
-                    .then(|| (workload.clone(), message))
+                original.needs_encoding(data.get(&key)?, data).then(|| (workload.clone(), message))
             });
         broken.collect()
     }

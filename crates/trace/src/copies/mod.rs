@@ -5,8 +5,10 @@
 //! `memory` carries the copies from one attempt of a wait to the next. A container can have a value that no object has
 //! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
 //! `candidates` decides what counts, and `containers` reads them. Where no values are compared, `lag` dates the mirrors.
-//! `readers` finds the pods that read the store without a Secret, and `corrections` and `workloads` the mistyped corrections.
+//! `readers` finds the pods that read the store without a Secret, and `corrections`, `workloads` and `arguments` the
+//! mistyped corrections.
 
+mod arguments;
 mod assignment;
 pub(crate) mod candidates;
 pub(crate) mod containers;

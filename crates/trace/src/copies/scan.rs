@@ -23,7 +23,7 @@ use super::readers::Readers;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
 use super::workloads::Workloads;
-use super::{CopyKind, OtherCopy, candidates};
+use super::{CopyKind, OtherCopy, arguments, candidates};
 use crate::cluster::object::{Object, items, members, string};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds, list};
@@ -158,7 +158,7 @@ pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
         let actions =
             ACTIONS.into_iter().filter_map(|field| Some((field, container.get(field)?.to_string())));
         let filled = variables
-            .chain([("args", command_line(container))])
+            .chain([(arguments::KEY, arguments::line(container))])
             .chain(actions)
             .filter(|(_, text)| !text.is_empty());
         data.extend(
@@ -166,10 +166,6 @@ pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
         );
     }
     data
-}
-
-pub(super) fn command_line(container: &Json) -> String {
-    Vec::from_iter(items(&container["command"]).iter().chain(items(&container["args"])).map(string)).join(" ")
 }
 
 /// What one pass over the cluster found.

@@ -9,15 +9,15 @@ use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use serde_json::Value as Json;
 
+use super::arguments;
 use super::corrections::Original;
 use super::drift::Drift;
 use super::memory::Versions;
-use super::scan;
 use crate::cluster::object::{Object, items, string};
 use crate::consumers::pod::Pod;
 use crate::consumers::uses::{self, OtherKeys, Use};
 use crate::health::Health;
-use crate::{Options, UseKind, losses};
+use crate::{Options, UseKind};
 
 /// The workloads that have had an old value, used a stale copy, or failed with an object that may be a copy.
 pub(crate) type Awaited = BTreeMap<ObjectRef, Cause>;
@@ -43,7 +43,8 @@ pub(crate) struct Workloads {
 
 struct Spec {
     earlier: SecretMap,
-    variables: SecretMap,
+    /// The literal values that can be compared with `earlier`.
+    present: SecretMap,
     uses: Vec<Use>,
 }
 
@@ -128,12 +129,24 @@ impl Workloads {
 }
 
 impl Spec {
-    fn new(spec: &Json, earlier: SecretMap) -> Self {
-        Self { earlier, variables: constants(spec), uses: uses::of(spec) }
+    fn new(spec: &Json, mut earlier: SecretMap) -> Self {
+        let mut present = constants(spec);
+        for container in containers(spec) {
+            let key = format!("{}/{}", string(&container["name"]), arguments::KEY);
+            let was = earlier.get(&key).and_then(|it| str::from_utf8(it.expose()).ok()).unwrap_or_default();
+            let is_defined = |name: &str| {
+                !items(&container["envFrom"]).is_empty()
+                    || items(&container["env"]).iter().any(|it| it["name"] == name)
+            };
+            let [was, is] = arguments::comparable(was, &arguments::line(container), is_defined);
+            earlier.insert(key.clone(), was.into());
+            present.insert(key, is.into());
+        }
+        Self { earlier, present, uses: uses::of(spec) }
     }
 
     fn flaw(&self, original: &Original<'_>) -> Option<String> {
-        original.flaw(&Versions { present: &self.variables, earlier: vec![self.earlier.clone()] })
+        original.flaw(&Versions { present: &self.present, earlier: vec![self.earlier.clone()] })
     }
 
     /// Describes the first Secret without which its next pod cannot start.
@@ -151,8 +164,8 @@ fn containers(spec: &Json) -> impl Iterator<Item = &Json> {
     ["initContainers", "containers"].into_iter().flat_map(|list| items(&spec[list]))
 }
 
-/// The variables and arguments that take nothing from elsewhere, as the kubelet delivers them, under `CONTAINER/NAME`.
-/// It turns `$$` into `$`, and leaves `$(NAME)` as it is unless an earlier definition has that name.
+/// The variables that take nothing from another, as the kubelet delivers them, under `CONTAINER/VARIABLE`. It
+/// turns `$$` into `$`, and leaves `$(NAME)` as it is unless an earlier definition has that name.
 fn constants(spec: &Json) -> SecretMap {
     let mut found = SecretMap::new();
     for container in containers(spec) {
@@ -166,12 +179,6 @@ fn constants(spec: &Json) -> SecretMap {
                     .insert(format!("{}/{name}", string(&container["name"])), text.replace("$$", "$").into());
             }
             defined.insert(name);
-        }
-        // A shell can expand any variable, and a program can take from one what its arguments no longer have.
-        let line = scan::command_line(container);
-        let is_sole_source = !imports && defined.is_empty() && items(&container["volumeMounts"]).is_empty();
-        if is_sole_source || losses::has_empty_login(line.as_bytes()) {
-            found.insert(format!("{}/args", string(&container["name"])), line.replace("$$", "$").into());
         }
     }
     found
@@ -209,19 +216,6 @@ mod tests {
         ] {
             let found = constants(&spec(text));
             assert_eq!(found.get("c/V").map(|it| it.expose()), expected.map(str::as_bytes), "{text}");
-        }
-    }
-
-    #[test]
-    fn arguments_are_judged_unless_a_variable_can_replace_them() {
-        let variables = json!([{"name": "P", "valueFrom": {}}]);
-        for (argument, variables, expected) in [
-            ("--password=", &Json::Null, true),
-            ("db://a@db", &variables, false),
-            ("db://a:@db", &variables, true),
-        ] {
-            let spec = json!({"containers": [{"name": "c", "args": [argument], "env": variables}]});
-            assert_eq!(constants(&spec).contains_key("c/args"), expected, "{argument}");
         }
     }
 

@@ -118,7 +118,7 @@ impl Original<'_> {
     }
 }
 
-fn names_user(key: &str) -> bool {
+pub(super) fn names_user(key: &str) -> bool {
     ["user", "username", "user_name", "login"].iter().any(|it| key.to_ascii_lowercase().ends_with(it))
 }
 

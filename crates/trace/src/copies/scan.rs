@@ -329,6 +329,7 @@ impl Scan {
             }
         }
         let mut found = BTreeMap::from_iter(self.workloads.flaws(original, &self.drift, options, now));
+        found.extend(self.workloads.old_logins(original, &traced));
         let secrets = copies
             .iter()
             .filter_map(|it| it.subject.as_ref())

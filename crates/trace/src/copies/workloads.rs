@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ObjectKey, SECRETS};
 use serde_json::Value as Json;
 
 use super::arguments;
-use super::corrections::Original;
+use super::corrections::{Original, names_user};
 use super::drift::Drift;
 use super::memory::Versions;
 use crate::cluster::object::{Object, items, string};
@@ -37,6 +37,8 @@ pub(crate) struct Workloads {
     /// Those that were awaited when they were read.
     specs: BTreeMap<ObjectRef, Spec>,
     pods: BTreeMap<ObjectRef, Vec<(String, Health)>>,
+    /// The templates and pods with literal user names, and only those as their values.
+    logins: Vec<(ObjectRef, Spec)>,
     /// The variables that a workload expands as the password of a URL, by Secret.
     expanded: BTreeMap<ObjectKey, Vec<(ObjectRef, Use, String)>>,
 }
@@ -66,6 +68,12 @@ impl Workloads {
                 let secret = ObjectKey::new(&object.metadata.namespace, &usage.secret);
                 self.expanded.entry(secret).or_default().push((workload.clone(), usage, variable.to_owned()));
             }
+        }
+        let mut present = constants(spec);
+        present.retain(|name, _| names_user(name));
+        if !present.is_empty() {
+            self.logins
+                .push((workload.clone(), Spec { earlier: SecretMap::new(), present, uses: uses::of(spec) }));
         }
         if let Some(pod) = pod {
             self.pods.entry(workload.clone()).or_default().push((pod.name.clone(), pod.health.clone()));
@@ -105,6 +113,21 @@ impl Workloads {
             Some((workload.clone(), message))
         };
         options.copies.awaited.lock().iter().filter_map(flaw).collect()
+    }
+
+    /// Describes each workload that states an earlier user name, and is or uses one of the `traced` objects.
+    pub(crate) fn old_logins(
+        &self,
+        original: &Original<'_>,
+        traced: &BTreeSet<&ObjectRef>,
+    ) -> Vec<(ObjectRef, String)> {
+        let is_connected = |(workload, spec): &&(ObjectRef, Spec)| {
+            let namespace = workload.namespace.as_deref().unwrap_or_default();
+            let mut secrets = spec.uses.iter().map(|it| ObjectRef::new(SECRETS.kind, namespace, &it.secret));
+            traced.contains(workload) || secrets.any(|it| traced.contains(&it))
+        };
+        let connected = self.logins.iter().filter(is_connected);
+        connected.filter_map(|(workload, spec)| Some((workload.clone(), spec.flaw(original)?))).collect()
     }
 
     /// Describes each workload that puts a value of `secret` into a URL, which that value breaks.

@@ -100,7 +100,7 @@ impl<'a> Journal<'a> {
         let known = ledger.get(&passed.key());
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
         (passed.replica, passed.read_back) = (record.replica, record.read_back.clone());
-        passed.version = record.version.clone().filter(|_| is_exact);
+        passed.version.clone_from(&record.version);
         if journal.current.writes_once() && record.origin.is_none() && !is_unreadable {
             // No push of the heir reverts an edit, so only an equal source shows that the value is still ours.
             passed.version.get_or_insert_default();

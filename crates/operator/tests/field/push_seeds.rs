@@ -87,6 +87,18 @@ async fn a_successor_inherits_the_written_version() {
 }
 
 #[tokio::test]
+async fn a_successor_that_wants_the_whole_secret_inherits_the_version_of_a_property() {
+    for (value, left) in [(None, ""), (Some("rotated"), "main/k#x=rotated")] {
+        let test = seeded(push_secret(&["a>k#x"]), "all").await;
+        test.apply("next", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+        assert_eq!(test.finalize("p").await, "main/k#x=1");
+        test.source("new");
+        value.inspect(|value| test.backends.set("main/k", "x", value));
+        assert_eq!(test.finalize("next").await, left);
+    }
+}
+
+#[tokio::test]
 async fn a_receipt_from_another_policy_gets_its_version_at_the_next_push() {
     let test = seeded(push_secret(&["a>k#x"]), "all").await;
     test.edit("p", "updatePolicy", json!("IfNotExists")).await;

@@ -26,7 +26,7 @@ const UNVERSIONED: &str = "other";
 /// The key that a PushSecret in another cluster has written. It is foreign, but has the marker.
 pub(super) const ELSEWHERE: &str = "elsewhere";
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Cell {
     pub(super) value: String,
     pub(super) foreign: bool,
@@ -34,8 +34,8 @@ pub(super) struct Cell {
     pub(super) doubtful: bool,
     /// Whether it is a whole value of which a property was wanted. It then stays, as the rest of a shared secret.
     pub(super) shared: bool,
-    /// Whether its deletion needs proof: its backend has versions, or a push that writes only once may have written it
-    /// or found it equal.
+    /// Whether its deletion needs proof: its backend has versions, or a push that writes only once may have written it,
+    /// found it equal or inherited its receipt.
     pub(super) seeded: bool,
     /// Whether nothing kept that push from recording its version.
     pub(super) versioned: bool,

@@ -58,7 +58,10 @@ struct Run {
 pub(super) async fn run(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String> {
     let mut run = Run::new(seed, mistake);
     let result = run.play().await;
-    result.map_err(|violation| format!("{violation}\nafter: {}", run.history.join("\n  ")))?;
+    result.map_err(|violation| {
+        let events = ["push-0", "push-1", "minted"].map(|name| run.world.events(name)).concat();
+        format!("{violation}\nafter: {}\nevents of the PushSecrets:\n{events}", run.history.join("\n  "))
+    })?;
     let outside = run.services.outside.lock();
     Ok(Counts { kills: run.kills, revoked: outside.revoked, deleted: outside.deleted })
 }
@@ -306,8 +309,12 @@ impl Run {
         self.services.outside.lock().wanted = if self.lags { Vec::new() } else { self.wanted() };
         let once = self.wanted_under(&["IfNotExists"]);
         self.services.outside.lock().wanted_once.extend(once.clone());
-        for address in self.receipts(|it| it["spec"]["updatePolicy"] == "IfNotExists", |_| true) {
+        let writes_once = |object: &Json| object["spec"]["updatePolicy"] == "IfNotExists";
+        for address in self.receipts(writes_once, |_| true) {
             self.services.outside.lock().cells.entry(address).and_modify(|cell| cell.held_once = true);
+        }
+        for address in self.receipts(writes_once, |record| record["standing"] == "created") {
+            self.services.outside.lock().cells.entry(address).and_modify(|cell| cell.seeded = true);
         }
         for time in [0, time] {
             if self.operator.is_none() {
@@ -437,7 +444,7 @@ impl Run {
             .difference(&outside.doubtful)
             .filter(|token| !kept.iter().any(|state| state["spec"]["state"] == **token));
         let mut left = cells
-            .map(|(address, _)| address.to_string())
+            .map(|(address, cell)| format!("{address}, {cell:?},"))
             .chain(objects.iter().map(Json::to_string))
             .chain(tokens.cloned());
         left.next().map_or(Ok(()), |left| Err(format!("{left} was never cleaned up")))

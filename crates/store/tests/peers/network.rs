@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coffer_sim::clock::SimClock;
 use coffer_sim::peers::free_port;
-use coffer_store::etcd::{ConnectError, EtcdKv};
+use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
 use coffer_store::kv::{Kv, KvError, Txn};
+use coffer_types::time::Clock as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -177,6 +179,38 @@ async fn a_restarted_server_is_found_again() {
     let KvError::Unavailable(text) = &error else { panic!("{error:?}") };
     assert!(text.contains(&server.url()) && text.to_lowercase().contains("connection refused"), "{text}");
     server.restart().await;
+    assert_eq!(show(&read(&kv, single("/a")).await), ["/a=1@2.2.1"]);
+}
+
+/// Runs `call` until it ends, or pauses before another attempt. Every other timer of the client is longer.
+async fn until_pause<T>(clock: &SimClock, call: impl Future<Output = T>) -> Option<T> {
+    let pause = async {
+        while clock.next_wake().is_none_or(|wake| clock.monotonic() + Duration::from_secs(1) < wake) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! { result = call => Some(result), () = pause => None }
+}
+
+#[tokio::test]
+async fn a_call_waits_for_the_return_of_the_server_but_only_for_its_limit() {
+    let (mut server, clock, wait) = (Etcd::start().await, SimClock::default(), Duration::from_secs(20));
+    let config = EtcdConfig::new(vec![server.url()], Arc::new(clock.clone()));
+    let kv = EtcdKv::connect_with(config, Reconnect { wait, reload: None }).await.expect("connects");
+    server.stop();
+    // The read also shows the client that its connection is closed, so that the write is not lost with that.
+    let mut range = kv.range(single("/a"));
+    for step in [wait / 2; 2] {
+        assert!(until_pause(&clock, &mut range).await.is_none(), "the read has given up early");
+        clock.advance(step);
+    }
+    assert!(matches!(until_pause(&clock, range).await, Some(Err(KvError::Unavailable(_)))));
+
+    let mut write = kv.txn(Txn { success: vec![put_op("/a", "1")], ..Default::default() });
+    assert!(until_pause(&clock, &mut write).await.is_none(), "the write has not waited");
+    server.restart().await;
+    clock.advance(Duration::from_secs(1));
+    until_pause(&clock, write).await.expect("the next attempt finds the server").expect("the write");
     assert_eq!(show(&read(&kv, single("/a")).await), ["/a=1@2.2.1"]);
 }
 

@@ -1,6 +1,7 @@
 //! The server and the helpers of the scenarios about copies.
 
 mod by_value;
+mod corrections;
 mod declared;
 mod revocation;
 mod waits;

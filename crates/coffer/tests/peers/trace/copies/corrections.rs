@@ -1,0 +1,145 @@
+//! The workloads that a revocation takes for broken by a correction, among others that only look so.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+/// It has a server of its own, because it compares the pods of the whole cluster.
+#[test]
+fn a_revocation_waits_only_for_workloads_that_a_correction_can_have_broken() {
+    let etcd = Etcd::start();
+    let more = ["--etcd-compaction-interval=0".to_owned()];
+    let server =
+        KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
+    let home = Namespace {
+        server: &server,
+        etcd: &etcd,
+        name: "home",
+        shares_values: false,
+        kubeconfig: server.kubeconfig().into(),
+    };
+    let tenant = Namespace { name: "tenant", ..home.clone() };
+    for name in [home.name, tenant.name] {
+        home.kubectl(&format!("create namespace {name}"));
+    }
+    home.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    for (user, password) in [("blue", "first-0001"), ("green", "second@0002")] {
+        home.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"},
+            "stringData": {"user": user, "password": password, "kept": "kept@0003"}}));
+    }
+    // It keeps both waits running until every edit is made.
+    write(&home, "gate", "first-0001", json!({}));
+    next_second();
+    let mut expected = [variables(&home), troubles(&tenant)].concat();
+    let edits = [
+        ("args-emptied", "--password=", true),
+        ("args-mistyped", "--password=second@000", true),
+        ("args-corrected", "--password=second@0002", false),
+        ("args-dropped", "--password-file=/p", false),
+    ];
+    let start = |name: &str, argument: &str| {
+        let mut spec = container(json!([]));
+        // Neither an unrelated variable nor a mount, such as that of the token, excuses an argument.
+        match name {
+            "args-emptied" => spec["containers"][0]["env"] = json!([{"name": "TZ", "value": "UTC"}]),
+            "args-mistyped" => {
+                spec["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+                spec["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+            }
+            _ => {}
+        }
+        spec["containers"][0]["args"] = json!([argument]);
+        home.pod(json!({"name": name}), &spec);
+    };
+    edits.iter().for_each(|(name, ..)| start(name, "--password=first-0001"));
+
+    let file = file_with("first-0001");
+    let line = format!("db --old-value-file {}", file.path().display());
+    let mut listing = home.wait(&format!("{line} --acknowledge *:Pod/* -o json"), "an old value");
+    let blocked = home.wait(&line, "an old value");
+    for (name, argument, is_flawed) in edits {
+        home.kubectl(&format!("delete pod {name} --force"));
+        start(name, argument);
+        expected.extend(is_flawed.then_some((home.name, name)));
+    }
+    write(&home, "gate", "second@0002", json!({}));
+
+    let (code, log) = (until("the report", || listing.process.ended()), listing.process.log());
+    assert_eq!(code, 0, "{log}");
+    let mut values = serde_json::Deserializer::from_str(&log[log.find("\n{").expect("JSON")..]).into_iter();
+    let report: Value = values.next().expect("a report").expect("JSON");
+    let found = rows(&report["copies"], &["namespace", "object", "verdict"]);
+    expected.sort_unstable();
+    assert_eq!(
+        Vec::from_iter(found.iter().filter_map(|it| it.strip_suffix(" unknown")).collect::<BTreeSet<_>>()),
+        Vec::from_iter(expected.iter().map(|(namespace, name)| format!("{namespace} Pod/{name}")))
+    );
+    let delete = |(name, pod): &(&'static str, &str)| {
+        Namespace { name, ..home.clone() }.kubectl(&format!("delete pod {pod} --force"));
+    };
+    expected[1..].iter().for_each(delete);
+    blocked.shows("key c/args had an earlier value of key password");
+    delete(&expected[0]);
+    blocked.passes();
+}
+
+/// The namespaces and names of the pods that block a wait.
+type Blocking = Vec<(&'static str, &'static str)>;
+
+fn variables(ns: &Namespace<'_>) -> Blocking {
+    let literal = |name: &str, value: &str| json!({"name": name, "value": value});
+    let from = |key: &str| json!({"name": "P", "valueFrom": {"secretKeyRef": {"name": "db", "key": key}}});
+    let mut blocking = Vec::new();
+    for (name, variables, blocks) in [
+        ("url-changed", [from("password"), literal("URL", "db://app:$(P)@db")], true),
+        ("url-kept", [from("kept"), literal("URL", "db://app:$(P)@db")], false),
+        ("user-old", [from("password"), literal("DB_USER", "blue")], true),
+        ("user-old-literal", [literal("P", "second@0002"), literal("DB_USER", "blue")], true),
+        ("user-new", [from("password"), literal("DB_USER", "green")], false),
+        ("user-unrelated", [literal("P", "unrelated"), literal("DB_USER", "blue")], false),
+    ] {
+        ns.pod(json!({"name": name}), &container(json!(variables)));
+        blocking.extend(blocks.then_some((ns.name, name)));
+    }
+    blocking
+}
+
+/// Unready pods with a Secret that was written after the change.
+fn troubles(ns: &Namespace<'_>) -> Blocking {
+    write(ns, "own", "", json!({}));
+    let from = |name: &str, key: &str| {
+        container(json!([{"name": "P", "valueFrom": {"secretKeyRef": {"name": name, "key": key}}}]))
+    };
+    let mut undelivered = container(json!([]));
+    undelivered["imagePullSecrets"] = json!([{"name": "own"}]);
+    undelivered["volumes"] = json!([{"name": "v", "secret": {"secretName": "own"}}]);
+    // However long the test takes, the second time is recent.
+    let (long_ago, recently) = ("2020-01-01T00:00:00Z", "2100-01-01T00:00:00Z");
+    let waiting = |reason: &str| json!({"waiting": {"reason": reason}});
+    let running = json!({"running": {"startedAt": recently}});
+    let mut blocking = Vec::new();
+    for (name, spec, state, since, blocks) in [
+        ("crashing", from("own", "a"), waiting("CrashLoopBackOff"), recently, true),
+        ("crashing-earlier", from("own", "a"), waiting("CrashLoopBackOff"), long_ago, false),
+        ("crashing-undelivered", undelivered, waiting("CrashLoopBackOff"), recently, false),
+        ("starting", from("own", "a"), running.clone(), recently, false),
+        ("standby", from("own", "a"), running, long_ago, false),
+        ("without-key", from("own", "b"), waiting("ContainerCreating"), recently, true),
+        ("without-secret", from("gone", "a"), waiting("CreateContainerConfigError"), recently, true),
+    ] {
+        ns.pod(json!({"name": name}), &spec);
+        let ready = json!({"type": "Ready", "status": "False", "lastTransitionTime": since});
+        let status = json!({"conditions": [ready], "containerStatuses": [{"name": "c", "state": state}]});
+        ns.status(&format!("pod/{name}"), status);
+        blocking.extend(blocks.then_some((ns.name, name)));
+    }
+    blocking
+}
+
+/// A pod spec with a probe, which spares it the probation.
+fn container(variables: Value) -> Value {
+    let mut spec = variable(&[], "a");
+    spec["containers"][0]["env"] = variables;
+    spec["containers"][0]["readinessProbe"] = json!({"tcpSocket": {"port": 80}});
+    spec
+}

@@ -16,6 +16,7 @@ use crate::consumers::pod::{Pod, Run};
 use crate::consumers::timing::START_MARGIN;
 use crate::consumers::uses::{OtherKeys, Use};
 use crate::gather::Subject;
+use crate::restart::onset::was_failing;
 use crate::secret::{Secret, Timeline};
 use crate::{Input, InputKind, Options, Search, SearchResult, UseKind, judge};
 
@@ -155,7 +156,9 @@ impl Drift {
         reporting.flat_map(move |pod| {
             let (health, has_failed) = (&pod.health, pod.health.has_failed(self.now));
             let onset = pod.readiness_changed.filter(|_| health.is_unready());
-            let is_new = (has_failed || health.is_down()) && onset.is_none_or(|it| changed <= Some(it));
+            let is_new = (has_failed || health.is_down())
+                && onset.is_none_or(|it| changed <= Some(it))
+                && !changed.is_some_and(|it| was_failing(pod, it, self.now));
             let lasting = onset.filter(|it| it + START_UP <= self.now && health.has_images());
             delivering(pod).filter(move |(_, usage)| {
                 is_new
@@ -419,7 +422,10 @@ mod tests {
         let (crashing, mut restarted) = (waiting("CrashLoopBackOff"), running());
         restarted["lastState"]["terminated"] =
             json!({"exitCode": 1, "startedAt": time(NOW - 20), "finishedAt": time(NOW - 10)});
+        let mut chronic = restarted.clone();
+        chronic["restartCount"] = 100.into();
         for (written, status, onset, expected) in [
+            (after, &chronic, NOW, false),
             (after, &crashing, NOW, true),
             (after, &restarted, NOW, true),
             (after, &crashing, CHANGED, true),

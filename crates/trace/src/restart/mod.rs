@@ -18,7 +18,7 @@ mod lanes;
 mod layers;
 mod machine;
 mod member;
-mod onset;
+pub(crate) mod onset;
 mod partition;
 mod placement;
 mod plan;

@@ -45,7 +45,7 @@ impl Onsets {
     }
 }
 
-fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
+pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
     let unready = pod.readiness_changed.filter(|_| pod.health.is_unready());
     let was_looping = |exit: &Exit| {
         if exit.finished < changed {

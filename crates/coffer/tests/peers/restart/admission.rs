@@ -5,14 +5,23 @@ use serde_json::json;
 
 use super::cluster::text;
 use super::command::{DB, PERMISSIONS, deploy};
-use super::namespace::{NEW, Namespace, next_second};
+use super::namespace::{NEW, Namespace};
 use super::programs::actions;
 
-/// Sets the namespace's level of Pod Security.
+/// Sets the namespace's level of Pod Security, and waits until admission applies it.
 fn enforce(ns: &Namespace<'_>, level: &str) {
     let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
     ns.cluster.send(http::Method::PATCH, &format!("/api/v1/namespaces/{}", ns.name), &label);
-    next_second();
+    let flags =
+        r#"--image=app --dry-run=server --overrides='{"apiVersion": "v1", "spec": {"hostPID": true}}'"#;
+    until("the level", || {
+        let output = ns.paste(&format!("kubectl -n {} run probe {flags}", ns.name));
+        let applies = match level {
+            "privileged" => output.code == 0,
+            _ => output.stderr.contains(&format!("violates PodSecurity \"{level}:")),
+        };
+        applies.then_some(())
+    });
 }
 
 pub(super) fn no_restart_completes_the_deletion_of_a_claim(ns: &Namespace<'_>) {

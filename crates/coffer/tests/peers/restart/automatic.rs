@@ -7,10 +7,12 @@ use serde_json::{Value, json};
 use super::cluster::{CSI, items};
 use super::command::{PERMISSIONS, crash};
 use super::kubelet::{BAD, UNREADY};
-use super::namespace::{Moment, NEW, Namespace, OLD, SENTINEL, content, mount, next_second};
+use super::namespace::{Moment, NEW, Namespace, OLD, SENTINEL, closed_window, content, mount, next_second};
 use super::programs::{Operator, auto};
 
 const DB: &[&str] = &["secrets/db/a"];
+/// Collects two consecutive changes even if a process stalls between them.
+const LONG_DELAY: &str = "--restart-delay=30s";
 
 fn recreated() -> Value {
     let mut body = auto();
@@ -75,6 +77,7 @@ pub(super) fn a_halt_outlasts_the_failed_workload_the_operator_and_the_history(n
     let (start, operator) = (deploy(ns, &["a", "b", "c"]), ns.operator(""));
     ns.rotate(BAD);
     halt(ns);
+    let _ = ["b", "c"].map(|it| ns.recorded_halt(it));
     operator.catch_up();
     ns.delete("deployments/a");
     operator.catch_up();
@@ -158,7 +161,7 @@ pub(super) fn secrets_that_change_together_cause_one_restart(ns: &Namespace<'_>)
     ns.workload("deployments/a", &["secrets/db/a", "secrets/smtp/a"], auto());
     ns.sentinel();
     ns.settle();
-    let operator = ns.operator("--restart-delay=10s");
+    let operator = ns.operator(LONG_DELAY);
     ns.rotate(NEW);
     ns.change("secrets/smtp", &[("a", NEW)]);
     ns.wait_for(&["a"], NEW);
@@ -299,6 +302,7 @@ pub(super) fn only_annotated_workloads_with_a_changed_key_are_restarted(ns: &Nam
     ns.settle();
     let operator = ns.operator("--restart-max-parallel=0");
     ns.rotate("first");
+    until("two restarts", || (2 <= ns.restarted().len()).then_some(()));
     operator.catch_up();
     assert_eq!(ns.restarted(), ["files", "named"]);
     drop(operator);
@@ -363,11 +367,13 @@ pub(super) fn a_restart_for_another_secret_counts_for_the_one_that_it_delivers(n
     ns.workload("deployments/b", DB, later);
     ns.sentinel();
     ns.settle();
+    let history = ns.cluster.history.read_recursive();
     ns.change("secrets/other", &[("a", NEW)]);
     ns.rotate(BAD);
     // Both changes are in the history when it starts. The restart of `a` is recorded for both.
     let operator = ns.operator("");
     halt(ns);
+    drop(history);
     operator.catch_up();
     assert_eq!(ns.restarted(), ["a"]);
 }
@@ -382,7 +388,7 @@ pub(super) fn a_key_that_is_added_and_removed_restarts_only_its_holder(ns: &Name
     let operator = ns.operator("");
     let _history = ns.cluster.history.read_recursive();
     ns.change("secrets/db", &[("z", BAD)]);
-    until("the new pod", || ns.get("pods").to_string().contains("CrashLoopBackOff").then_some(()));
+    ns.wait_for_unready("a", "CrashLoopBackOff");
     next_second();
     ns.patch("secrets/db", &json!({"data": {"z": null}}));
     until("the records to be removed", || {
@@ -507,7 +513,8 @@ pub(super) fn a_failure_that_is_ended_early_halts_the_copies_too(ns: &Namespace<
     let _ = [ns, &late].map(Namespace::settle);
     let operator = ns.operator("--restart-namespace-selector=brief");
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
-    until("the new pod", || (ns.pods("a").len() == 2).then_some(()));
+    ns.wait_for_unready("a", "CrashLoopBackOff");
+    // No record shows that the operator has seen this. The second round follows the end of the first.
     (0..2).for_each(|_| operator.catch_up());
     ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
     until("the pods to go", || ns.pods("a").is_empty().then_some(()));
@@ -539,7 +546,7 @@ pub(super) fn a_copy_is_tried_where_that_causes_no_downtime(ns: &Namespace<'_>) 
     }
     ns.sentinel();
     let _ = [ns, &rolling].map(Namespace::settle);
-    let operator = ns.operator("--restart-namespace-selector=scout --restart-delay=10s");
+    let operator = ns.operator(&format!("--restart-namespace-selector=scout {LONG_DELAY}"));
     [ns, &rolling].iter().for_each(|it| it.rotate(BAD));
     wait_for_halts(&operator, 2);
     assert_eq!(ns.restarted(), [""; 0]);
@@ -551,7 +558,7 @@ pub(super) fn a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window
     ["secrets/db", "secrets/other"].iter().for_each(|it| ns.input(it));
     let (mut cooling, mut closed) = (auto(), auto());
     cooling["metadata"]["annotations"]["deployment.reloader.stakater.com/pause-period"] = "30s".into();
-    closed["metadata"]["annotations"]["coffer.dev/restart-window"] = "0 0 1 1 * 1m".into();
+    closed["metadata"]["annotations"]["coffer.dev/restart-window"] = closed_window();
     ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], cooling);
     ns.workload("deployments/b", DB, recreated());
     ns.workload("deployments/c", &["secrets/db/b"], closed);
@@ -594,6 +601,7 @@ pub(super) fn a_command_that_a_halt_blocks_leaves_that_halt(ns: &Namespace<'_>) 
     let operator = ns.operator("");
     ns.rotate(BAD);
     halt(ns);
+    ns.recorded_halt("b");
     operator.catch_up();
     drop(operator);
     ns.remove("a");
@@ -614,6 +622,7 @@ pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_
     ns.change("secrets/api", &[("a", BAD)]);
     ns.rotate(NEW);
     halt(ns);
+    ns.recorded_halt("b");
     operator.catch_up();
     drop(operator);
     for (step, left) in [("rollout undo deployment/a", 1), ("scale deployment/a --replicas=0", 0)] {

@@ -206,10 +206,7 @@ pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
     ns.restart("-A secret/shared --timeout=5s", 1);
     assert_eq!([ns.restarted(), other.restarted()], [vec!["a"], vec![]]);
     // A pod that starts later gets the next value.
-    until("the new pod to start", || {
-        let pods = ns.get("pods");
-        items(&pods["items"]).any(|it| it["status"]["containerStatuses"][0]["ready"] == false).then_some(())
-    });
+    ns.wait_for_unready("a", "running");
     rotate(NEW);
     let reports = ns.restart("-A secret/shared --wait", 0);
     assert_eq!(Vec::from_iter(items(&reports["items"]).flat_map(actions)), ["Deployment/a restarted"; 2]);
@@ -294,10 +291,7 @@ pub(super) fn a_pod_that_fails_on_the_value_without_a_restart_stops_the_rollout(
     deploy(ns, &["a", "c"], &json!({}));
     ns.rotate(BAD);
     ns.delete("pods?labelSelector=app=c");
-    until("the new pod", || {
-        let pods = ns.get("pods?labelSelector=app=c").to_string();
-        pods.contains("CrashLoopBackOff").then_some(())
-    });
+    ns.wait_for_unready("c", "CrashLoopBackOff");
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked", "Deployment/c failed"]);
     assert_eq!(ns.actions("secret/db --wait --exclude=deployment/a", 1), ["Deployment/c failed"]);
     assert_eq!(ns.restarted(), [""; 0]);
@@ -373,15 +367,14 @@ pub(super) fn removing_a_key_repairs_the_restart_that_it_broke(ns: &Namespace<'_
     ns.settle();
     ns.change("secrets/db", &[("a", NEW), ("z", UNREADY)]);
     ns.restart("secret/db -l=app=a", 0);
+    // A pod that starts after the removal would need no repair.
+    ns.wait_for_unready("a", "running");
     until("a slow pod", || {
         let output = ns.paste(&format!("coffer restart -n {} secret/db -l app=b --dry-run", ns.name));
         output.stdout.contains("with which Deployment/a has not worked").then_some(())
     });
     ns.patch("secrets/db", &json!({"data": {"z": null}}));
-    assert_eq!(
-        ns.actions("secret/db --wait --timeout=2m", 0),
-        ["Deployment/a restarted", "Deployment/b restarted"]
-    );
+    assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted", "Deployment/b restarted"]);
 }
 
 pub(super) fn a_failed_workload_that_is_paused_still_stops_the_rollout(ns: &Namespace<'_>) {
@@ -657,7 +650,7 @@ pub(super) fn a_rollback_during_the_command_is_a_failure_and_no_case_for_evictio
     deploy(ns, &["a", "b"], &json!({"spec": {"replicas": 2}}));
     ns.rotate(UNREADY);
     std::thread::scope(|scope| {
-        let command = scope.spawn(|| ns.restart("secret/db --wait --timeout=3m", 1));
+        let command = scope.spawn(|| ns.restart("secret/db --wait", 1));
         until("a slow pod", || ns.get("deployments/b").to_string().contains("holds").then_some(()));
         assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/a", ns.name)).code, 0);
         let report = command.join().expect("a report");

@@ -107,7 +107,9 @@ impl Kubelet {
 
     /// Returns the pod's status.
     async fn start(&self, pod: &Value) -> kube::Result<Value> {
-        let (values, now) = (self.values(pod).await?, format!("{:.0}", jiff::Timestamp::now()));
+        // After a stall, a later time would make the container seem to have values that it has missed.
+        let now = format!("{:.0}", jiff::Timestamp::now());
+        let values = self.values(pod).await?;
         let has = |end: &str| values.iter().flatten().any(|value| value.ends_with(end));
         let state = match &values {
             _ if pod["metadata"]["labels"][PULLING].is_string() => {

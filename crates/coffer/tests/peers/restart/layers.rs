@@ -3,7 +3,6 @@
 use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
-use super::cluster::text;
 use super::command::deploy;
 use super::kubelet::BAD;
 use super::namespace::{NEW, Namespace, OLD, content, next_second};
@@ -22,7 +21,10 @@ pub(super) fn an_override_ends_no_failure_even_after_it_is_removed(ns: &Namespac
     ns.settle();
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
+    let earlier = ns.pods("a");
     ns.patch("deployments/a", &sources(["db", "fix"]));
+    // The oldest pod holds the same value, and is alone for a moment.
+    until("the release", || ns.pods("a").keys().all(|it| !earlier.contains_key(it)).then_some(()));
     ns.wait_for(&["a"], OLD);
     let assert_blocked = || assert_eq!(ns.actions("secret/db --wait", 1)[1], "Deployment/b blocked");
     assert_blocked();
@@ -102,14 +104,9 @@ pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>)
     let operator = halt_and_park(ns, || {
         ns.rotate(BAD);
         until("the first halt", || ns.event("b", "RestartHalted"));
-        let halt = || {
-            let record = &ns.get("deployments/b")["metadata"]["annotations"]["coffer.dev/restart"];
-            let record: Value = serde_json::from_str(text(record)).unwrap_or_default();
-            Some(record["pending"]["secret/db"]["halt"].clone()).filter(|it| it["since"].is_string())
-        };
-        let first = until("its record", halt);
+        let first = ns.recorded_halt("b");
         ns.rotate(&format!("also-{BAD}"));
-        until("the second halt", || halt().filter(|it| it["started"] != first["started"]));
+        until("the second halt", || (ns.recorded_halt("b")["started"] != first["started"]).then_some(()));
     });
     ns.rotate(BAD);
     let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --timeout=1m", ns.name));

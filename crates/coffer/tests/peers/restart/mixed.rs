@@ -86,10 +86,7 @@ pub(super) fn a_narrower_command_waits_for_a_release_that_tries_the_value(ns: &N
     ns.rotate(UNREADY);
     next_second();
     ns.delete("pods?labelSelector=app=b");
-    until("the new pod", || {
-        let pod = &ns.get("pods?labelSelector=app=b")["items"][0];
-        (pod["status"]["containerStatuses"][0]["ready"] == false).then_some(())
-    });
+    ns.wait_for_unready("b", "running");
     ns.restart("secret/db -l team=a --timeout=3s", 1);
     assert!(ns.restarted().is_empty());
 }

@@ -26,6 +26,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("unwatched", automatic::an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_value),
     ("named", automatic::the_command_delivers_no_halted_value_past_a_workload_that_it_sees_as_current),
     ("copies", automatic::a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy),
+    ("together", automatic::secrets_that_change_together_cause_one_restart),
     ("twins", automatic::a_bad_value_reaches_one_workload_of_the_secrets_that_have_it),
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
@@ -109,7 +110,6 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("resumed", automatic::the_command_resumes_a_halted_change),
     ("independent", automatic::a_halted_change_delays_no_other),
     ("failure", command::the_command_stops_at_the_first_failure_and_repairs_that_workload_first),
-    ("together", automatic::secrets_that_change_together_cause_one_restart),
     ("reverted", automatic::a_reverted_restart_is_reported_and_not_repeated),
     ("same", automatic::a_write_without_a_different_value_restarts_nothing),
     ("windows", automatic::a_closed_window_holds_its_workload_and_the_higher_waves),
@@ -136,9 +136,36 @@ const SCENARIOS: &[(&str, Scenario)] = &[
 /// Two cores are busy with this many. More would only lengthen each step, and with it the risk of a timeout.
 const AT_ONCE: usize = 20;
 
-/// The scenarios share one server, each in its own namespace.
+/// The scenarios with these comma-separated names, or all. An error is a name that none has.
+fn select(names: Option<&str>) -> Result<Vec<(&'static str, Scenario)>, &str> {
+    let Some(names) = names else { return Ok(SCENARIOS.to_vec()) };
+    match names.split(',').find(|name| SCENARIOS.iter().all(|it| it.0 != *name)) {
+        Some(unknown) => Err(unknown),
+        None => {
+            Ok(SCENARIOS.iter().filter(|it| names.split(',').any(|name| name == it.0)).copied().collect())
+        }
+    }
+}
+
+#[test]
+fn only_scenarios_that_exist_can_be_selected() {
+    for (names, expected) in [
+        (None, Ok(SCENARIOS.len())),
+        (Some("argo,fleet,argo"), Ok(2)),
+        (Some("argo,flee"), Err("flee")),
+        (Some(""), Err("")),
+    ] {
+        assert_eq!(select(names).map(|it| it.len()), expected, "{names:?}");
+    }
+}
+
+/// The scenarios share one server, each in its own namespace. `COFFER_SCENARIOS` selects some.
 #[test]
 fn restarts_cause_no_outage_under_upstreams_controllers() {
+    let scenarios = select(std::env::var("COFFER_SCENARIOS").ok().as_deref()).unwrap_or_else(|unknown| {
+        let known = Vec::from_iter(SCENARIOS.iter().map(|it| it.0));
+        panic!("COFFER_SCENARIOS: no scenario is named {unknown:?}; choose from {}", known.join(", "))
+    });
     let (cluster, next) = (Cluster::start(), std::sync::atomic::AtomicUsize::new(0));
     let fails = |(name, scenario): &&(&'static str, Scenario)| {
         let run = || {
@@ -151,7 +178,7 @@ fn restarts_cause_no_outage_under_upstreams_controllers() {
     };
     let work = || {
         let taken =
-            std::iter::from_fn(|| SCENARIOS.get(next.fetch_add(1, std::sync::atomic::Ordering::Relaxed)));
+            std::iter::from_fn(|| scenarios.get(next.fetch_add(1, std::sync::atomic::Ordering::Relaxed)));
         Vec::from_iter(taken.filter(fails).map(|(name, _)| *name))
     };
     let failed = std::thread::scope(|scope| {

@@ -141,12 +141,13 @@ impl<'a> Namespace<'a> {
         lists.iter().flat_map(|list| items(&list["items"])).cloned().collect()
     }
 
-    /// Waits until every workload is available, and returns the present moment.
+    /// Waits until every workload is available and has no further pod, and returns the present moment.
     pub(super) fn settle(&self) -> Moment {
         let is_settled = |workload: &Value| {
             let (status, name) = (&workload["status"], text(&workload["metadata"]["name"]));
             let wanted = workload["spec"]["replicas"].as_u64().unwrap_or(1);
             status["observedGeneration"] == workload["metadata"]["generation"]
+                && status["replicas"].as_u64().is_none_or(|present| present == wanted)
                 && [&status["availableReplicas"], &status["numberAvailable"]].contains(&&wanted.into())
                 && self.pods(name).values().filter(|it| it.is_ready).count() as u64 == wanted
         };
@@ -174,6 +175,27 @@ impl<'a> Namespace<'a> {
         until(&format!("{workloads:?} to hold {word}"), || {
             workloads.iter().all(|it| self.holds(it, word)).then_some(())
         });
+    }
+
+    /// Waits until the API server has a pod of the workload whose container is not ready and has this state, which
+    /// is `running` or the reason why it waits.
+    pub(super) fn wait_for_unready(&self, workload: &str, state: &str) {
+        until(&format!("a pod of {workload} that is {state} and not ready"), || {
+            let pods = self.get(&format!("pods?labelSelector=app={workload}"));
+            let mut containers = items(&pods["items"]).map(|it| &it["status"]["containerStatuses"][0]);
+            containers.any(|it| it["ready"] == false && it["state"].to_string().contains(state)).then_some(())
+        });
+    }
+
+    /// Waits until the record of the Deployment has the final halt of the Secret `db`, and returns that. The event
+    /// of a halt does not show that every record could be written.
+    pub(super) fn recorded_halt(&self, workload: &str) -> Value {
+        until("the record of the halt", || {
+            let deployment = self.get(&format!("deployments/{workload}"));
+            let record = text(&deployment["metadata"]["annotations"]["coffer.dev/restart"]);
+            let mut record: Value = serde_json::from_str(record).ok()?;
+            Some(record["pending"]["secret/db"]["halt"].take()).filter(|it| it["since"].is_string())
+        })
     }
 
     /// The workloads whose template has the annotation of a restart, without the sentinel.
@@ -251,6 +273,11 @@ pub(super) fn content(object: &str, words: &[(&str, &str)]) -> Value {
 pub(super) fn mount(mut body: Value) -> Value {
     body["spec"]["template"]["spec"]["volumes"] = json!([{"name": "v", "secret": {"secretName": "db"}}]);
     body
+}
+
+/// A restart window that stays closed for half a day.
+pub(super) fn closed_window() -> Value {
+    format!("0 {} * * * 1m", (jiff::Timestamp::now().as_second() / 3600 + 13) % 24).into()
 }
 
 /// Separates two events by more than the resolution of the API's times.

@@ -108,7 +108,10 @@ pub(super) struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Changes the sentinel's Secret and waits for its new pod. By then, the operator has seen all earlier writes.
+    /// Changes the sentinel's Secret and waits for its new pod, so that the operator has had a chance to do harm.
+    ///
+    /// By then, a round has read the unfinished changes and their pods after all earlier writes. That round may not
+    /// have ended, and a new change may still be in the watch or in its delay. Wait for whatever has to happen.
     pub(super) fn catch_up(&self) {
         let word = format!("{}-{}", self.process.id(), self.changes.replace(self.changes.get() + 1));
         self.namespace.change(&format!("secrets/{SENTINEL}"), &[("a", &word)]);

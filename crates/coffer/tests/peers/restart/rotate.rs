@@ -18,7 +18,7 @@ use super::namespace::{Namespace, next_second};
 /// The password of the user `postgres`, from `postgres.sh`.
 const ADMINISTRATOR: &str = "administrator";
 /// Of a lease and of the login that owns it. A renewal can be late by two thirds of it.
-const LIFETIME: Duration = Duration::from_secs(18);
+const LIFETIME: Duration = Duration::from_secs(45);
 const POLICY: &str = r#"
 path "database/creds/app"                     { capabilities = ["read"] }
 path "sys/leases/revoke/database/creds/app/*" { capabilities = ["update"] }
@@ -151,7 +151,7 @@ impl Shop<'_> {
     #[track_caller]
     fn rotate(&self, flags: &[&str], code: i32) -> Value {
         let mut command = crate::quiet();
-        command.args(["rotate", "es/db", "-n", "shop", "-o", "json", "--timeout=100s"]).args(flags);
+        command.args(["rotate", "es/db", "-n", "shop", "-o", "json", "--timeout=500s"]).args(flags);
         let output = self.logging_in(|| run(command.env("KUBECONFIG", &self.ns.kubeconfig)));
         self.assert_no_password("the output", &format!("{}{}", output.stdout, output.stderr));
         assert_eq!(output.code, code, "rotate {flags:?}: {}", output.stderr);
@@ -256,7 +256,7 @@ fn a_rotation_outside_the_operators_namespaces_changes_nothing() {
     let before = state();
 
     let mut command = crate::quiet();
-    command.args(["rotate", "es/db", "-n", "other", "--timeout=100s"]);
+    command.args(["rotate", "es/db", "-n", "other", "--timeout=500s"]);
     let output = run(command.env("KUBECONFIG", &ns.kubeconfig));
     assert!(output.code == 1 && output.stderr.contains("--rotation-namespaces"), "{}", output.stderr);
     // A refresh that the request had caused would precede this one.

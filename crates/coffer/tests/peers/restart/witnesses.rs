@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::cluster::text;
 use super::command::crash;
 use super::kubelet::{BAD, PULLING, UNREADY};
-use super::namespace::{Moment, NEW, Namespace, OLD, content, next_second};
+use super::namespace::{Moment, NEW, Namespace, OLD, closed_window, content, next_second};
 use super::programs::auto;
 
 fn recreated() -> Value {
@@ -19,9 +19,7 @@ fn recreated() -> Value {
 fn drain(ns: &Namespace<'_>) {
     ns.rotate(BAD);
     ns.delete("pods?labelSelector=app=b");
-    until("the crash", || {
-        ns.get("pods?labelSelector=app=b").to_string().contains("CrashLoopBackOff").then_some(())
-    });
+    ns.wait_for_unready("b", "CrashLoopBackOff");
 }
 
 pub(super) fn a_workload_without_annotations_halts_the_value_that_it_fails_on(ns: &Namespace<'_>) {
@@ -79,10 +77,7 @@ pub(super) fn a_hung_pod_without_annotations_does_not_hold_the_correction(ns: &N
     let history = ns.cluster.history.read_recursive();
     ns.rotate(UNREADY);
     ns.delete("pods?labelSelector=app=b");
-    until("the new pod", || {
-        let pod = &ns.get("pods?labelSelector=app=b")["items"][0];
-        (pod["status"]["containerStatuses"][0]["ready"] == false).then_some(())
-    });
+    ns.wait_for_unready("b", "running");
     let _operator = ns.operator("");
     until("the halt", || ns.event("a", "RestartHalted"));
     drop(history);
@@ -118,7 +113,7 @@ pub(super) fn an_unseen_write_neither_holds_a_restart_nor_causes_one(ns: &Namesp
     ["secrets/db", "secrets/other"].into_iter().for_each(|object| ns.input(object));
     let (mut waiting, mut paused) = (recreated(), auto());
     waiting["metadata"]["annotations"]["coffer.dev/restart-wave"] = "1".into();
-    waiting["metadata"]["annotations"]["coffer.dev/restart-window"] = "0 0 29 2 * 1m".into();
+    waiting["metadata"]["annotations"]["coffer.dev/restart-window"] = closed_window();
     ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], waiting);
     paused["spec"]["updateStrategy"]["type"] = "OnDelete".into();
     ns.workload("statefulsets/b", &["secrets/db/a"], paused);
@@ -143,7 +138,7 @@ pub(super) fn a_removal_that_no_controller_has_seen_is_tried_before_a_downtime(n
     ns.sentinel();
     ns.input("secrets/db");
     let mut waiting = recreated();
-    waiting["metadata"]["annotations"]["coffer.dev/restart-window"] = "0 0 29 2 * 1m".into();
+    waiting["metadata"]["annotations"]["coffer.dev/restart-window"] = closed_window();
     ns.whole("deployments/a", waiting);
     ns.whole("deployments/b", auto());
     ns.settle();
@@ -174,7 +169,7 @@ pub(super) fn a_release_that_pulls_its_image_holds_the_others(ns: &Namespace<'_>
         ns.patch("deployments/b", &json!({"spec": {"template": {"metadata": {"labels": {PULLING: label}}}}}));
     };
     release("true".into());
-    until("the new pod", || ns.get("pods").to_string().contains("ContainerCreating").then_some(()));
+    ns.wait_for_unready("b", "ContainerCreating");
     ns.rotate(NEW);
     operator.catch_up();
     ns.restart("secret/db -l team=a --timeout=3s", 1);
@@ -225,7 +220,7 @@ fn share_a_config_map(ns: &Namespace<'_>, variables: &[&str]) -> Moment {
 pub(super) fn a_failure_on_an_object_that_causes_no_restarts_blocks_its_other_users(ns: &Namespace<'_>) {
     let start = share_a_config_map(ns, &[]);
     ns.delete("pods?labelSelector=app=b");
-    until("the crash", || ns.get("pods").to_string().contains("CrashLoopBackOff").then_some(()));
+    ns.wait_for_unready("b", "CrashLoopBackOff");
     crash(ns, "b", 1);
     next_second();
     ns.change("configmaps/app", &[("b", NEW)]);

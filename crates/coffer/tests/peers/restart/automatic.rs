@@ -654,6 +654,20 @@ pub(super) fn a_bad_value_reaches_one_workload_of_the_secrets_that_have_it(ns: &
     ns.wait_for(&["a", "b"], NEW);
 }
 
+pub(super) fn no_workload_is_reported_as_skipped_while_a_correction_is_tried(ns: &Namespace<'_>) {
+    deploy(ns, &[]);
+    ns.whole("deployments/a", auto());
+    ns.whole("deployments/b", recreated());
+    ns.settle();
+    let operator = ns.operator("");
+    // The value of `b` stays, and has not worked either.
+    ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
+    halt(ns);
+    ns.rotate(NEW);
+    ns.wait_for(&["a", "b"], NEW);
+    assert!(!operator.log().contains("RestartSkipped"));
+}
+
 pub(super) fn a_crash_soon_after_the_last_restart_is_announced(ns: &Namespace<'_>) {
     deploy(ns, &["a"]);
     let operator = ns.operator("");

@@ -31,6 +31,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("scout", automatic::a_copy_is_tried_where_that_causes_no_downtime),
     ("cooling", automatic::a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window),
     ("brief", automatic::a_failure_that_is_ended_early_halts_the_copies_too),
+    ("repairing", automatic::no_workload_is_reported_as_skipped_while_a_correction_is_tried),
     ("unannotated", witnesses::a_workload_without_annotations_halts_the_value_that_it_fails_on),
     ("hidden", witnesses::a_later_change_of_another_key_hides_no_failure),
     ("hung", witnesses::a_hung_pod_without_annotations_does_not_hold_the_correction),

@@ -1,6 +1,6 @@
 //! Tells about automatic restarts, through events, the log, metrics and a listener.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_runtime::events::{Recorder, Severity};
@@ -8,6 +8,7 @@ use coffer_runtime::metrics::{Family, Registry};
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use crate::Input;
 use crate::cluster::watch::Phase;
 use crate::restart::engine::{Round, Status};
 use crate::restart::member::Member;
@@ -110,13 +111,11 @@ impl Notices {
         self.halted.remove_starting_with(&[namespace]);
         round.halted.keys().for_each(|input| self.halted.set(&[namespace, &input.to_string()], 1.0));
         self.pending.remove_starting_with(&[namespace]);
-        let open = Vec::from_iter(members.iter().zip(&round.statuses).filter(|(_, it)| **it != Status::Idle));
         let (earlier, mut told) = (self.told.lock().remove(namespace).unwrap_or_default(), BTreeMap::new());
-        let is_moving = open.iter().any(|(_, it)| !matches!(it, Status::Waiting(_) | Status::Stuck(..)));
-        let mut has_speaker = open.iter().any(|(_, it)| matches!(it, Status::Failed(_)));
-        for (member, status) in &open {
+        let mut has_speaker = round.statuses.iter().any(|it| matches!(it, Status::Failed(_)));
+        for (member, status, news) in unfinished(members, &round.statuses) {
             self.pending.add(&[namespace], 1.0);
-            let (uid, news) = (&member.controller.uid, news(member, status, is_moving));
+            let uid = &member.controller.uid;
             let last = earlier.get(uid).copied();
             told.extend(news.as_ref().map(|it| it.0).or(last).map(|reason| (uid.clone(), reason)));
             let Some((reason, message)) = news.filter(|it| it.0 == Reason::Restarted || Some(it.0) != last)
@@ -146,6 +145,43 @@ impl Notices {
             self.told.lock().insert(namespace.to_owned(), told);
         }
     }
+}
+
+/// The members that are not idle, each with its status and its event.
+pub(super) fn unfinished<'m, 'a>(
+    members: &'m [Member<'a>],
+    statuses: &'m [Status],
+) -> impl Iterator<Item = (&'m Member<'a>, &'m Status, Option<(Reason, String)>)> {
+    let all = move || members.iter().zip(statuses);
+    let is_moving =
+        statuses.iter().any(|it| !matches!(it, Status::Idle | Status::Waiting(_) | Status::Stuck(..)));
+    let tried = BTreeSet::from_iter(all().flat_map(|(member, status)| tried(member, status)));
+    all().filter(|(_, status)| **status != Status::Idle).map(move |(member, status)| {
+        // While another workload tries the value that blocks it, nobody has to act.
+        let news = match (status, &member.suspect) {
+            (Status::Stuck(Hindrance::Blocked, _), Some(_)) if member.awaits_copy.is_some() => {
+                news(member, &Status::Deferred(Deferral::Copy), is_moving)
+            }
+            (Status::Stuck(Hindrance::Blocked, _), Some((input, _)))
+                if member.is_early || tried.contains(input) =>
+            {
+                None
+            }
+            _ => news(member, status, is_moving),
+        };
+        (member, status, news)
+    })
+}
+
+/// The changes that the workload is trying, or is about to. Only the next round knows of a restart that has just ended.
+fn tried<'m>(member: &'m Member<'_>, status: &Status) -> impl Iterator<Item = &'m Input> {
+    let is_trying = match status {
+        Status::Started(..) | Status::Rolling(..) | Status::Retrying(_) => true,
+        Status::Deferred(deferral) => deferral.is_brief(),
+        Status::Idle => member.controller.record.attempt.is_some(),
+        Status::Waiting(_) | Status::Halted(_) | Status::Failed(_) | Status::Stuck(..) => false,
+    };
+    member.changes.keys().filter(move |_| is_trying)
 }
 
 pub(in crate::restart) fn news(

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::cluster::{Strategy, Version};
+use super::cluster::{Strategy, Symptom, Version};
 use super::{Run, TICK, copied, failing, sharing, side_by_side};
 use crate::{Input, InputKind};
 
@@ -84,6 +84,32 @@ async fn a_repair_removes_the_halt_from_a_workload_without_restarting_it() {
     run.rounds(40).await;
     let is_clean = run.cluster.lock().workloads.values().all(|it| it.record.is_null());
     run.check(is_clean && !run.has_restarted("e"), "e was restarted, or a record is left");
+}
+
+#[tokio::test]
+async fn no_workload_is_reported_as_skipped_during_a_repair() {
+    // With long steps, the first new pod has worked well before the repair ends.
+    for step in [TICK, 40] {
+        for mut runs in [vec![pair(None)], copied().into()] {
+            // Without a probe, the last new pod has to run for a while.
+            runs[0].cluster.lock().workloads.get_mut("a").unwrap().symptom = Symptom::Flaps;
+            runs.iter_mut().for_each(|run| run.write("db", true));
+            side_by_side(&mut runs, 10).await;
+            runs.iter_mut().for_each(|run| run.write("db", false));
+            for _ in 0..30 {
+                for run in &mut runs {
+                    run.round_after(step).await;
+                }
+            }
+            for run in &runs {
+                run.check(run.is_finished(), "the correction did not reach every pod");
+                run.check(
+                    run.skipped.is_empty(),
+                    &format!("{:?} skipped with steps of {step} s", run.skipped),
+                );
+            }
+        }
+    }
 }
 
 #[tokio::test]
@@ -184,6 +210,7 @@ async fn a_restart_that_ends_unseen_with_its_workload_stops_no_other() {
         }
         run.rounds(20).await;
         run.check(!run.has_restarted("e"), "e has tried the value");
+        run.check(run.skipped.contains("e"), "nobody learns that e needs help");
         run.write("db", false);
         run.settle(Run::is_finished, "the correction did not release e").await;
     }

@@ -29,6 +29,7 @@ use serde_json::Value;
 use self::cluster::{Cluster, REPLICAS, SECRETS, Strategy, Symptom, Version, Workload, Write};
 use super::copies::{Copies, Visit};
 use super::ledger::Seen;
+use super::notices::{self, Reason};
 use super::survey::{self, Proven, Survey, Terms};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
@@ -64,6 +65,8 @@ struct Run {
     is_early: bool,
     /// Its name among the namespaces, and what they share.
     copies: (&'static str, Arc<Mutex<Copies>>),
+    /// The workloads that have got the event `RestartSkipped`.
+    skipped: BTreeSet<String>,
     log: Vec<String>,
 }
 
@@ -137,6 +140,7 @@ impl Run {
             exposed: BTreeMap::new(),
             is_early: false,
             copies: ("n", Arc::default()),
+            skipped: BTreeSet::new(),
             log: Vec::new(),
         }
     }
@@ -318,6 +322,10 @@ impl Run {
         copies.lock().admit(&visit, &mut members);
         let round = self.engine.advance(&members).await;
         copies.lock().note(&visit, &open, &members, &round);
+        for (member, _, news) in notices::unfinished(&members, &round.statuses) {
+            let skipped = news.filter(|it| it.0 == Reason::RestartSkipped);
+            self.skipped.extend(skipped.map(|_| member.controller.object.name.clone()));
+        }
         let line = format!(
             "{:?}",
             Vec::from_iter(members.iter().map(|it| &it.controller.object.name).zip(round.statuses))

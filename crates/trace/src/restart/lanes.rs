@@ -231,7 +231,7 @@ pub(super) fn record(
         pending.retain(|input, it| {
             !member.presumed.contains(input)
                 || it.halt.is_some()
-                || trial.is_some_and(|it| it.inputs.contains(input))
+                || attempt.is_some_and(|it| it.inputs.contains(input))
         });
         let latent = member.latent.iter().filter_map(|input| Some(entry((input, member.change(input)?))));
         pending.extend(latent.filter(|(_, it)| it.halt.is_some()));

@@ -235,9 +235,14 @@ fn pass<'a>(
                     .flat_map(|times| member::key_changes(usage, times))
             }));
             let recorded = record.pending.get(input).map(|it| &it.change);
-            let is_unproven = all.is_empty() && recorded.is_none();
             let unseen = missed.of(input).unwrap_or(&none);
-            all.extend(uses.iter().flat_map(|usage| member::key_changes(usage, unseen)));
+            let presumed = Vec::from_iter(uses.iter().flat_map(|usage| member::key_changes(usage, unseen)));
+            // An earlier change that all its pods have is no reason to restart it for an unseen one.
+            let is_unproven = all
+                .iter()
+                .chain(recorded)
+                .all(|change| !presumed.is_empty() && member.live().all(|pod| change.changed < pod.created));
+            all.extend(presumed);
             member.presumed.extend(is_unproven.then(|| input.clone()));
             let Some(last) = KeyChange::latest(all.iter().chain(recorded).cloned()) else { continue };
             let lacked = all.iter().filter(|it| member.live().any(|pod| pod.created <= it.changed));

@@ -35,6 +35,7 @@ use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::restart::engine::Engine;
 use crate::restart::layers;
+use crate::restart::record::Record;
 use crate::restart::stage::Rules;
 use crate::secret::Timeline;
 use crate::{Input, InputKind, Options};
@@ -123,6 +124,10 @@ impl Run {
         }
         (0..10).for_each(|_| cluster.tick(101));
         let listed = cluster.touched.clone();
+        let describe = |(name, it): (&String, &Workload)| {
+            format!("{name}: {:?}, {:?}, wave {}, uses {:?}", it.strategy, it.symptom, it.wave, it.uses)
+        };
+        let log = cluster.workloads.iter().map(describe).collect();
         let options = Options::new(Arc::new(SimClock::new(Timestamp::UNIX_EPOCH)));
         let cluster = Arc::new(Mutex::new(cluster));
         let engine = engine(&cluster, &options, Duration::ZERO, evicts);
@@ -141,7 +146,7 @@ impl Run {
             is_early: false,
             copies: ("n", Arc::default()),
             skipped: BTreeSet::new(),
-            log: Vec::new(),
+            log,
         }
     }
 
@@ -236,7 +241,10 @@ impl Run {
         match self.random.below(90) {
             0 | 1 | 15 | 16 => self.write(name, false),
             2 | 17 => self.write(name, true),
-            3 | 4 => drop(self.cluster.lock().touched.insert(name, now + 1)),
+            3 | 4 => {
+                self.cluster.lock().touched.insert(name, now + 1);
+                self.log.push(format!("{}: {name} gets a label", now + 1));
+            }
             5..=9 => self.cluster.lock().fault = Some(self.random.one_in(2)),
             10..=13 => self.elect(),
             14 | 18..=20 => {
@@ -247,7 +255,9 @@ impl Run {
                 let is_told = |name: &String| {
                     let mut others = workloads.iter().filter(|(other, _)| *other != name);
                     others.any(|(_, it)| {
-                        it.record.as_str().is_some_and(|it| it.contains(&format!("/{name}\",\"started")))
+                        let record = Record::parse(it.record.as_str().unwrap_or_default());
+                        let mut halts = record.pending.values().filter_map(|it| it.halt.as_ref());
+                        halts.any(|it| it.by.ends_with(&format!("/{name}")))
                     })
                 };
                 if let Some(name) = victim.filter(is_told) {
@@ -373,6 +383,8 @@ impl Run {
     }
 
     /// The workloads with a pod that is older than a value, or without all their pods.
+    ///
+    /// A write that this leader could not compare may be a value too. One without downtime tries it for those with.
     fn needs(&self) -> BTreeSet<String> {
         let cluster = self.cluster.lock();
         let needs = |it: &Workload| {
@@ -380,7 +392,19 @@ impl Run {
             let newest = names.map(|name| cluster.secrets[name].written).max();
             it.ready() < REPLICAS || it.pods.iter().any(|pod| Some(pod.created) <= newest)
         };
-        cluster.workloads.iter().filter(|(_, it)| needs(it)).map(|(name, _)| name.clone()).collect()
+        let may_lack = |it: &Workload, name: &&str| {
+            it.uses.contains(name)
+                && !self.seen.contains_key(name)
+                && it.pods.iter().any(|pod| pod.created <= self.listed[name])
+        };
+        let exposed =
+            || cluster.workloads.values().filter(|it| it.strategy == Strategy::Recreate && needs(it));
+        let scouts = |it: &Workload| {
+            it.strategy != Strategy::Recreate
+                && SECRETS.iter().any(|name| may_lack(it, name) && exposed().any(|it| may_lack(it, name)))
+        };
+        let due = cluster.workloads.iter().filter(|(_, it)| needs(it) || scouts(it));
+        due.map(|(name, _)| name.clone()).collect()
     }
 
     fn judge(&mut self, write: &Write, needs: &BTreeSet<String>) {
@@ -427,8 +451,9 @@ impl Run {
 async fn a_bad_value_reaches_one_workload_and_a_good_one_reaches_all() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, mut exposures) = (number("COFFER_SEED", 0), 0);
-    // In 195, a workload fails on one of two twins that it uses.
-    for seed in (first..first + number("COFFER_SEEDS", 12)).chain([195]) {
+    // In 195, a workload fails on one of two twins that it uses. The others have a label that a new leader cannot
+    // tell from a value: a workload tries it for another in 76, and must not in 124 and 309.
+    for seed in (first..first + number("COFFER_SEEDS", 12)).chain([76, 124, 195, 309]) {
         let mut run = Run::new(seed);
         run.cluster.lock().twins.extend(["api", "db"].into_iter().filter(|_| seed % 4 == 3));
         for _ in 0..200 {

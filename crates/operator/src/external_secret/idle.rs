@@ -66,6 +66,7 @@ impl Controller {
             || machine::says(status, Ending::TokenUnverified)
             || says_invalid_annotation(status)
             || machine::says(status, Ending::TooEarly)
+            || machine::says_generic(status, Ending::TooEarly)
             || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {

@@ -29,7 +29,16 @@ pub(crate) fn says_missing(status: &Status) -> bool {
 
 /// Whether the Ready condition is the one that `ending` gives. Some endings share theirs.
 pub(crate) fn says(status: &Status, ending: Ending) -> bool {
-    conclude(ending).ready.is_some_and(|(_, reason, message)| {
+    has_condition(status, conclude(ending))
+}
+
+/// [`says`] for a generic target.
+pub(crate) fn says_generic(status: &Status, ending: Ending) -> bool {
+    has_condition(status, conclude_generic(ending))
+}
+
+fn has_condition(status: &Status, conclusion: Conclusion) -> bool {
+    conclusion.ready.is_some_and(|(_, reason, message)| {
         status.conditions.iter().any(|ready| ready.reason == reason && ready.message.starts_with(message))
     })
 }

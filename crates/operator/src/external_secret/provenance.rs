@@ -597,6 +597,16 @@ impl Provenance {
             })
     }
 
+    /// Whether it has a password that `spec` cannot reuse, because `secret` or the spec has lost it.
+    pub(super) fn loses_password(&self, spec: &Spec, secret: &Secret) -> bool {
+        let recovered = self.recover(spec, secret);
+        self.generated.iter().any(|(key, Generated { generator, .. })| {
+            generator.split_once('/').is_some_and(|(kind, _)| takeover::makes_passwords(kind))
+                && !self.revocable.contains(generator)
+                && recovered.iter().all(|it| it.earlier_key != *key)
+        })
+    }
+
     /// The values that the generators of `spec` gave and that `secret` still has.
     pub(crate) fn recover(&self, spec: &Spec, secret: &Secret) -> Vec<Recovered> {
         let recovered = spec.generators().filter_map(|(index, reference)| {

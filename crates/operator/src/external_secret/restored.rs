@@ -22,7 +22,7 @@ pub(crate) async fn obstacle(
     let waits = creates && !takeover::is_adopted(object) && is_new_copy(api, object, spec).await?;
     Ok(waits.then(|| {
         format!(
-            "this ExternalSecret is a copy of one that generated its values once, and secret {} is missing. Restore \
+            "this ExternalSecret is a copy of one that generated lasting values, and secret {} is missing. Restore \
              it without metadata.ownerReferences, or annotate the ExternalSecret with {ADOPT}: \"true\" to generate \
              new values",
             object.target().name
@@ -49,9 +49,9 @@ impl Controller {
     }
 }
 
-/// Whether `object` generates once, has not refreshed yet, and arrived with a finalizer that no operator gave it.
+/// Whether `object` has long-lived values, has not refreshed yet, and arrived with a finalizer that no operator gave it.
 async fn is_new_copy(api: &Api, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
-    let may_be = takeover::generates_once(spec)
+    let may_be = takeover::is_long_lived(spec)
         && object.status.refresh_time.is_none_or(|time| is_from_backup(time, object.created))
         && object.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
     if !may_be {

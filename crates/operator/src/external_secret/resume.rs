@@ -59,10 +59,11 @@ impl Controller {
         let never_refreshes = provenance::never_refreshes(spec);
         let is_once = why == Why::NeverSynced && never_refreshes;
         if let Some(kind) = &spec.target.manifest {
-            let lasts = takeover::generates_once(spec)
-                && !spec.is_periodic()
-                && spec.target.creation != CreationPolicy::None
-                && why != Why::Changed;
+            let is_unasked = match spec.is_periodic() {
+                true => takeover::rarely_generates(spec) && why == Why::Drifted,
+                false => takeover::generates_once(spec) && why != Why::Changed,
+            };
+            let lasts = is_unasked && spec.target.creation != CreationPolicy::None;
             let existing = if is_once || lasts { self.existing_generic(object, kind).await? } else { None };
             let Some(existing) = existing else { return Ok(Evidence::default()) };
             let has_hash = existing["metadata"]["annotations"][HASH_ANNOTATION].is_string();
@@ -93,12 +94,10 @@ impl Controller {
         {
             return Ok(Evidence::default());
         }
-        if let Some(previous) = object.previous_target().filter(|_| {
-            why == Why::Drifted
-                || spec.target.immutable
-                || takeover::generates_once(spec)
-                || takeover::rarely_generates(spec)
-        }) && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
+        if let Some(previous) = object
+            .previous_target()
+            .filter(|_| why == Why::Drifted || spec.target.immutable || takeover::is_long_lived(spec))
+            && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
         {
             let record = Provenance::of(&secret, object);
             let is_asked =
@@ -236,7 +235,8 @@ impl Evidence {
             completed,
             starts_interval,
             relabels: is_policy_edit,
-            hides_values: keeps_values && (record.hides_values() || is_unlocated),
+            hides_values: keeps_values
+                && (record.hides_values() || is_unlocated || record.loses_password(spec, &secret)),
             secret: Some(secret),
             record: Some(record),
             keeps_values,
@@ -263,8 +263,13 @@ impl Evidence {
     /// Why the refresh must not happen, because it would lose generated values.
     fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<End> {
         let refusal = |text: String| failed(Ending::SpecRefused, &text).saying(text);
+        let too_early = || Some(End::from(Ending::TooEarly).saying(takeover::blocked_early(object, spec)?));
         if self.has_generic_values {
-            return takeover::blocked_generic(object).map(refusal);
+            return if spec.is_periodic() {
+                too_early()
+            } else {
+                takeover::blocked_generic(object).map(refusal)
+            };
         }
         let Some(secret) = &self.secret else { return self.awaited.clone().map(refusal) };
         if let Some(record) = self.record.as_ref().filter(|_| self.is_early && self.keeps_values) {
@@ -278,10 +283,7 @@ impl Evidence {
         if self.renamed {
             return abandonment.or_else(|| takeover::blocked_rename(object, spec, secret)).map(refusal);
         }
-        abandonment.map(refusal).or_else(|| {
-            let why = takeover::blocked_early(object, spec).filter(|_| is_at_risk && self.hides_values)?;
-            Some(End::from(Ending::TooEarly).saying(why))
-        })
+        abandonment.map(refusal).or_else(|| too_early().filter(|_| is_at_risk && self.hides_values))
     }
 }
 

@@ -425,21 +425,24 @@ impl<'a> Write<'a> {
             existing.data.get(key).is_some_and(|value| !value.expose().is_empty())
                 && !record.as_ref().is_some_and(|it| it.keys().contains(key))
         });
-        if !(generates_once(spec) || merges && self.is_takeover()) {
+        if !(is_long_lived(spec) || merges && self.is_takeover()) {
             return unwritten;
         }
         // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
         let is_restored = !has_synced(owner)
             && !record.as_ref().is_some_and(|it| it.is_by(owner) || it.accounts_for(spec, existing));
-        let mut keys: BTreeSet<String> =
-            if self.is_takeover() || is_restored || owner.previous_target().is_some() {
-                existing.data.keys().cloned().collect()
-            } else if is_repair(self.owner, spec) && !record.is_some_and(|it| it.locates(spec)) {
-                // Nothing shows which key has the generated value, so any that nobody has edited may be it.
-                Owned::of(owner, existing).data
-            } else {
-                BTreeSet::new()
-            };
+        let mut keys: BTreeSet<String> = if self.is_takeover()
+            || is_restored
+            || owner.previous_target().is_some()
+        {
+            existing.data.keys().cloned().collect()
+        } else if generates_once(spec) && is_repair(owner, spec) && !record.is_some_and(|it| it.locates(spec))
+        {
+            // Nothing shows which key has the generated value, so any that nobody has edited may be it.
+            Owned::of(owner, existing).data
+        } else {
+            BTreeSet::new()
+        };
         keys.retain(|key| existing.data.get(key).is_some_and(|value| !value.expose().is_empty()));
         keys.extend(unwritten);
         // A successor keeps the passwords of its predecessor, so what it replaces is due for a rotation.
@@ -523,7 +526,7 @@ pub(super) fn is_adopted(owner: &ExternalSecret) -> bool {
 
 /// Why the target must not be renamed: `previous` would be deleted with generated values that cannot be moved.
 pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Secret) -> Option<String> {
-    let is_blocked = (generates_once(spec) || rarely_generates(spec))
+    let is_blocked = is_long_lived(spec)
         && spec.target.creation == CreationPolicy::Owner
         && target::is_controlled_by(previous, owner)
         && !is_adopted(owner)
@@ -537,13 +540,13 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
     })
 }
 
-/// Why a Secret whose record locates no value must not be written before its refresh is due. It continues the message
+/// Why a target whose values cannot be reused must not be written before its refresh is due. It continues the message
 /// of `Ending::TooEarly`.
 pub(super) fn blocked_early(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     (rarely_generates(spec) && !generates_once(spec) && !is_adopted(owner)).then(|| {
         format!(
-            ", because the template encodes or omits it. Undo the edit, or annotate the ExternalSecret \
-             with {ADOPT}: \"true\" to generate a new one"
+            ", because it was edited, its generator is gone, or the template encodes or omits it. Undo the edit, \
+             or annotate the ExternalSecret with {ADOPT}: \"true\" to generate a new one"
         )
     })
 }
@@ -594,10 +597,18 @@ pub(super) fn generates_once(spec: &Spec) -> bool {
     spec.renders_random || spec.has_generators() && values_last(spec)
 }
 
-/// Whether a generator of `spec` may make values that never expire, and that nothing else has.
+/// Whether only a request or a distant refresh is meant to replace the generated values.
+pub(super) fn is_long_lived(spec: &Spec) -> bool {
+    generates_once(spec) || rarely_generates(spec)
+}
+
 pub(super) fn may_generate_passwords(spec: &Spec) -> bool {
-    const KINDS: [&str; 7] = ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"];
-    spec.generators().any(|(_, it)| KINDS.contains(&it.kind.as_str()))
+    spec.generators().any(|(_, it)| makes_passwords(&it.kind))
+}
+
+/// Whether a generator of `kind` may make values that never expire, and that nothing else has.
+pub(super) fn makes_passwords(kind: &str) -> bool {
+    ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"].contains(&kind)
 }
 
 /// Whether `spec` may generate a password with an interval that stands for "never".
@@ -649,7 +660,7 @@ pub(crate) fn stored_values(
     // A merge turns generated values into others, which would look like those of a store.
     let mut rewrites = spec.generators().flat_map(|(index, _)| spec.data_from[index].rewrites.iter());
     let may_generate = spec.has_generators() || spec.target.template.is_some();
-    let is_needed = generates_once(spec) || may_generate && spec.target.creation.keeps_foreign_keys();
+    let is_needed = is_long_lived(spec) || may_generate && spec.target.creation.keeps_foreign_keys();
     if !is_needed || rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(_))) {
         return SecretMap::new();
     }

@@ -125,15 +125,17 @@ async fn a_role_without_namespaces_makes_the_default_service_account_the_second_
 
 #[tokio::test]
 async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
-    for (manager, waits, restores) in [
-        ("kubectl-create", true, true),
-        ("external-secrets", true, false),
-        ("external-secrets", false, false),
+    let (once, yearly) = (password(json!({})), crate::world::generated("Password", "p", "8760h"));
+    for (es, manager, waits, restores) in [
+        (&once, "kubectl-create", true, true),
+        (&yearly, "kubectl-create", true, true),
+        (&once, "external-secrets", true, false),
+        (&once, "external-secrets", false, false),
     ] {
         let (lost, world) = (setting(), setting());
-        lost.api.put(ES, "ns", "es", password(json!({})));
+        lost.api.put(ES, "ns", "es", es.clone());
         lost.start("operator", |_| {}).await.end().await;
-        let mut copy = password(json!({}));
+        let mut copy = es.clone();
         let finalizers = object(&lost, "es")["metadata"]["finalizers"].clone();
         let fields = json!({"f:metadata": {"f:finalizers": {format!("v:{}", finalizers[0]): {}}}});
         let time = object(&lost, "es")["metadata"]["creationTimestamp"].clone();

@@ -3,8 +3,10 @@
 use serde_json::{Value as Json, json};
 
 use crate::successors::replace_old;
-use crate::target_world::{FAILED, SYNCED, adopt, delete_orphaning, once, owners, setting, state};
-use crate::world::{ES, SECRETS, World, external_secret, generated, seconds, with};
+use crate::target_world::{
+    FAILED, SYNCED, adopt, config_map, delete_orphaning, once, owners, setting, state,
+};
+use crate::world::{ES, SECRETS, World, encode, external_secret, generated, seconds, with};
 
 fn yearly(generator: &str) -> Json {
     with(generated("Password", generator, "8760h"), "target", json!({"name": "t"}))
@@ -242,5 +244,71 @@ async fn an_annotation_that_is_rendered_from_an_encoded_password_stays_true() {
     })
     .await;
     assert_eq!(length(), format!("{}!", before.1.as_str().unwrap()));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_corrected_target_name_brings_no_stray_password() {
+    for is_handed_over in [true, false] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", yearly("p"));
+        world.api.put(ES, "ns", "es", targeting(yearly("p"), "name", json!("stray")));
+        let operator = world.start("operator", |_| {}).await;
+        let before = (world.secret("t"), world.secret("stray"));
+        if !is_handed_over {
+            delete_orphaning(&world, "old", "t").await;
+        }
+        edit(&world, |es| es["spec"]["target"]["name"] = "t".into()).await;
+        if is_handed_over {
+            world.api.delete_object(ES, "ns", "old");
+        }
+        world.pass_collecting(seconds(600)).await;
+        assert!((world.secret("t"), world.secret("stray")) == before, "{is_handed_over}");
+        assert_eq!(state(&world, "es"), FAILED);
+        adopt(&world).await;
+        assert_eq!((state(&world, "es").as_str(), world.secret("t") == before.1), (SYNCED, true));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_edited_password_stays_until_a_new_one_is_requested() {
+    for target in [json!({"name": "t"}), json!({"name": "t", "manifest": config_map()})] {
+        let mut world = setting();
+        world.options.generic_targets = true;
+        let (plural, text) = if target["manifest"].is_null() {
+            (SECRETS, encode("restored"))
+        } else {
+            ("configmaps", "x".into())
+        };
+        world.api.put(ES, "ns", "es", with(yearly("p"), "target", target));
+        let operator = world.start("operator", |_| {}).await;
+        let value = || world.api.get(plural, "ns", "t").unwrap()["data"]["password"].clone();
+        let (generated, is_ready) = (value(), || state(&world, "es").starts_with("True"));
+        for (edited, expected) in [(json!(text), false), (generated, true), (json!(text), false)] {
+            world.api.edit(plural, "ns", "t", |it| it["data"]["password"] = edited.clone());
+            world.pass(seconds(600)).await;
+            assert_eq!((is_ready(), value() == edited), (expected, true), "{plural}");
+        }
+        force_sync(&world, "1").await;
+        assert_eq!((is_ready(), value() == text), (true, false), "{plural}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_external_secret_with_another_generator_replaces_no_password() {
+    let (world, orphan) = (setting(), |it| targeting(yearly(it), "creationPolicy", json!("Orphan")));
+    world.api.put("passwords", "ns", "q", json!({"spec": {"length": 24}}));
+    world.api.put(ES, "ns", "es", orphan("p"));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    world.api.delete_object(ES, "ns", "es");
+    world.pass(seconds(5)).await;
+    world.api.put(ES, "ns", "es", orphan("q"));
+    world.pass(seconds(5)).await;
+    assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (FAILED, true));
+    edit(&world, |es| es["spec"] = orphan("p")["spec"].clone()).await;
+    assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, true));
     operator.end().await;
 }

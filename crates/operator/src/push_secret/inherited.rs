@@ -9,10 +9,9 @@ use coffer_model::hash::metadata_hash;
 
 use super::PushSecret;
 use super::ledger::{Ledger, Record};
-use super::once::UNKNOWN_SETTINGS;
+use super::once::{UNKNOWN_SETTINGS, without_settings};
 use super::ownership::Standing;
 use crate::object::FORCE_SYNC;
-use crate::stamp::Stamp;
 use crate::view::View;
 
 /// Whether it has nothing but its entry. One that was handed over with a proof has a version.
@@ -46,7 +45,7 @@ impl PushSecret {
         let recipe = self.recipe().map(|now| match (is_forced, has_spec) {
             (true, _) => UNKNOWN_SETTINGS.to_owned(),
             (false, true) => now.clone(),
-            (false, false) => Stamp::text(UNKNOWN_SETTINGS, Stamp(now).requests()),
+            (false, false) => without_settings(now),
         });
         let mut ledger = self.ledger.clone();
         for (index, record) in bare.into_iter().enumerate() {

@@ -79,7 +79,7 @@ pub(crate) struct PushSecret {
     created: Option<Timestamp>,
     /// The UID of its controller.
     parent: Option<String>,
-    /// Present if the interval is 0.
+    /// Present if the spec is valid.
     once: Option<Once>,
 }
 
@@ -141,9 +141,9 @@ impl PushSecret {
     }
 
     fn rules(&self, spec: &Spec) -> Rules {
-        let keeps = self
-            .generated_once(spec)
-            .is_some_and(|origin| !self.ledger.records().any(|record| origin.replaces(record)));
+        let keeps = self.generated_once(spec).is_some_and(|origin| {
+            !self.ledger.records().any(|record| origin.replaces(record) && !self.has_rendered(record))
+        });
         let has_pushed = !self.status.synced_resource_version.is_empty()
             || self.ledger.records().any(|record| record.standing.is_receipt());
         Rules { policy: spec.update_policy, adopt: self.adopts(), keeps, has_pushed }

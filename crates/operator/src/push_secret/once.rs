@@ -14,7 +14,7 @@ use super::ledger::{Location, Record};
 use super::ownership::{Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
-use super::sync::{Attempt, Item};
+use super::sync::{Attempt, Item, ItemId};
 use super::{PushSecret, interval, seed};
 use crate::object::{ADOPT, FORCE_SYNC, Meta, is_bookkeeping};
 use crate::stamp::Stamp;
@@ -22,10 +22,16 @@ use crate::stamp::Stamp;
 /// The settings of a recipe that matches no others.
 pub(super) const UNKNOWN_SETTINGS: &str = "-";
 
+/// A recipe with the requests of `recipe`, and settings that match no others.
+pub(super) fn without_settings(recipe: &str) -> String {
+    Stamp::text(UNKNOWN_SETTINGS, Stamp(recipe).requests())
+}
+
 /// Digests that leave out labels, the annotations of deployment tools and the deletion policy.
 #[derive(Clone)]
 pub(super) struct Once {
-    request: String,
+    /// Present if the interval is 0.
+    request: Option<String>,
     /// The [`Stamp`] of the settings that shape all values, and of each annotation that asks for an overwrite.
     recipe: String,
     /// Whether a text in another object affects the values.
@@ -43,15 +49,16 @@ enum Edit {
 }
 
 impl Once {
-    /// `None` unless the interval is 0. `spec` was decoded from `json`.
+    /// `spec` was decoded from `json`.
     pub(super) fn of(meta: &Meta, spec: &Spec, json: &Json) -> Option<Self> {
-        interval(spec).ok().filter(Duration::is_zero)?;
         let (mut annotations, mut fields) = (meta.annotations.clone(), json.as_object()?.clone());
         annotations.retain(|name, _| !is_bookkeeping(name));
         let digest = |json: Json| json_hash(&json)[..8].to_owned();
         fields.remove("deletionPolicy");
-        let request = digest(json!([annotations, fields]));
-        fields.retain(|name, _| !["data", "secretStoreRefs", "selector"].contains(&name.as_str()));
+        let request = (interval(spec) == Ok(Duration::ZERO)).then(|| digest(json!([annotations, fields])));
+        fields.retain(|name, _| {
+            !["data", "refreshInterval", "secretStoreRefs", "selector"].contains(&name.as_str())
+        });
         let forces = |(name, value): &(&String, &String)| {
             FORCE_SYNC.contains(&name.as_str()) || *name == ADOPT && *value == "true"
         };
@@ -65,12 +72,26 @@ impl Once {
 impl PushSecret {
     /// Changes with each edit that asks for a push.
     pub(super) fn request(&self) -> Option<&String> {
-        Some(&self.once.as_ref()?.request)
+        self.once.as_ref()?.request.as_ref()
     }
 
-    /// What a receipt keeps for [`Survey::edit_since`].
-    pub(super) fn recipe(&self) -> Option<&String> {
+    /// What a receipt keeps for [`Survey::edit_since`], even with an interval, because an edit can stop that.
+    pub(super) fn receipt_recipe(&self) -> Option<&String> {
         Some(&self.once.as_ref().filter(|_| self.origin.is_none())?.recipe)
+    }
+
+    /// [`Self::receipt_recipe`] under an interval of 0.
+    pub(super) fn recipe(&self) -> Option<&String> {
+        self.request().and(self.receipt_recipe())
+    }
+
+    /// Whether a periodic push has rendered the value of `record` with the present template, and nobody has asked
+    /// for another since.
+    pub(super) fn has_rendered(&self, record: &Record) -> bool {
+        let recipes = self.once.as_ref().zip(record.recipe.as_ref());
+        record.origin.is_none()
+            && self.spec.as_ref().is_ok_and(|spec| spec.selector.secret.is_some())
+            && recipes.is_some_and(|(now, then)| Stamp(&now.recipe).is_covered_by(Stamp(then)))
     }
 
     /// Whether no edit since the last complete push asks for another.
@@ -94,15 +115,9 @@ pub(super) enum Kept {
     Paired,
 }
 
-/// What [`Survey::find_rotated`] has read about the values that stay, by address, source and entry. A value that is to
+/// What [`Survey::find_rotated`] has read about the values that stay. A value that is to
 /// be written is read again, because that proof has to be from under the lock.
-pub(super) type Staying = BTreeMap<(Location, String, String), (Kept, Option<Found>)>;
-
-impl Item<'_> {
-    fn id(&self) -> (Location, String, String) {
-        (self.location.clone(), self.source.name.clone(), self.write.entry.id())
-    }
-}
+pub(super) type Staying = BTreeMap<ItemId, (Kept, Option<Found>)>;
 
 impl Survey<'_> {
     /// Notes the remote secrets among `items` that keep a property which may have been rotated.
@@ -171,8 +186,7 @@ impl Survey<'_> {
     /// undone edit does not hide a write whose result was lost.
     pub(super) fn unsettled(&self, known: &Record, entry: &Entry, source: &SourceSecret) -> Option<Record> {
         self.edit_since(known, entry, source).filter(|it| *it == Edit::Value)?;
-        let requests = Stamp(known.recipe.as_ref()?).requests();
-        Some(Record { recipe: Some(Stamp::text(UNKNOWN_SETTINGS, requests)), ..known.clone() })
+        Some(Record { recipe: Some(without_settings(known.recipe.as_ref()?)), ..known.clone() })
     }
 
     /// `None` unless `record` permits a write of `entry`, and nobody has asked to overwrite its value since.

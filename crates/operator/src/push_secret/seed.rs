@@ -12,6 +12,7 @@ use super::ownership::{Reason, Standing, differs};
 use super::remote::{Remote, RemoteError};
 use super::source;
 use super::survey::Survey;
+use super::sync::{Item, ItemId};
 
 /// What the store's versions say about a value since it was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,6 +131,37 @@ async fn has_earlier_value(
     let write = current.or_else(|| Write::new(&record.entry, &earlier.data).ok());
     let Some(write) = write.filter(|it| it.check_key().is_ok()) else { return Ok(false) };
     Ok(matches!(remote.inspect(earlier, &write).await?, Found::Equal | Found::Marked { equal: true }))
+}
+
+/// A record that still needs the store's version.
+pub(super) struct Unversioned {
+    pub(super) item: ItemId,
+    pub(super) record: Record,
+    /// The version that it had before this push.
+    pub(super) earlier: Option<String>,
+}
+
+/// Gives each of `all` the present version of its remote secret. Someone else may have written that, so a new one
+/// counts only if the store has the value of the push afterwards.
+pub(super) async fn record_versions(
+    survey: &mut Survey<'_>,
+    remote: &Remote,
+    items: &[Item<'_>],
+    all: Vec<Unversioned>,
+) {
+    let items = BTreeMap::from_iter(items.iter().map(|item| (item.id(), item)));
+    for Unversioned { item, record, earlier } in all {
+        let (read, Item { source, write, .. }) = (remote.version(&record.entry).await, items[&item]);
+        let is_ours = !read.is_empty()
+            && (earlier.as_ref() == Some(&read)
+                || !remote.shows_changes()
+                || matches!(
+                    remote.inspect(source, write).await,
+                    Ok(Found::Equal | Found::Marked { equal: true })
+                ));
+        let version = if is_ours { read } else { record.version.clone().unwrap_or_default() };
+        survey.ledger.put(Record { version: Some(version), ..record });
+    }
 }
 
 pub(super) type Seeds = BTreeMap<Key, Result<Seed, RemoteError>>;

@@ -25,9 +25,10 @@ use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, RemoteError};
+use super::seed::Unversioned;
 use super::survey::Survey;
 use super::{
-    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, copies, draws, guards, interval, seed,
+    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, copies, draws, guards, interval, once, seed,
     source, undo, unverifiable,
 };
 use crate::generator::Run;
@@ -77,7 +78,7 @@ pub(super) struct Attempt<'a> {
     /// Whether the template calls a random function. Known once it is rendered.
     is_random: bool,
     /// The records that still need the store's version.
-    seeded: Vec<Record>,
+    unversioned: Vec<Unversioned>,
     /// The ExternalSecrets whose refresh was requested.
     notified: BTreeSet<ObjectKey>,
     /// The bytes that new records may take.
@@ -92,6 +93,9 @@ pub(super) struct Item<'s> {
     pub(super) location: Location,
 }
 
+/// The address, the source and the entry of an [`Item`].
+pub(super) type ItemId = (Location, String, String);
+
 /// A write that has passed all checks.
 struct Due<'i> {
     item: &'i Item<'i>,
@@ -100,6 +104,7 @@ struct Due<'i> {
     receipt: Record,
     /// Whether the receipt needs the store's version after the write.
     needs_version: bool,
+    earlier_version: Option<String>,
 }
 
 /// The result of the checks of one entry, unless they fail.
@@ -111,6 +116,10 @@ enum Settled<'i> {
 }
 
 impl Item<'_> {
+    pub(super) fn id(&self) -> ItemId {
+        (self.location.clone(), self.source.name.clone(), self.write.entry.id())
+    }
+
     /// A message if this replaces the whole secret with keys that lack the property of `part`.
     fn erases(&self, part: &Self) -> Option<String> {
         let (whole, at) = (&self.location, &part.location);
@@ -149,7 +158,7 @@ impl<'a> Attempt<'a> {
             replaced: BTreeSet::new(),
             drawn: None,
             is_random: false,
-            seeded: Vec::new(),
+            unversioned: Vec::new(),
             notified: BTreeSet::new(),
             room: 0,
             started: controller.shared.clock.now(),
@@ -338,11 +347,8 @@ impl<'a> Attempt<'a> {
                         self.controller.event(&self.survey.object.meta, Severity::Warning, MIXED, &message);
                     }
                     // Each write of a property changes the version of the others.
-                    for receipt in std::mem::take(&mut self.seeded) {
-                        let read = remote.version(&receipt.entry).await;
-                        let version = receipt.version.clone().filter(|_| read.is_empty()).or(Some(read));
-                        self.survey.ledger.put(Record { version, ..receipt });
-                    }
+                    let unversioned = std::mem::take(&mut self.unversioned);
+                    Box::pin(seed::record_versions(&mut self.survey, &remote, &items, unversioned)).await;
                 }
                 Err(error) => errors.push(error),
             }
@@ -524,6 +530,7 @@ impl<'a> Attempt<'a> {
         record.store_version = Some(remote.store_version.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
+        record.recipe = known.as_ref().and_then(|known| known.recipe.clone());
         record.recognized = known.as_ref().is_some_and(|known| known.recognized);
         let stated =
             known.as_ref().and_then(|known| known.restated.as_ref().or(known.entry.metadata.as_ref()));
@@ -615,7 +622,8 @@ impl<'a> Attempt<'a> {
                 if is_watched
                     || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
                 {
-                    self.seeded.push(record.clone());
+                    let earlier = record.version.clone();
+                    self.unversioned.push(Unversioned { item: item.id(), record: record.clone(), earlier });
                 }
                 self.survey.ledger.put(record);
                 return Ok(Settled::Skipped);
@@ -631,9 +639,9 @@ impl<'a> Attempt<'a> {
         let version =
             if is_watched { record.version.clone() } else { unread.filter(|_| standing.is_receipt()) };
         let needs_version = is_watched || version.is_some();
-        let recipe = object.recipe().cloned();
+        let (recipe, earlier_version) = (object.receipt_recipe().cloned(), record.version.clone());
         let receipt = Record { standing, input: Some(input), recipe, version, tokens, ..record };
-        Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version })))
+        Ok(Settled::Due(Box::new(Due { item, intent, receipt, needs_version, earlier_version })))
     }
 
     /// Writes `all` in one request, and records the result.
@@ -650,7 +658,8 @@ impl<'a> Attempt<'a> {
             [only] => remote.deliver(only.source, &only.write).await.map(Some),
             _ => remote.deliver_all(&items).await.map(|()| None),
         };
-        for Due { item: Item { source, write, location }, intent, mut receipt, needs_version } in all {
+        for Due { item, intent, mut receipt, needs_version, earlier_version: earlier } in all {
+            let Item { source, write, location } = item;
             match &delivered {
                 Ok(location) => receipt.location = location.clone().or(receipt.location),
                 Err(error) => {
@@ -662,6 +671,10 @@ impl<'a> Attempt<'a> {
                     }
                     if let Some(mut known) = self.survey.ledger.get(&receipt.key()).cloned() {
                         known.origin.iter_mut().for_each(Origin::unsettle);
+                        // Under an interval of 0, its intent has recorded that the write may have taken effect.
+                        if object.request().is_none() {
+                            known.recipe = known.recipe.as_deref().map(once::without_settings);
+                        }
                         self.survey.ledger.put(known);
                     }
                     errors.push(remote.write_failed(write, error));
@@ -692,7 +705,11 @@ impl<'a> Attempt<'a> {
                     matches!(found, Found::Equal | Found::Marked { equal: true })
                 });
             }
-            self.seeded.extend(needs_version.then(|| receipt.clone()));
+            self.unversioned.extend(needs_version.then(|| Unversioned {
+                item: item.id(),
+                record: receipt.clone(),
+                earlier,
+            }));
             self.wanted.insert(receipt.key());
             self.survey.ledger.put(receipt);
         }

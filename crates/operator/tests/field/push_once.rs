@@ -262,3 +262,68 @@ async fn after_a_rename_an_edit_writes_only_over_an_untouched_value() {
         }
     }
 }
+
+async fn periodic(versions: &Json, object: Json) -> Pushing {
+    let test = Pushing::new();
+    test.provider("readable", json!({"versions": versions}));
+    test.start().await;
+    test.apply("p", object).await;
+    test
+}
+
+#[tokio::test]
+async fn stopping_the_interval_replaces_no_value() {
+    let random = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
+    for (template, versions) in
+        [(&Json::Null, json!("all")), (&Json::Null, Json::Null), (&random, Json::Null)]
+    {
+        let test = periodic(&versions, with(push_secret(&["a>k"]), "template", template.clone())).await;
+        if template.is_null() {
+            test.backends.set("main/k", "", "rotated");
+        }
+        let before = test.backends.shown();
+        test.edit("p", "refreshInterval", json!("0s")).await;
+        test.world.pass(seconds(7200)).await;
+        test.expect_message("p", "PushSecret synced");
+        assert_eq!(test.backends.shown(), before, "{template} {versions}");
+        edit(&test, |it| it["metadata"]["annotations"] = json!({"force-sync": "1"})).await;
+        assert_ne!(test.backends.shown(), before, "{template} {versions}");
+    }
+}
+
+#[tokio::test]
+async fn the_edit_that_stops_the_interval_can_ask_for_a_new_value() {
+    let edits: [Edit; 2] = [
+        |it| it["metadata"]["annotations"] = json!({"force-sync": "1"}),
+        |it| it["spec"]["template"]["data"]["a"] = "{{ randAlphaNum 32 }}".into(),
+    ];
+    for change in edits {
+        let template = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
+        let test = periodic(&json!("all"), with(push_secret(&["a>k"]), "template", template)).await;
+        let before = test.backends.shown();
+        edit(&test, |it| {
+            it["spec"]["refreshInterval"] = "0s".into();
+            change(it);
+        })
+        .await;
+        assert_ne!(test.backends.shown(), before);
+    }
+}
+
+#[tokio::test]
+async fn a_write_of_someone_else_during_a_push_is_not_taken_for_its_own() {
+    for interval in ["0s", "1h"] {
+        let test = Pushing::new();
+        test.provider("readable", json!({"versions": "all"}));
+        test.backends.fail(|call| match call.verb == Verb::Write && call.path == "main/slow" {
+            true => Fault::Slow(seconds(5)),
+            false => Fault::None,
+        });
+        test.start().await;
+        test.apply("p", with(push_secret(&["a>k", "b>slow"]), "refreshInterval", json!(interval))).await;
+        assert_eq!(test.backends.shown(), "main/k=1 main/slow=2");
+        test.backends.set("main/k", "", "rotated");
+        test.world.pass(seconds(10)).await;
+        assert_eq!(test.finalize("p").await, "main/k=rotated", "{interval}");
+    }
+}

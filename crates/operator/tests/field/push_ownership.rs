@@ -141,7 +141,9 @@ async fn a_receipt_is_in_upstreams_entry_and_saves_the_read() {
     let entry = json!({
         "match": {"secretKey": "a", "remoteRef": {"remoteKey": "db", "property": "user"}},
         "conversionStrategy": "None",
-        "metadata": {"coffer.dev/receipts": [{"standing": "created", "address": address, "input": input, "tokens": {}}]},
+        "metadata": {"coffer.dev/receipts": [
+            {"standing": "created", "address": address, "input": input, "recipe": "74a97444", "tokens": {}},
+        ]},
     });
     assert_eq!(test.get("p")["status"]["syncedPushSecrets"], json!({"SecretStore/s": {"db/user": entry}}));
     test.backends.take();

@@ -443,9 +443,9 @@ impl Provenance {
         self.generated.values().flat_map(|entry| entry.values.values()).map(|(key, ..)| key.clone()).collect()
     }
 
-    /// The keys that may have values which `spec` generates once, and that do not get revoked.
+    /// The keys that may have values which `spec` generates to last, and that do not get revoked.
     pub(super) fn must_stay(&self, spec: &Spec) -> Vec<String> {
-        if !takeover::generates_once(spec) {
+        if !takeover::is_long_lived(spec) {
             return Vec::new();
         }
         let current: BTreeSet<String> =

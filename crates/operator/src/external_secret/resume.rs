@@ -16,7 +16,7 @@ use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
 use super::write::refused;
-use super::{early, generic, restored, takeover, target};
+use super::{early, generic, placeholder, restored, takeover, target};
 use crate::generator::Run;
 
 /// What the target says about a refresh that seems due.
@@ -131,7 +131,10 @@ impl Controller {
             let is_successor = !takeover::has_synced(object) && !spec.target.creation.keeps_foreign_keys();
             let written = Provenance::hidden_by_other(&secret, object).and_then(|it| it.time());
             let is_young = |time| now.duration_since(time).unsigned_abs() < spec.interval;
-            let hides_values = is_successor && written.is_some_and(is_young);
+            let is_replaced = why == Why::Drifted
+                && placeholder::is_wiped(object, spec, &secret)
+                && !placeholder::follows_refresh(object, &secret);
+            let hides_values = is_replaced || is_successor && written.is_some_and(is_young);
             return Ok(Evidence { secret: Some(secret), completed, hides_values, ..Evidence::default() });
         };
         let evidence = Evidence::of_record(object, spec, why, now, secret, record);

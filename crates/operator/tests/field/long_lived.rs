@@ -312,3 +312,24 @@ async fn a_new_external_secret_with_another_generator_replaces_no_password() {
     assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, true));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_manifest_that_drops_or_replaces_a_password_brings_no_new_one() {
+    let drop: fn(&mut Json) = |it| it["data"] = json!({"other": encode("x")});
+    let replace: fn(&mut Json) = |it| {
+        it["data"]["password"] = encode("restored").into();
+        it["metadata"]["annotations"] = json!({});
+    };
+    for (change, expected) in [(drop, SYNCED), (replace, FAILED)] {
+        let world = setting();
+        world.api.remember_secrets();
+        world.api.put(ES, "ns", "es", yearly("p"));
+        let operator = world.start("operator", |_| {}).await;
+        let password = || world.secret("t").unwrap().remove("password");
+        let kept = if expected == SYNCED { password() } else { Some("restored".to_owned()) };
+        world.api.edit(SECRETS, "ns", "t", change);
+        world.pass(seconds(600)).await;
+        assert_eq!((state(&world, "es").as_str(), password() == kept), (expected, true));
+        operator.end().await;
+    }
+}

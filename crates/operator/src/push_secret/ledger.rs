@@ -13,6 +13,7 @@ use serde_json::{Value as Json, json};
 use super::circle::{ReadBack, Wait};
 use super::copies::Tokens;
 use super::generated::Origin;
+use super::once::without_settings;
 use super::ownership::{Standing, differs};
 use super::undo::Shelf;
 
@@ -457,6 +458,11 @@ impl Ledger {
     /// Notes that the current records are those of a complete push for `request`.
     pub(super) fn complete(&mut self, request: Option<&String>) {
         self.records.values_mut().filter(|it| !it.stale).for_each(|it| it.request = request.cloned());
+    }
+
+    /// Notes that no value is known to be from the settings of its record.
+    pub(super) fn unsettle(&mut self) {
+        self.records.values_mut().for_each(|it| it.recipe = it.recipe.as_deref().map(without_settings));
     }
 
     /// Notes that the current values also stand for this `version` of their source.

@@ -13,6 +13,7 @@ use super::batch::{Incomplete, batches};
 use super::ledger::{Location, Record};
 use super::ownership::{Standing, differs};
 use super::remote::Remote;
+use super::seed::Unversioned;
 use super::survey::Survey;
 use super::sync::{Attempt, Item, ItemId};
 use super::{PushSecret, interval, seed};
@@ -248,9 +249,19 @@ impl Attempt<'_> {
         if known.location != wanted.location {
             (kept.location, kept.entry) = (wanted.location.clone(), write.entry.clone());
         }
+        let is_equal = matches!(found, Some(Found::Equal | Found::Marked { equal: true }));
         // This may be the retry of a push that has failed to read the identity.
-        if matches!(found, Some(Found::Equal | Found::Marked { equal: true })) && kept.identity.is_none() {
+        if is_equal && kept.identity.is_none() {
             kept.identity = remote.written_identity(&write.entry).await?;
+        }
+        // The receipt of a periodic push may have no version, and would then cover a later rotation.
+        if kept.version.is_none() && kept.standing.is_receipt() && remote.compares() {
+            kept.version = Some(String::new());
+            self.unversioned.extend(is_equal.then(|| Unversioned {
+                item: item.id(),
+                record: kept.clone(),
+                earlier: None,
+            }));
         }
         self.survey.ledger.put(kept);
         Ok(true)

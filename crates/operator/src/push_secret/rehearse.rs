@@ -151,7 +151,7 @@ impl Rehearsal<'_> {
         object.origin.iter().filter(|_| rules.leaves_values()).for_each(|origin| before.attribute(origin));
         for store in &stores {
             let id = store_id(&store.key);
-            if 1 < sources.len()
+            if (1 < sources.len() || object.recipe().is_some())
                 && let Some(detail) = Box::pin(self.collision(store, &sources)).await
             {
                 self.note(Action::Blocked, &id, &detail);

@@ -28,7 +28,7 @@ use super::remote::{Remote, RemoteError};
 use super::seed::Unversioned;
 use super::survey::Survey;
 use super::{
-    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, copies, draws, guards, interval, once, seed,
+    PUSH_SECRETS, PushSecret, blanks, blocked, circle, conflict, copies, draws, guards, interval, seed,
     source, undo, unverifiable,
 };
 use crate::generator::Run;
@@ -78,7 +78,7 @@ pub(super) struct Attempt<'a> {
     /// Whether the template calls a random function. Known once it is rendered.
     is_random: bool,
     /// The records that still need the store's version.
-    unversioned: Vec<Unversioned>,
+    pub(super) unversioned: Vec<Unversioned>,
     /// The ExternalSecrets whose refresh was requested.
     notified: BTreeSet<ObjectKey>,
     /// The bytes that new records may take.
@@ -247,7 +247,12 @@ impl<'a> Attempt<'a> {
         }
         self.announce_replacement(rules).await?;
         let pushed = self.push_all(&stores, &secrets, rules, last).await;
-        summary(unresolved.into_iter().chain(pushed.err()).collect())?;
+        let pushed = summary(unresolved.into_iter().chain(pushed.err()).collect());
+        // The values may now differ from each other and from their records. With an interval of 0, intents show that.
+        if pushed.is_err() && self.wrote && object.request().is_none() {
+            self.survey.ledger.unsettle();
+        }
+        pushed?;
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
             return Ok(Finished::NoSource);
@@ -619,6 +624,10 @@ impl<'a> Attempt<'a> {
                     // The write was interrupted before it read one.
                     record.identity = remote.written_identity(&write.entry).await?;
                 }
+                if object.writes_once() && standing.is_receipt() {
+                    // The receipt of a periodic push may have none, and would then cover a later edit.
+                    record.version = record.version.or_else(|| unread.clone());
+                }
                 if is_watched
                     || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
                 {
@@ -671,10 +680,6 @@ impl<'a> Attempt<'a> {
                     }
                     if let Some(mut known) = self.survey.ledger.get(&receipt.key()).cloned() {
                         known.origin.iter_mut().for_each(Origin::unsettle);
-                        // Under an interval of 0, its intent has recorded that the write may have taken effect.
-                        if object.request().is_none() {
-                            known.recipe = known.recipe.as_deref().map(once::without_settings);
-                        }
                         self.survey.ledger.put(known);
                     }
                     errors.push(remote.write_failed(write, error));

@@ -95,6 +95,9 @@ async fn no_property_is_written_beside_one_that_is_kept() {
         test.world
             .api
             .edit(SECRETS, "ns", "source", |it| it["data"] = json!({"a": encode("3"), "b": encode("4")}));
+        let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await;
+        let actions = Json::from_iter(plan.unwrap().push_secrets[0].push.iter().map(|it| json!(it.action)));
+        assert_eq!(actions, json!(["skip", "skip", "overwrite"]));
         edit(&test, |it| it["metadata"]["annotations"] = json!({"owner": "team-a"})).await;
         assert_eq!(test.backends.shown(), "main/k#crt=renewed main/k#key=2 main/l=4");
         test.expect_event("p", "because another property");
@@ -326,4 +329,39 @@ async fn a_write_of_someone_else_during_a_push_is_not_taken_for_its_own() {
         test.world.pass(seconds(10)).await;
         assert_eq!(test.finalize("p").await, "main/k=rotated", "{interval}");
     }
+}
+
+#[tokio::test]
+async fn a_value_that_is_rotated_after_its_interval_was_stopped_is_not_deleted() {
+    let random = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
+    for template in [Json::Null, random] {
+        let test = periodic(&Json::Null, with(push_secret(&["a>k"]), "template", template.clone())).await;
+        test.edit("p", "refreshInterval", json!("0s")).await;
+        test.backends.set("main/k", "", "rotated");
+        test.source("new");
+        assert_eq!(test.finalize("p").await, "main/k=rotated", "{template}");
+    }
+}
+
+#[tokio::test]
+async fn stopping_the_interval_after_a_partial_push_keeps_no_different_draws() {
+    let template = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
+    let test = periodic(&Json::Null, with(push_secret(&["a>k"]), "template", template)).await;
+    let other = json!({"spec": {"provider": {"readable": {"backend": "other"}}}});
+    test.world.api.put(STORES, "ns", "t", other.clone());
+    test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}])).await;
+    let mut broken = other.clone();
+    broken["spec"]["provider"]["readable"]["token"] = "missing".into();
+    test.world.api.put(STORES, "ns", "t", broken);
+    test.world.pass(seconds(4000)).await;
+    let is_equal = || {
+        let objects = test.backends.objects.lock();
+        objects["main/k"].fields == objects["other/k"].fields
+    };
+    assert!(!is_equal());
+    test.edit("p", "refreshInterval", json!("0s")).await;
+    test.world.api.put(STORES, "ns", "t", other);
+    test.world.pass(seconds(600)).await;
+    test.expect_message("p", "PushSecret synced");
+    assert!(is_equal());
 }

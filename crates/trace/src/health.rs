@@ -14,7 +14,7 @@ use crate::consumers::Holder;
 use crate::{Consumer, Evidence, Options, State, UseKind, Verdict};
 
 /// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
-const LONG_RUN: i64 = 600;
+pub(crate) const LONG_RUN: i64 = 600;
 /// Seconds by which a restarted container has to outlast its failed run.
 const RECOVERY: i64 = 60;
 /// The waiting reason of Coffer's node when it only delivers Secrets. No container is meant to run there.
@@ -38,9 +38,10 @@ pub(crate) struct Exit {
 }
 
 impl Exit {
-    fn new(status: &Json) -> Option<Self> {
-        let present = Some(&status["state"]["terminated"]).filter(|it| it.is_object() && it["exitCode"] != 0);
-        let run = present.unwrap_or(&status["lastState"]["terminated"]);
+    fn new(status: &Json, serves: bool) -> Option<Self> {
+        let present = &status["state"]["terminated"];
+        let counts = present.is_object() && (present["exitCode"] != 0 || serves && was_restarted(status));
+        let run = if counts { present } else { &status["lastState"]["terminated"] };
         let finished = second(&run["finishedAt"])?;
         Some(Self {
             // The runtime reports the year 1970 for a program that it could not start.
@@ -92,11 +93,15 @@ impl Health {
             [("initContainerStatuses", "initContainers"), ("containerStatuses", "containers")]
         {
             for status in items(&pod.status[statuses]) {
-                let probed = |it: &Json| it["name"] == status["name"] && it["readinessProbe"].is_object();
-                let unprobed = !items(&pod.spec[specs]).iter().any(probed);
+                let spec = items(&pod.spec[specs]).iter().find(|it| it["name"] == status["name"]);
+                let unprobed = !spec.is_some_and(|it| it["readinessProbe"].is_object());
+                let policy = spec.and_then(|it| filled(&it["restartPolicy"]));
+                let serves = policy.map_or(serves && specs == "containers", |it| it == "Always");
+                let exit = Exit::new(status, serves);
+                let loops = serves && was_restarted(status) && exit.as_ref().is_some_and(Exit::is_short);
                 let name = || string(&status["name"]).to_owned();
-                symptoms.extend(trouble(status, unprobed).map(|it| Symptom::Container(name(), it)));
-                exits.extend(Exit::new(status));
+                symptoms.extend(trouble(status, unprobed, loops).map(|it| Symptom::Container(name(), it)));
+                exits.extend(exit);
             }
         }
         let containers = items(&pod.status["containerStatuses"]);
@@ -151,7 +156,12 @@ impl Health {
     }
 }
 
-fn trouble(status: &Json, unprobed: bool) -> Option<Trouble> {
+fn was_restarted(status: &Json) -> bool {
+    Some(0) < status["restartCount"].as_i64()
+}
+
+/// If the container `loops`, even a clean exit is a failure.
+fn trouble(status: &Json, unprobed: bool, loops: bool) -> Option<Trouble> {
     let (state, last) = (&status["state"], &status["lastState"]["terminated"]);
     let exit_code = last["exitCode"].as_i64();
     if let Some(waiting) = state.get("waiting") {
@@ -159,7 +169,7 @@ fn trouble(status: &Json, unprobed: bool) -> Option<Trouble> {
         return (reason != NO_RUNTIME).then_some(Trouble::Waiting { reason, exit_code });
     }
     if let Some(code) = state["terminated"]["exitCode"].as_i64() {
-        return (code != 0).then_some(Trouble::Exited(code));
+        return (code != 0 || loops).then_some(Trouble::Exited(code));
     }
     let started = second(&state["running"]["startedAt"])?;
     let lasted = second(&last["finishedAt"]).zip(second(&last["startedAt"])).map(|(end, start)| end - start);
@@ -348,6 +358,20 @@ mod tests {
             container["lastState"]["terminated"] =
                 json!({"exitCode": code, "startedAt": time(0), "finishedAt": time(lasted)});
             assert_eq!(verdict("Always", "True", &[container]), expected, "{age} {lasted} {code} {restarts}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_clean_exit_is_a_failure_of_a_server() {
+        for (policy, lasted, restarts, expected) in [
+            ("Always", 599, 1, Stale),
+            ("Always", 600, 1, Unknown),
+            ("Always", 1, 0, Unknown),
+            ("OnFailure", 1, 2, Current),
+        ] {
+            let run = json!({"exitCode": 0, "startedAt": time(1), "finishedAt": time(1 + lasted)});
+            let container = json!({"restartCount": restarts, "state": {"terminated": run}});
+            assert_eq!(verdict(policy, "False", &[container]), expected, "{policy} {lasted} {restarts}");
         }
     }
 

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | works | no |
 //! | stopped being ready at least 30 s before the change | yes |
-//! | has a container that was restarted before, and whose last, short run ended before the change | yes, if it has had to wait for the next |
+//! | has a container that was restarted before, and whose last, short run ended before the change | yes, if it has had to wait for the next, unless that has initialized the pod or had lasted 10 minutes at the change |
 //! | has a container that fails without becoming ready | only if the pod was not ready at the change |
 //! | has a container with more restarts than fit since the change, about one in 15 minutes of its last day | yes |
 //! | otherwise | no |
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use super::progress::GRACE;
 use crate::consumers::pod::{Pod, Run};
-use crate::health::Exit;
+use crate::health::{Exit, LONG_RUN};
 
 /// The kubelet's first and longest pause between two runs, in seconds.
 const BACK_OFF: (i64, i64) = (10, 300);
@@ -50,7 +50,10 @@ pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
     let was_looping = |exit: &Exit| {
         if exit.finished < changed {
             return match pod.run(&exit.container) {
-                Some(Run::Running(started)) => exit.finished + GRACE <= started,
+                Some(Run::Running(started)) => {
+                    exit.finished + GRACE <= started && changed - started < LONG_RUN
+                }
+                Some(Run::Initialized(_)) => false,
                 _ => 0 < exit.restarts,
             };
         }
@@ -69,4 +72,38 @@ pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
 fn most_restarts(seconds: i64) -> i64 {
     let (seconds, (first, longest)) = (seconds.max(0), BACK_OFF);
     1 + i64::from((seconds.min(longest) / first + 1).ilog2()) + seconds / longest
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+    use crate::text::time;
+
+    const CHANGED: i64 = 10_000;
+
+    #[test]
+    fn a_container_that_had_recovered_excuses_no_new_failure() {
+        let ended = |code: i64, from: i64, to: i64| json!({"terminated": {"exitCode": code, "startedAt": time(from), "finishedAt": time(to)}});
+        let running = |since: i64| json!({"running": {"startedAt": time(since)}});
+        let crashing = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+        let check = |list: &str, state: &Json| {
+            let mut status =
+                json!({"initContainerStatuses": [], "containerStatuses": [{"name": "c", "state": crashing}]});
+            let retried =
+                json!({"name": "r", "restartCount": 1, "state": state, "lastState": ended(1, 1, 2)});
+            status[list].as_array_mut().unwrap().push(retried);
+            let pod = Pod::new(&serde_json::from_value(json!({"status": status})).unwrap(), &[]);
+            was_failing(&pod, CHANGED, CHANGED + 60)
+        };
+        let found = [
+            check("initContainerStatuses", &ended(0, 3, 4)),
+            check("containerStatuses", &running(CHANGED - 600)),
+            check("containerStatuses", &ended(0, 3, CHANGED + 1)),
+            check("containerStatuses", &running(CHANGED - 599)),
+            check("containerStatuses", &crashing),
+        ];
+        assert_eq!(found, [false, false, false, true, true]);
+    }
 }

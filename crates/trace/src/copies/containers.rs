@@ -115,7 +115,7 @@ fn cause(pod: &Pod, Check { usage, doubt, .. }: &Check<'_>) -> String {
         Some(Doubt::Deleted) => format!("it has the values of the deleted {object}"),
         Some(Doubt::Absent) => format!("the absent {object} may have existed when it started"),
         Some(Doubt::Changed) => format!("it may have earlier values of the changed {object}"),
-        Some(Doubt::Rewritten) => format!("a variable may have an earlier value of its {}", usage.secret),
+        Some(Doubt::Rewritten) => format!("it may have an earlier value of its {}", usage.secret),
         Some(Doubt::Undated { .. }) => format!("{object} may have lost a key since it started"),
         Some(Doubt::Reapplied) => format!("server-side apply may hide a change of {object} since it started"),
         Some(Doubt::Leftover) => {

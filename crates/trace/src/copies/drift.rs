@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value as Json;
 
 use super::ledger::{Cache, Content, Entry, Ledger, Name, Nodes};
-use crate::cluster::object::{Object, items, string};
+use crate::cluster::object::{Object, filled, items, string};
 use crate::consumers::pod::{Pod, Run};
 use crate::consumers::timing::START_MARGIN;
 use crate::consumers::uses::{OtherKeys, Use};
@@ -34,7 +34,7 @@ pub(super) enum Doubt {
     Absent,
     /// The object was written after it was read.
     Changed,
-    /// The pod's own annotation or label was written after a variable took its value.
+    /// The pod's own annotation or label was written after a variable or a file took its value.
     Rewritten,
     /// A key may have been removed after it was read. If `is_brief`, then only during the pod's start-up.
     Undated { is_brief: bool },
@@ -51,7 +51,7 @@ pub(super) enum Doubt {
 pub(crate) struct Drift {
     objects: HashMap<Name, Content>,
     pods: Vec<Pod>,
-    /// The variables that are [`Doubt::Rewritten`]. The name of each use is the path of its field.
+    /// The variables and files that are [`Doubt::Rewritten`]. The name of each use is the path of its field.
     pub(super) rewritten: Vec<(Pod, Use)>,
     /// The containers that were restarted with an `emptyDir` to which they can write, by pod.
     resumed: HashMap<ObjectKey, Vec<String>>,
@@ -89,8 +89,8 @@ impl Drift {
         self.pods.extend((!pod.uses.is_empty()).then_some(pod));
     }
 
-    /// Notes the containers that can have files of an earlier run, and the variables that the downward API filled
-    /// before the last write of their field.
+    /// Notes the containers that can have files of an earlier run, and the variables and files that the downward
+    /// API filled before the last write of their field.
     pub(super) fn add_containers(&mut self, pod: &Pod, object: &Object) {
         let lists = ["initContainers", "containers", "ephemeralContainers"];
         for container in lists.into_iter().flat_map(|list| items(&object.spec[list])) {
@@ -103,12 +103,9 @@ impl Drift {
             }
             let Some(Run::Running(at) | Run::Initialized(at)) = pod.run(name) else { continue };
             let read = Some(pod.created.max(at - START_MARGIN));
-            let mut paths =
-                items(&container["env"]).iter().map(|it| string(&it["valueFrom"]["fieldRef"]["fieldPath"]));
-            if let Some(path) = paths.find(|path| read < object.metadata.written_at(path)) {
-                self.rewritten
-                    .push((pod.clone(), Use::implicit(&Input::new(InputKind::ConfigMap, path), name)));
-            }
+            let is_rewritten = |it: &Use| read < object.metadata.written_at(&it.secret);
+            let uses = downward_uses(object, container).into_iter().filter(is_rewritten);
+            self.rewritten.extend(uses.map(|it| (pod.clone(), it)));
         }
     }
 
@@ -338,6 +335,28 @@ fn delivering(pod: &Pod) -> impl Iterator<Item = (&Pod, &Use)> {
     pod.uses.iter().filter(delivers).map(move |it| (pod, it))
 }
 
+/// The variables and files that `container` has from the downward API, each named after the path of its field.
+fn downward_uses(pod: &Object, container: &Json) -> Vec<Use> {
+    let new = |source: &Json| {
+        let path = filled(&source["fieldRef"]["fieldPath"])?;
+        Some(Use::implicit(&Input::new(InputKind::ConfigMap, path), string(&container["name"])))
+    };
+    let mut uses = Vec::from_iter(items(&container["env"]).iter().filter_map(|it| new(&it["valueFrom"])));
+    for mount in items(&container["volumeMounts"]) {
+        let volumes = items(&pod.spec["volumes"]).iter().filter(|it| it["name"] == mount["name"]);
+        let sources = volumes.flat_map(|it| items(&it["projected"]["sources"]).iter().chain([it]));
+        let sub_path = string(&mount["subPath"]);
+        let is_whole = sub_path.is_empty() && filled(&mount["subPathExpr"]).is_none();
+        let files = sources.flat_map(|it| items(&it["downwardAPI"]["items"]));
+        for mut usage in files.filter(|it| string(&it["path"]).starts_with(sub_path)).filter_map(new) {
+            usage.kind = if is_whole { UseKind::File } else { UseKind::SubPath };
+            string(&mount["mountPath"]).clone_into(&mut usage.mount_path);
+            uses.push(usage);
+        }
+    }
+    uses
+}
+
 fn has_earlier_files(pod: &Object, container: &Json) -> bool {
     let mut statuses =
         ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|it| items(&pod.status[it]));
@@ -424,7 +443,10 @@ mod tests {
             json!({"exitCode": 1, "startedAt": time(NOW - 20), "finishedAt": time(NOW - 10)});
         let mut chronic = restarted.clone();
         chronic["restartCount"] = 100.into();
+        let run = json!({"exitCode": 0, "startedAt": time(NOW - 2), "finishedAt": time(NOW - 1)});
+        let completed = json!({"name": "c", "restartCount": 2, "state": {"terminated": run}});
         for (written, status, onset, expected) in [
+            (after, &completed, NOW, true),
             (after, &chronic, NOW, false),
             (after, &crashing, NOW, true),
             (after, &restarted, NOW, true),

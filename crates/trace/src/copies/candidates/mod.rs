@@ -160,15 +160,18 @@ pub(super) fn choose<'a>(drift: &'a Drift, scope: &Scope<'_>, options: &Options)
             candidate.checks.push(Check { usage, doubt, paths, former, best, tolerated });
         }
     }
-    for (pod, usage) in drift.rewritten.iter().filter(|_| scope.has_given_value) {
+    let is_kept = |(pod, usage): &&(Pod, Use)| !drift::sees_updates(pod, usage, options);
+    for (pod, usage) in drift.rewritten.iter().filter(|_| scope.has_given_value).filter(is_kept) {
+        let doubt = Some(Doubt::Rewritten);
+        let files = files(drift, pod, usage, doubt, options);
         let container = usage.container.as_str();
         let new = || Candidate { pod, container, is_traced: false, checks: Vec::new() };
         candidates.entry((&pod.namespace, &pod.name, container)).or_insert_with(new).checks.push(Check {
             usage,
-            doubt: Some(Doubt::Rewritten),
-            paths: [ENVIRONMENT].into_iter().chain(ENTRYPOINT).map(str::to_owned).collect(),
+            doubt,
+            best: if files.is_some() { Sighting::Absent } else { Sighting::Unreadable },
+            paths: files.into_iter().flatten().chain(ENTRYPOINT.map(str::to_owned)).collect(),
             former: Vec::new(),
-            best: Sighting::Absent,
             tolerated: Sighting::Absent,
         });
     }

@@ -26,6 +26,7 @@ struct Cluster {
     ledger: Ledger,
     has_history: bool,
     is_plain_wait: bool,
+    rereads_files: bool,
     retired_since: Option<i64>,
     copies: Vec<ObjectRef>,
 }
@@ -105,7 +106,7 @@ impl Cluster {
         metadata["managedFields"][0]["time"] = time(at).into();
     }
 
-    /// One attempt with `--verify --files-read-once`.
+    /// One attempt with `--verify`, and normally `--files-read-once`.
     fn attempt<T>(&mut self, now: i64, result: impl FnOnce(Vec<Candidate<'_>>) -> T) -> T {
         let (mut drift, mut subject) = (Drift::default(), Subject::absent());
         for (name, versions) in &self.secrets {
@@ -134,7 +135,8 @@ impl Cluster {
             retired_since: self.retired_since,
             verifies: true,
         };
-        let options = Options { files_read_once: true, ..Options::new(Arc::new(SystemClock::new())) };
+        let options =
+            Options { files_read_once: !self.rereads_files, ..Options::new(Arc::new(SystemClock::new())) };
         result(choose(&drift, &scope, &options))
     }
 
@@ -515,4 +517,34 @@ fn a_variable_keeps_the_value_of_a_field_that_was_corrected_in_place() {
     assert_eq!(cluster.holders(300, Sighting::Absent), NONE);
     cluster.is_plain_wait = true;
     assert_eq!(cluster.unreadable(300), NONE);
+}
+
+#[test]
+fn so_does_a_program_that_has_read_the_field_from_a_file() {
+    let mut cluster = Cluster::default();
+    cluster.create("db", 0);
+    let source = json!({"downwardAPI": {"items": [
+        {"path": "pw", "fieldRef": {"fieldPath": "metadata.annotations['pw']"}},
+        {"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}});
+    let projected = json!({"projected": {"sources": [source]}});
+    for (name, volume, sub_path, written) in [
+        ("far/mounted", &source, "", 200),
+        ("far/other-path", &source, "name", 200),
+        ("far/projected", &projected, "", 200),
+        ("far/sub-path", &source, "pw", 200),
+        ("far/untouched", &source, "", 100),
+    ] {
+        let pod = cluster.start(name, 100, &[]);
+        pod["spec"]["volumes"] = json!([volume]);
+        pod["spec"]["volumes"][0]["name"] = "v".into();
+        pod["spec"]["containers"][0]["volumeMounts"] =
+            json!([{"name": "v", "mountPath": "/v", "subPath": sub_path}]);
+        let entry =
+            json!({"time": time(written), "fieldsV1": {"f:metadata": {"f:annotations": {"f:pw": {}}}}});
+        pod["metadata"]["managedFields"].as_array_mut().unwrap().push(entry);
+    }
+    assert_eq!(cluster.unreadable(300), ["mounted Rewritten", "projected Rewritten", "sub-path Rewritten"]);
+    assert_eq!(cluster.holders(300, Sighting::Absent), ["mounted Rewritten", "projected Rewritten"]);
+    cluster.rereads_files = true;
+    assert_eq!(cluster.unreadable(300), ["sub-path Rewritten"]);
 }

@@ -24,8 +24,8 @@ use crate::secret::Owner;
 use crate::source::External;
 use crate::vacancy::Vacancy;
 use crate::{
-    AtRest, Consumer, Input, InputKind, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict,
-    Workload,
+    AtRest, Consumer, Input, InputKind, Life, Search, SecretFacts, Severity, Source, UseKind, ValueSearch,
+    Verdict, Workload,
 };
 
 /// Everything that was gathered about one Secret.
@@ -182,6 +182,38 @@ impl Trace {
             kinds,
             verify: facts.verify,
         }
+    }
+
+    /// Hides the names of keys that contain a searched value, in every field that can quote one.
+    pub(crate) fn concealed(mut self, search: Option<&ValueSearch>) -> Self {
+        let (Some(search), life) = (search, &mut self.life) else { return self };
+        #[expect(deprecated, reason = "released fields stay filled")]
+        let lists = [&mut life.broken, &mut life.undetermined, &mut life.warnings, &mut life.not_checked];
+        let mut texts = Vec::from_iter(lists.into_iter().flatten().chain([&mut life.summary]));
+        texts.extend(life.findings.iter_mut().flat_map(|it| [&mut it.message, &mut it.fix]));
+        texts.extend(life.references.iter_mut().flat_map(|it| [&mut it.usage, &mut it.missing]));
+        texts.extend(self.unchecked_holders.iter_mut().map(|it| &mut it.usage));
+        for it in &mut life.copies {
+            texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.fix]));
+        }
+        for it in &mut life.consumers {
+            texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.place, &mut it.path]));
+        }
+        for it in life.source.iter_mut().chain(&mut life.other_sources) {
+            texts.extend(it.differing_keys.iter_mut().chain([
+                &mut it.message,
+                &mut it.evidence,
+                &mut it.not_asked,
+            ]));
+            texts.extend(it.entries.iter_mut().flat_map(|it| [&mut it.key, &mut it.remote]));
+        }
+        search.conceal(texts);
+        if let Some(SecretFacts { keys, changed, .. }) = &mut life.secret {
+            let mut times = Vec::from_iter(std::mem::take(changed));
+            search.conceal(keys.iter_mut().chain(times.iter_mut().map(|(key, _)| key)));
+            changed.extend(times);
+        }
+        self
     }
 
     /// The traced object.

@@ -2,6 +2,8 @@
 //!
 //! A mistyped correction removes the old value too, so the search for that alone would pass it.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_providers::contract::SecretMap;
@@ -14,6 +16,9 @@ use super::views::Views;
 
 /// The scheme and the user name of a URL are within this distance of its password.
 const MAX_PREFIX_BYTES: usize = 256;
+
+/// What separates the settings of a text, and what separates their words.
+const SEPARATORS: [&[u8]; 2] = [b"\n,", b"\n, \t;&\"'"];
 
 /// The traced Secret.
 pub(crate) struct Original<'a> {
@@ -71,10 +76,23 @@ impl Original<'_> {
         if let Some((key, _)) = wholes.iter().chain(&parts).find(|it| !it.1) {
             return Some(format!("had an earlier value of key {key}, and lacks exactly the new one"));
         }
+        if had_old && needles.replaces_fewer(was, is) && self.has_other_edit(was, is) {
+            return Some("had an old value several times, and has a current one less often".to_owned());
+        }
         // Only the value that a person gave is known once the history has ended.
         let is_open = had_old && parts.iter().all(|(key, _)| names_user(key));
         (is_open && !self.has_successor(was, is))
             .then(|| "had an old value, and lacks a current one in the same form".to_owned())
+    }
+
+    /// Whether the text that `is` there has a new part without a current value. A removal leaves none.
+    fn has_other_edit(&self, was: &[u8], is: &[u8]) -> bool {
+        SEPARATORS.iter().any(|separators| {
+            let [before, now] = [was, is].map(|text| {
+                BTreeSet::from_iter(text.split(|it| separators.contains(it)).map(<[u8]>::trim_ascii))
+            });
+            now.difference(&before).any(|it| !it.is_empty() && !self.has_successor(b"", it))
+        })
     }
 
     /// Whether a URL can end its user information inside `password`, or decode a part of it. A `secret` can have a
@@ -194,6 +212,12 @@ mod tests {
             ("Zmlyc3QtMDAx", "c2Vjb25kLzAy", [false, false]),
             ("first-001", "green", [true, true]),
             ("a=kept-0001 b=first-001", "a=kept-0001 b=second/02x", [true, true]),
+            ("a=first-001\nb=first-001", "a=second/02\nb=second/0", [true, true]),
+            ("a=first-001 b=first-001", "a=second/02 b=second/02x", [true, true]),
+            ("a: first-001\nb: first-001", "a: second/02\nb:", [true, true]),
+            ("a=first-001\nb=first-001", "a=second/02\nb=second%2F02\nc=added", [false, false]),
+            ("a=first-001\nb=first-001\nc=1", "a=second/02\nc=1", [false, false]),
+            ("a=first-001,b=first-001", "b=second/02", [false, false]),
             ("blue", "blue", [false, false]),
             ("unrelated", "edited", [false, false]),
         ] {

@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 
 use super::manifests::{self, LAST_APPLIED};
 use super::scan::{self, HELM_RELEASE, Rest, Revisions};
-use super::values::Value;
+use super::values::{HIDDEN, Value};
 use super::views::{self, Views};
 use crate::cluster::object::{members, string};
 use crate::cluster::{Inventory, kinds};
@@ -153,8 +153,12 @@ fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
         None => Views::of(&object.data),
     };
     entries.extend(object.annotation(LAST_APPLIED).map(|text| (LAST_APPLIED, Views::new(text.as_bytes()))));
-    let found = entries.iter().filter(|(_, views)| values.iter().any(|it| it.is_in(views)));
-    Some((found.map(|(key, _)| (*key).to_owned()).collect(), entries.iter().any(|(_, views)| views.is_cut)))
+    let has = |views: &Views<'_>| values.iter().any(|it| it.is_in(views));
+    let found = entries.iter().filter_map(|(key, views)| match has(&Views::new(key.as_bytes())) {
+        true => Some(HIDDEN),
+        false => has(views).then_some(*key),
+    });
+    Some((found.map(str::to_owned).collect(), entries.iter().any(|(_, views)| views.is_cut)))
 }
 
 fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {

@@ -5,8 +5,8 @@
 //! `memory` carries the copies from one attempt of a wait to the next. A container can have a value that no object has
 //! any more: `ledger` dates the objects, `past` finds the deleted ones, `drift` finds the uses that may be older,
 //! `candidates` decides what counts, and `containers` reads them. Where no values are compared, `lag` dates the mirrors.
-//! `readers` finds the pods that read the store without a Secret, and `corrections`, `workloads` and `arguments` the
-//! mistyped corrections.
+//! `readers` finds the pods that read the store without a Secret, and `corrections`, `workloads`, `revisions` and
+//! `arguments` the mistyped corrections.
 
 mod arguments;
 mod assignment;
@@ -25,6 +25,7 @@ pub(crate) mod memory;
 mod past;
 pub(crate) mod readers;
 pub(crate) mod remote;
+mod revisions;
 pub(crate) mod scan;
 pub(crate) mod values;
 mod views;

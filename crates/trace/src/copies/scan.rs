@@ -22,8 +22,8 @@ use super::manifests::unpack_release;
 use super::readers::Readers;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
-use super::workloads::Workloads;
-use super::{CopyKind, OtherCopy, arguments, candidates};
+use super::workloads::{LIVE, Workloads};
+use super::{CopyKind, OtherCopy, arguments, candidates, revisions};
 use crate::cluster::object::{Object, items, members, string};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds, list};
@@ -35,7 +35,7 @@ use crate::holders::{Confidence, Holds, Match, Need};
 use crate::secret::{Outline, Secret, Timeline};
 use crate::{InputKind, Options, Search, SearchResult, UseKind, Verdict, losses};
 
-const REVISION: &str = "deployment.kubernetes.io/revision";
+pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
 /// Whether the ReplicaSets that want no pods are searched. A rollback brings their templates back, but nobody can edit them.
@@ -219,6 +219,11 @@ impl Scan {
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let revokes = options.follow_copies && needles.iter().any(Needles::has_given_value);
+        // First, because only the specs of awaited workloads are kept.
+        let mut earlier = match revokes {
+            true => revisions::search(client, namespace, needles, &options.copies.awaited).await,
+            false => Vec::new(),
+        };
         let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
             // It has the earlier values on purpose, and so do the programs that accept them.
             if object.secret_type == COMPANION_TYPE {
@@ -250,7 +255,9 @@ impl Scan {
             }
             let rest = LazyCell::new(rest);
             for (index, (needles, contained)) in needles.iter().zip(&mut scan.contained).enumerate() {
-                let mut found = needles.search(&entries);
+                let (mut found, mut names) = (needles.search(&entries), needles.search_names(&object.data));
+                names.retain(|it| is_input && !found.old.contains(it));
+                found.old.extend(names);
                 if found.old.is_empty() && needles.knows_old_value() {
                     let settings = Views::of(&rest.settings);
                     if settings.iter().any(|(_, views)| views.is_cut) {
@@ -263,12 +270,7 @@ impl Scan {
                     }
                 }
                 if revokes && !is_input && !found.old.is_empty() {
-                    let mut awaited = options.copies.awaited.lock();
-                    awaited
-                        .entry(reference())
-                        .or_default()
-                        .literals
-                        .get_or_insert_with(|| object.data.clone());
+                    options.copies.awaited.lock().entry(reference()).or_default().note(LIVE, &object.data);
                 }
                 if !(found.current.is_empty() && found.old.is_empty()) {
                     let known = contained.entry(ObjectRef::new(kind, &key.namespace, &key.name)).or_default();
@@ -296,7 +298,8 @@ impl Scan {
             }
         };
         let mut searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_program).await;
-        searched.extend(classes);
+        earlier.retain(|it| !searched.contains(it));
+        searched.extend(classes.into_iter().chain(earlier));
         Self { searched, readers, workloads, drift: drift.into_inner(), ..scan }
     }
 

@@ -22,13 +22,26 @@ use crate::{Options, UseKind};
 /// The workloads that have had an old value, used a stale copy, or failed with an object that may be a copy.
 pub(crate) type Awaited = BTreeMap<ObjectRef, Cause>;
 
+/// Stands for the revision of a template or a pod that is in use.
+pub(super) const LIVE: u64 = u64::MAX;
+
 /// Why a workload is awaited.
 #[derive(Default)]
 pub(crate) struct Cause {
-    /// Its literal values when it had an old one.
-    pub(super) literals: Option<SecretMap>,
+    /// Its latest revision with an old value, and the literal values of that.
+    revision: Option<u64>,
+    literals: SecretMap,
     /// The object that may have broken it.
     pub(super) suspect: Option<ObjectRef>,
+}
+
+impl Cause {
+    /// Notes the `literals` of a `revision` that has an old value.
+    pub(super) fn note(&mut self, revision: u64, literals: &SecretMap) {
+        if self.revision < Some(revision) {
+            (self.revision, self.literals) = (Some(revision), literals.clone());
+        }
+    }
 }
 
 /// The present state of the workloads.
@@ -79,9 +92,7 @@ impl Workloads {
             self.pods.entry(workload.clone()).or_default().push((pod.name.clone(), pod.health.clone()));
         }
         if let Some(cause) = awaited.get(workload) {
-            self.specs
-                .entry(workload.clone())
-                .or_insert_with(|| Spec::new(spec, cause.literals.clone().unwrap_or_default()));
+            self.specs.entry(workload.clone()).or_insert_with(|| Spec::new(spec, cause.literals.clone()));
         }
     }
 

@@ -175,7 +175,7 @@ pub fn report<'a>(
         let traces = subjects.iter().zip(gathered).map(|(subject, facts)| {
             let facts = Facts { has_unfound_value, ..facts };
             let conclusion = Judge { subject, inventory: &inventory, options }.conclude(&facts);
-            Trace::new(subject, facts, conclusion)
+            Trace::new(subject, facts, conclusion).concealed(options.value_search.as_deref())
         });
         Ok(Traces::new(traces.collect()))
     })

@@ -1,5 +1,7 @@
 //! The values that are searched for, and how they are recognized inside other values. Pure.
 
+use std::cell::LazyCell;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -45,6 +47,8 @@ const WRAPPERS: [&str; 4] = ["SecretString", "SecretBinary", "Value", "value"];
 const MAX_LINES: usize = 256;
 /// The values that are remembered for one Secret.
 const MAX_REMEMBERED: usize = 1000;
+/// Stands for a name that contains a value.
+pub(super) const HIDDEN: &str = "<hidden>";
 
 /// A value that a person gave, in each form that its file can stand for.
 #[derive(Debug, Clone, PartialEq)]
@@ -303,6 +307,15 @@ impl Needle {
         memmem::find(bytes, self.0.expose()).is_some()
     }
 
+    /// How often a text has it without a letter or digit after it.
+    fn count(&self, views: &Views<'_>) -> usize {
+        let number = |view: &[u8]| {
+            let ends = |at: &usize| !view.get(at + self.0.len()).is_some_and(u8::is_ascii_alphanumeric);
+            memmem::find_iter(view, self.0.expose()).filter(ends).count()
+        };
+        views.all().map(number).max().unwrap_or_default()
+    }
+
     /// Like [`Self::is_in`], but not as a part of `other`. A new password can be an extension of the old one.
     fn is_outside(&self, other: Option<&Self>, views: &Views<'_>) -> bool {
         let Some(Self(other)) = other.filter(|it| self.is_in_bytes(it.0.expose())) else {
@@ -399,6 +412,8 @@ pub(crate) fn has_any(copy: &SecretMap, source: &SecretMap) -> bool {
 pub struct ValueSearch {
     given: Arc<[Given]>,
     seen: Mutex<BTreeMap<ObjectKey, Seen>>,
+    /// The names of keys that contain a value.
+    names: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// The values of one Secret, each with its name.
@@ -463,6 +478,20 @@ impl ValueSearch {
         0 < hidden.count()
     }
 
+    /// Replaces the names that contain a value, and the given values: a pod can still name a key that is gone.
+    pub(crate) fn conceal<'a>(&self, texts: impl IntoIterator<Item = &'a mut String>) {
+        let names = self.names.lock();
+        let forms = self.given.iter().flat_map(|it| &it.value.0);
+        let forms = forms.filter_map(|it| str::from_utf8(it.0.expose()).ok());
+        let mut hidden = Vec::from_iter(names.iter().map(String::as_str).chain(forms));
+        hidden.sort_by_key(|it| Reverse(it.len()));
+        for text in texts {
+            for name in &hidden {
+                *text = text.replace(name, HIDDEN);
+            }
+        }
+    }
+
     /// Notes the given values that `text` has.
     pub(crate) fn note(&self, text: &[u8]) {
         if self.has_unfound_value() {
@@ -489,7 +518,8 @@ impl ValueSearch {
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
         let (fields, omits_fields) =
             subject.secret.as_ref().map(|it| self.fields(&it.data)).unwrap_or_default();
-        let mut needles = Needles { given: self.given.clone(), omits_fields, ..Needles::default() };
+        let (given, names) = (self.given.clone(), self.names.clone());
+        let mut needles = Needles { given, names, omits_fields, ..Needles::default() };
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
         let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
@@ -531,6 +561,9 @@ impl ValueSearch {
         let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
         needles.old = old.chain(given.map(|form| (None, form))).collect();
         needles.last.clone_from(last);
+        for version in subject.secret.iter().chain(&subject.earlier) {
+            needles.search_names(&version.data);
+        }
         needles
     }
 }
@@ -549,6 +582,8 @@ pub(crate) struct Needles {
     /// With the key, unless a person gave the value.
     old: Vec<(Option<String>, Needle)>,
     given: Arc<[Given]>,
+    /// Those of the [`ValueSearch`].
+    names: Arc<Mutex<BTreeSet<String>>>,
     /// Whether a given file has too many changed fields to search for all.
     omits_fields: bool,
     /// The keys with a value that is short or a word, and the public ones that have changed.
@@ -622,6 +657,34 @@ impl Needles {
             .filter(|it| it.is_in(&now) && !it.is_in(&before))
             .map(|it| it.0.expose())
             .collect()
+    }
+
+    /// Whether a text had an old value several times `before`, and has gained no current one as often `now`.
+    pub(super) fn replaces_fewer(&self, before: &[u8], now: &[u8]) -> bool {
+        let [before, now] = [before, now].map(Views::new);
+        let lost = self.old.iter().map(|(_, it)| it.count(&before)).max().unwrap_or_default();
+        1 < lost && self.current.values().all(|it| it.count(&now) < it.count(&before) + lost)
+    }
+
+    /// The names in `data` that have a value that a person gave. Another old value can be a name on purpose, as that
+    /// of the active key in a key ring. It also notes the names to [`ValueSearch::conceal`].
+    pub(super) fn search_names(&self, data: &SecretMap) -> Vec<String> {
+        let mut found = Vec::new();
+        for name in data.keys().filter(|it| MIN_BYTES <= it.len()) {
+            let views = LazyCell::new(|| Views::new(name.as_bytes()));
+            let is_given = |(key, value): &(Option<String>, Needle)| {
+                key.is_none() && value.is_outside(self.current.values().find(|it| it.extends(value)), &views)
+            };
+            let mut all = self.current.values().chain(self.old.iter().map(|(_, it)| it));
+            if self.old.iter().any(is_given) {
+                self.given.iter().for_each(|it| it.note(&views));
+                found.push(name.clone());
+            } else if !all.any(|it| it.is_in_bytes(name.as_bytes())) {
+                continue;
+            }
+            self.names.lock().insert(name.clone());
+        }
+        found
     }
 
     /// Whether `text` has an old value.

@@ -21,6 +21,7 @@ pub(super) const CONCURRENT: &[Across] = &[
     in_an_old_replica_set,
     under_nested_encodings,
     in_an_ephemeral_container,
+    in_the_name_of_a_key,
 ];
 
 fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
@@ -313,6 +314,26 @@ fn in_an_old_replica_set(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     assert_eq!(locations(hub, "undone-001"), [r#"ReplicaSet/undone-1 ["c/args"]"#]);
     spoke.kubectl("scale replicaset undone-1 --replicas=2");
     assert_eq!(copies(hub, "undone"), ["spoke Deployment/undone oldValue stale"]);
+}
+
+fn in_the_name_of_a_key(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
+    let token = "named-token-1";
+    write(hub, "named", "named-token-2", json!({}));
+    spoke.kubectl(&format!("create configmap named --from-literal={token}.user=alice"));
+    spoke.kubectl(&format!("create secret generic named --from-literal={token}={token}"));
+    assert_eq!(locations(hub, token), [r#"ConfigMap/named ["<hidden>"]"#, r#"Secret/named ["<hidden>"]"#]);
+    let file = file_with(token);
+    let line = format!("named --old-value-file {}", file.path().display());
+    assert_eq!(
+        copies(hub, &line),
+        ["spoke ConfigMap/named oldValue stale", "spoke Secret/named oldValue stale"]
+    );
+    for format in ["", " -o json"] {
+        let reports = [hub.run(&format!("trace {line}{format}")), spoke.run(&format!("trace named{format}"))];
+        for Output { stdout, stderr, .. } in reports {
+            assert!(!(stdout + &stderr).contains(token), "a report{format} has the value");
+        }
+    }
 }
 
 fn under_nested_encodings(hub: &Namespace<'_>, spoke: &Namespace<'_>) {

@@ -30,7 +30,7 @@ fn a_revocation_waits_only_for_workloads_that_a_correction_can_have_broken() {
     // It keeps both waits running until every edit is made.
     write(&home, "gate", "first-0001", json!({}));
     next_second();
-    let mut expected = [variables(&home), troubles(&tenant)].concat();
+    let mut expected = [variables(&home), troubles(&tenant), revisions(&tenant)].concat();
     let edits = [
         ("args-emptied", "--password=", true),
         ("args-mistyped", "--password=second@000", true),
@@ -131,6 +131,33 @@ fn troubles(ns: &Namespace<'_>) -> Blocking {
         let ready = json!({"type": "Ready", "status": "False", "lastTransitionTime": since});
         let status = json!({"conditions": [ready], "containerStatuses": [{"name": "c", "state": state}]});
         ns.status(&format!("pod/{name}"), status);
+        blocking.extend(blocks.then_some((ns.name, name)));
+    }
+    blocking
+}
+
+/// Pods whose earlier revisions have the old value. Each stands for a workload, which has no controller here.
+fn revisions(ns: &Namespace<'_>) -> Blocking {
+    let spec = |value: &str| container(json!([{"name": "P", "value": value}]));
+    let mut blocking = Vec::new();
+    for (name, kind, before, now, blocks) in [
+        ("set-mistyped", "ReplicaSet", "first-0001", "second@000", true),
+        ("set-corrected", "ReplicaSet", "first-0001", "second@0002", false),
+        ("set-unrelated", "ReplicaSet", "unrelated", "second@000", false),
+        ("revision-mistyped", "ControllerRevision", "first-0001", "second@000", true),
+    ] {
+        let labels = json!({"app": name});
+        let template = json!({"metadata": {"labels": labels}, "spec": spec(before)});
+        let mut revision = match kind {
+            "ReplicaSet" => {
+                json!({"spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": template}})
+            }
+            _ => json!({"revision": 1, "data": {"spec": {"template": template}}}),
+        };
+        (revision["apiVersion"], revision["kind"]) = ("apps/v1".into(), kind.into());
+        revision["metadata"] = json!({"name": name, "ownerReferences": owned_by("v1", "Pod", name)});
+        ns.apply(&revision);
+        ns.pod(json!({"name": name}), &spec(now));
         blocking.extend(blocks.then_some((ns.name, name)));
     }
     blocking

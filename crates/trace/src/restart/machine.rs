@@ -14,9 +14,9 @@
 //! | rolling, with a pod to evict | | evict |
 //!
 //! A scout keeps its old pods if a value is bad, and rolls or will do so without anybody's help. It never waits for
-//! a workload that waits for a scout. A workload with downtime that is merely starting is no repair while another can
-//! try its newer value. A halt does not concern a workload whose pods have its values already, nor a repair if a twin has
-//! inherited it from that very workload.
+//! a workload that waits for a scout. A workload with downtime that is merely starting, or still serves, is no repair
+//! while another can try its newer value. A halt does not concern a workload whose pods have its values already, nor a
+//! repair if a twin has inherited it from that very workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +54,8 @@ pub(super) struct Seat<'a> {
     pub(super) is_reverted: bool,
     /// Whether it is due while the pods of a restart with downtime all exist, and may yet become ready.
     pub(super) is_starting: bool,
+    /// Whether a restart stops all its pods, and one of them is available.
+    pub(super) is_serving: bool,
     /// Whether its controller is about to create pods, which get a change in any case.
     pub(super) is_releasing: bool,
     /// The changed keys that its restart delivers, and with which no workload of its namespace has worked.
@@ -124,7 +126,7 @@ impl<'a> Seat<'a> {
             || self.wants.intersection(&other.wants).any(|it| matches!(it, Lane::Value(_)))
     }
 
-    /// Whether it is starting, and one of `seats` that normally precedes it is about to try one of its keys.
+    /// Whether it is starting or has a pod to lose, and one of `seats` that normally precedes it is about to try one of its keys.
     fn yields(&self, seats: &[Self]) -> bool {
         let moves = |it: &Self| match it.stage {
             Stage::Due { deferral, .. } => deferral.is_none_or(Deferral::is_brief),
@@ -132,7 +134,8 @@ impl<'a> Seat<'a> {
             _ => it.is_reverted,
         };
         let precedes = |it: &Self| (it.wave, it.has_downtime) < (self.wave, true);
-        self.is_starting && seats.iter().any(|it| precedes(it) && moves(it) && it.tries_for(self))
+        (self.is_starting || self.is_serving && matches!(self.stage, Stage::Due { .. }))
+            && seats.iter().any(|it| precedes(it) && moves(it) && it.tries_for(self))
     }
 }
 

@@ -182,3 +182,22 @@ async fn a_workload_with_downtime_that_is_starting_is_not_stopped_for_a_failed_v
     run.rounds(30).await;
     run.check(restart(&run, "b") == started, "b has tried the value");
 }
+
+#[tokio::test]
+async fn a_workload_with_downtime_that_still_serves_is_repaired_only_with_a_tried_value() {
+    for is_bad in [true, false] {
+        let [mut run] = neighbours(&[]);
+        run.write("db", true);
+        run.kill("b", 1);
+        run.cluster.lock().tick(TICK);
+        run.rounds(30).await;
+        run.check(run.has_halt() && !run.has_restarted("a"), "the pod of b has not failed first");
+        run.write("db", is_bad);
+        run.rounds(40).await;
+        run.check(run.has_restarted("a"), "a has not tried the value");
+        run.check(run.has_restarted("b") != is_bad, "the result of a decides");
+        run.check(0 < run.cluster.lock().workloads["b"].ready(), "b is down");
+        run.write("db", false);
+        run.settle(Run::is_finished, "the correction did not resume the change").await;
+    }
+}

@@ -10,7 +10,7 @@ use super::spec::Spec;
 use crate::crd::fields::{ANY, Fields};
 use crate::external_secret::machine::{LACKS_ENTRIES, SYNCED};
 use crate::object::{FORCE_SYNC, Meta, PARENT_FORCE_SYNC, merge_diff};
-use crate::push_secret::generates_once;
+use crate::push_secret::{generates_once, rarely_generates};
 
 /// A cached object of the child kind that has a parent. Of its status, only the readiness is kept,
 /// so that no other change of the status queues the parent.
@@ -84,6 +84,11 @@ impl Child {
     pub(super) fn pushes_only_copy(&self, kind: &Kind) -> bool {
         (generates_once(&self.spec) || self.spec["updatePolicy"] == "IfNotExists")
             && destroys(kind, &self.spec)
+    }
+
+    /// Whether deleting this PushSecret would destroy a password that is rarely replaced.
+    pub(super) fn pushes_rare_password(&self, kind: &Kind) -> bool {
+        rarely_generates(&self.spec) && destroys(kind, &self.spec)
     }
 
     pub(super) fn destroys(&self, kind: &Kind) -> bool {

@@ -268,9 +268,9 @@ impl Controller {
             let is_wanted = child.key.name == name && targets.contains(&child.key.namespace);
             let has_heir = child.target == target && targets.contains(&child.key.namespace);
             if self.kind.is_external_secret() && !is_wanted {
-                child.has_only_copy = self.has_only_copy(child, &mut report).await?
-                    || !has_heir && self.rarely_generates(&child.key);
+                child.has_only_copy = self.has_only_copy(child, &mut report).await?;
             }
+            child.has_only_copy |= !is_wanted && !has_heir && self.rarely_generates(&child.key);
         }
 
         // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
@@ -413,7 +413,7 @@ impl Controller {
         Ok(takeover::has_only_copy(&object, secret.as_ref()))
     }
 
-    /// Whether the ExternalSecret `key` owns a password with an interval that stands for "never", and no other parent
+    /// Whether the child `key` owns a password with an interval that stands for "never", and no other parent
     /// waits to continue it.
     fn rarely_generates(&self, key: &ObjectKey) -> bool {
         let (object, child) = (self.shared.caches.external_secrets.get(key), self.children.get(key));
@@ -427,10 +427,15 @@ impl Controller {
             })
         });
         !is_awaited
-            && object
-                .iter()
-                .flat_map(|it| &it.spec)
-                .any(|spec| takeover::rarely_generates(spec) && spec.target.creation == CreationPolicy::Owner)
+            && match self.kind.is_external_secret() {
+                true => (object.iter().flat_map(|it| &it.spec)).any(|spec| {
+                    takeover::rarely_generates(spec) && spec.target.creation == CreationPolicy::Owner
+                }),
+                false => child
+                    .as_deref()
+                    .and_then(Option::as_ref)
+                    .is_some_and(|it| it.pushes_rare_password(self.kind)),
+            }
     }
 
     /// Gives the parent's policy None to a PushSecret that gets no other edit, because the garbage collector

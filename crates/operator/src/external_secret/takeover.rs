@@ -5,6 +5,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use coffer_model::annotations::{self, HASH_ANNOTATION, OWNER_LABEL};
 use coffer_model::eso::external_secret::Rewrite;
@@ -26,6 +27,8 @@ use crate::object::ADOPT;
 
 /// The most keys that one list in a message names.
 const MAX_NAMED: usize = 10;
+/// The shortest interval that stands for "never".
+pub(crate) const RARE_INTERVAL: Duration = Duration::from_secs(720 * 3600);
 
 /// A write to an existing Secret.
 pub(crate) struct Write<'a> {
@@ -607,13 +610,13 @@ pub(super) fn may_generate_passwords(spec: &Spec) -> bool {
 }
 
 /// Whether a generator of `kind` may make values that never expire, and that nothing else has.
-pub(super) fn makes_passwords(kind: &str) -> bool {
+pub(crate) fn makes_passwords(kind: &str) -> bool {
     ["ClusterGenerator", "Fake", "MFA", "Password", "SSHKey", "UUID", "Webhook"].contains(&kind)
 }
 
 /// Whether `spec` may generate a password with an interval that stands for "never".
 pub(crate) fn rarely_generates(spec: &Spec) -> bool {
-    may_generate_passwords(spec) && std::time::Duration::from_secs(720 * 3600) <= spec.interval
+    may_generate_passwords(spec) && RARE_INTERVAL <= spec.interval
 }
 
 fn values_last(spec: &Spec) -> bool {

@@ -4,6 +4,7 @@
 //! new values would pair a user name with another user's token.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coffer_model::eso::push_secret::Entry;
 use coffer_model::eso::template::Template;
@@ -16,6 +17,7 @@ use serde_json::{Value as Json, json};
 
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, Step};
+use crate::external_secret::takeover::{RARE_INTERVAL, makes_passwords};
 use crate::object::FORCE_SYNC;
 
 /// Takes the place of the digest of force-sync while a replacement has yet to reach a value.
@@ -193,6 +195,14 @@ impl Origin {
 /// because an object whose spec has become invalid still has its value.
 pub(crate) fn generates_once(spec: &Json) -> bool {
     may_generate(spec) && writes_once(spec)
+}
+
+/// Whether it may push a generated password with an interval that stands for "never".
+pub(crate) fn rarely_generates(spec: &Json) -> bool {
+    let nanoseconds = spec["refreshInterval"].as_str().and_then(|text| duration::parse(text).ok());
+    let interval = nanoseconds.and_then(|it| u64::try_from(it).ok()).map(Duration::from_nanos);
+    let kind = spec["selector"]["generatorRef"]["kind"].as_str();
+    Some(RARE_INTERVAL) <= interval && (kind.is_some_and(makes_passwords) || renders_random(spec))
 }
 
 fn writes_once(spec: &Json) -> bool {

@@ -51,7 +51,7 @@ use crate::object::{ADOPT, Meta, is_from_backup};
 use crate::view::View;
 
 pub(crate) use copies::Copies;
-pub(crate) use generated::generates_once;
+pub(crate) use generated::{generates_once, rarely_generates};
 pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;
 

@@ -532,6 +532,22 @@ async fn a_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
 }
 
 #[tokio::test]
+async fn a_pushed_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
+    for (interval, stays) in [("8760h", true), ("1h", false)] {
+        let selector = json!({"generatorRef": {"kind": "Password", "name": "t"}});
+        let spec =
+            json!({"refreshInterval": interval, "selector": selector, "data": entries(&["password>k"])});
+        let mut family = Family::new(PUSH, &spec);
+        family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+        family.restart().await;
+        let before = family.test.backends.shown();
+        family.test.world.namespace("ns", json!({}));
+        family.test.world.pass_collecting(seconds(60)).await;
+        assert!(!before.is_empty() && (family.test.backends.shown() == before) == stays, "{interval}");
+    }
+}
+
+#[tokio::test]
 async fn a_password_with_an_interval_of_a_year_outlasts_a_mistyped_name() {
     let mut family = Family::new(PULL, &generated("Password", "t", "8760h")["spec"]);
     family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));

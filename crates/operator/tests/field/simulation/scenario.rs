@@ -1,6 +1,6 @@
 //! One run: random steps with faults, a calm period, and the removal of everything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coffer_providers::contract::Address;
@@ -52,6 +52,11 @@ struct Run {
     passwords: BTreeMap<String, String>,
     /// How many tokens had been issued at the last check.
     issued: usize,
+    /// The addresses for which a PushSecret that writes once has had the creator's receipt.
+    created_once: BTreeSet<Address>,
+    /// Those among them that another PushSecret has overwritten. They may stay, because the first cannot tell that
+    /// write from a person's, and the second has not created them.
+    taken_over: BTreeSet<Address>,
     history: Vec<String>,
 }
 
@@ -100,6 +105,8 @@ impl Run {
             adopts: seed.is_multiple_of(2),
             passwords: BTreeMap::new(),
             issued: 0,
+            created_once: BTreeSet::new(),
+            taken_over: BTreeSet::new(),
             history: Vec::new(),
         }
     }
@@ -314,8 +321,11 @@ impl Run {
             self.services.outside.lock().cells.entry(address).and_modify(|cell| cell.held_once = true);
         }
         for address in self.receipts(writes_once, |record| record["standing"] == "created") {
+            self.created_once.insert(address.clone());
             self.services.outside.lock().cells.entry(address).and_modify(|cell| cell.seeded = true);
         }
+        let adopted = self.receipts(|_| true, |record| record["standing"] == "adopted");
+        self.taken_over.extend(adopted.into_iter().filter(|address| self.created_once.contains(address)));
         for time in [0, time] {
             if self.operator.is_none() {
                 self.start().await;
@@ -435,10 +445,10 @@ impl Run {
             owner(token).is_some() && outside.cells.values().any(|cell| may_be_in(cell, token))
         });
         let objects = [self.world.api.all(ES), self.world.api.all(PUSHES), stuck].concat();
-        let cells = outside
-            .cells
-            .iter()
-            .filter(|(_, cell)| !cell.foreign && !cell.doubtful && !cell.shared && cell.unproven.is_none());
+        let cells =
+            outside.cells.iter().filter(|(address, _)| !self.taken_over.contains(address)).filter(
+                |(_, cell)| !cell.foreign && !cell.doubtful && !cell.shared && cell.unproven.is_none(),
+            );
         let tokens = outside
             .live
             .difference(&outside.doubtful)

@@ -68,10 +68,11 @@ fn compare(scenario: &Scenario, eso: &BTreeSet<String>, coffer: &BTreeSet<String
         eso.intersection(coffer).count(),
         lines.len()
     );
-    let mut problems = Vec::new();
-    for (pattern, reason) in &scenario.differences {
+    let (mut problems, is_pinned) = (Vec::new(), Eso::find().is_pinned);
+    let later = scenario.later_differences.iter().filter(|_| !is_pinned);
+    for (pattern, reason) in scenario.differences.iter().chain(later) {
         match lines.extract_if(.., |line| pattern.is_match(line)).count() {
-            0 if !Eso::find().is_pinned => eprintln!("  not with this version: {reason}"),
+            0 if !is_pinned => eprintln!("  not with this version: {reason}"),
             0 => problems.push(format!("the listed difference did not occur: {pattern}")),
             count => eprintln!("  {count} expected: {reason}"),
         }

@@ -19,6 +19,7 @@ pub(crate) struct Scenario {
     pub(super) service: Box<dyn Fn() -> Box<dyn Service>>,
     pub(super) objects: Vec<Json>,
     pub(super) differences: Vec<(Regex, &'static str)>,
+    pub(super) later_differences: Vec<(Regex, &'static str)>,
     /// The reference to the latest store.
     store: Json,
 }
@@ -34,6 +35,7 @@ impl Scenario {
             service: Box::new(move || Box::new((mock(), rotate))),
             objects: Vec::new(),
             differences: Vec::new(),
+            later_differences: Vec::new(),
             store: Json::Null,
         }
     }
@@ -96,6 +98,11 @@ impl Scenario {
     /// Expects observations of one side only that match `pattern`. They start with `eso: ` or `coffer: `.
     pub(crate) fn differs(&mut self, pattern: &str, reason: &'static str) {
         self.differences.push((Regex::new(pattern).unwrap(), reason));
+    }
+
+    /// [`Self::differs`] for a behaviour that only a later version than the pinned one has.
+    pub(crate) fn differs_from_later_versions(&mut self, pattern: &str, reason: &'static str) {
+        self.later_differences.push((Regex::new(pattern).unwrap(), reason));
     }
 
     /// For scenarios with a store that connects but fails its validation.

@@ -209,6 +209,11 @@ impl Remote {
         self.compares() && self.writer.recognizes_values()
     }
 
+    /// [`Self::shows_changes`] for the value of `write`.
+    pub(super) fn recognizes(&self, source: &SourceSecret, write: &Write<'_>) -> bool {
+        self.compares() && self.writer.recognizes(&push(&write.secret(source), &destination(&write.entry)))
+    }
+
     pub(super) fn has_exact_addresses(&self) -> bool {
         self.writer.has_exact_addresses()
     }

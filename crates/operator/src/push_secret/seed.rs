@@ -154,7 +154,7 @@ pub(super) async fn record_versions(
         let (read, Item { source, write, .. }) = (remote.version(&record.entry).await, items[&item]);
         let is_ours = !read.is_empty()
             && (earlier.as_ref() == Some(&read)
-                || !remote.shows_changes()
+                || !remote.recognizes(source, write)
                 || matches!(
                     remote.inspect(source, write).await,
                     Ok(Found::Equal | Found::Marked { equal: true })

@@ -55,6 +55,11 @@ pub trait SecretWriter: Send + Sync {
         false
     }
 
+    /// [`Self::recognizes_values`] for one push. A store may withhold some kinds of value.
+    fn recognizes(&self, _push: &Push<'_>) -> bool {
+        self.recognizes_values()
+    }
+
     /// Whether two pushes to one address certainly replace each other. A webhook's body can tell them apart.
     fn has_exact_addresses(&self) -> bool {
         true

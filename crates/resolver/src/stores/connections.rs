@@ -460,6 +460,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.recognizes_values()
     }
 
+    fn recognizes(&self, push: &Push<'_>) -> bool {
+        self.writer.recognizes(push)
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         self.writer.version_prefix()
     }

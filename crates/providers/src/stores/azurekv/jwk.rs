@@ -29,10 +29,15 @@ pub(super) fn encode(key: &Json, sorted: bool) -> Result<String> {
     Ok(format!("{{{}}}", members.join(",")))
 }
 
-/// Converts an RSA or EC private key in PEM. A value that is not PEM is a symmetric key.
-pub(super) fn from_private_key(value: &[u8]) -> Result<Json> {
+/// A value that is not PEM is a symmetric key.
+pub(super) fn is_symmetric(value: &[u8]) -> bool {
     const BEGIN: &[u8] = b"-----BEGIN ";
-    if !value.windows(BEGIN.len()).any(|window| window == BEGIN) {
+    !value.windows(BEGIN.len()).any(|window| window == BEGIN)
+}
+
+/// Converts a symmetric key, or an RSA or EC private key in PEM.
+pub(super) fn from_private_key(value: &[u8]) -> Result<Json> {
+    if is_symmetric(value) {
         return Ok(with_numbers(json!({"kty": "oct"}), &[("k", value)]));
     }
     let blocks = pem::parse_many(value).unwrap_or_default();

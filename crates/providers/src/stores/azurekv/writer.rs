@@ -32,6 +32,12 @@ impl SecretWriter for Client {
         true
     }
 
+    /// Key Vault returns nothing of a symmetric key.
+    fn recognizes(&self, push: &Push<'_>) -> bool {
+        let is_key = Object::parse(&push.remote.key).is_ok_and(|object| matches!(object.kind, Kind::Key));
+        !(is_key && push.bytes().is_ok_and(|value| jwk::is_symmetric(value.expose())))
+    }
+
     fn version_prefix(&self) -> Option<&'static str> {
         Some("")
     }

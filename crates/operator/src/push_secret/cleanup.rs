@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_providers::contract::{Leftover, SourceSecret};
+use coffer_providers::contract::{Found, Leftover, SourceSecret};
 use coffer_runtime::events::Severity;
 use serde_json::json;
 
@@ -218,6 +218,16 @@ impl Attempt<'_> {
                     let meta = &self.survey.object.meta;
                     tracing::info!(push_secret = %meta.key(), value = record.describe(), "deleted a pushed value");
                     self.survey.ledger.remove(record);
+                }
+            }
+        }
+        // Another store can have a weaker record for an address that is empty now.
+        for index in (0..left.len()).rev() {
+            let record = left[index].0;
+            if due.iter().any(|(it, _)| it.location == record.location && it.store != record.store) {
+                let routes = self.survey.routes(record).await;
+                if review.find(record, &routes).await == Ok(Some(Found::Absent)) {
+                    self.survey.ledger.remove(left.remove(index).0);
                 }
             }
         }

@@ -365,3 +365,25 @@ async fn stopping_the_interval_after_a_partial_push_keeps_no_different_draws() {
     test.expect_message("p", "PushSecret synced");
     assert!(is_equal());
 }
+
+#[tokio::test]
+async fn a_value_that_is_deleted_through_another_store_is_not_left() {
+    let selector = json!({"generatorRef": {"kind": "Password", "name": "g"}});
+    let test = Pushing::new();
+    test.provider("readable", json!({"versions": "all"}));
+    test.world.api.put(
+        STORES,
+        "ns",
+        "twin",
+        json!({"spec": {"provider": {"readable": {"versions": "all"}}}}),
+    );
+    test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
+    test.start().await;
+    test.apply("p", with(push_secret(&["password>k"]), "selector", selector)).await;
+    let first = test.backends.shown();
+    test.edit("p", "secretStoreRefs", json!([{"name": "twin"}, {"name": "missing"}])).await;
+    test.world.pass(seconds(5000)).await;
+    assert_ne!(test.backends.shown(), first);
+    assert_eq!(test.finalize("p").await, "");
+    assert!(!test.world.events("p").contains("did not delete"), "{}", test.world.events("p"));
+}

@@ -150,8 +150,14 @@ impl Child {
         canonical(&self.spec, "", &ANY) == canonical(&desired["spec"], "", &ANY)
     }
 
-    /// Whether an ExternalSecret `name` with another parent's `spec` would have the same generators and Secret.
+    /// Whether a child `name` with another parent's `spec` would have the same generators and destinations.
     pub(super) fn is_continued_by(&self, kind: &Kind, spec: &Json, name: &str) -> bool {
+        if !kind.is_external_secret() {
+            let [own, other] = [&self.spec, spec].map(|it| canonical(it, "", &ANY));
+            return ["selector", "template", "data", "dataTo", "secretStoreRefs"]
+                .iter()
+                .all(|it| own[it] == other[it]);
+        }
         let generators = |spec: &Json| {
             let references =
                 spec["dataFrom"].as_array().into_iter().flatten().map(|it| &it["sourceRef"]["generatorRef"]);

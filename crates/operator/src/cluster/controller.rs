@@ -421,9 +421,11 @@ impl Controller {
             let mut parents =
                 child.waiting.iter().filter_map(|name| self.parents.get(&ObjectKey::new("", name)));
             parents.any(|it| {
-                it.spec
-                    .as_ref()
-                    .is_ok_and(|(spec, _)| child.is_continued_by(self.kind, &spec.child, &key.name))
+                self.wants(&it, key)
+                    && it
+                        .spec
+                        .as_ref()
+                        .is_ok_and(|(spec, _)| child.is_continued_by(self.kind, &spec.child, &key.name))
             })
         });
         !is_awaited

@@ -102,7 +102,7 @@ impl Controller {
         Ok(unwanted)
     }
 
-    fn wants(&self, parent: &Parent, key: &ObjectKey) -> bool {
+    pub(super) fn wants(&self, parent: &Parent, key: &ObjectKey) -> bool {
         let cached = self.children.get(key);
         let child = cached.as_deref().and_then(Option::as_ref);
         let Ok((spec, _)) = &parent.spec else {

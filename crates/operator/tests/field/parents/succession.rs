@@ -548,6 +548,24 @@ async fn a_pushed_password_with_an_interval_of_a_year_outlasts_a_missing_label()
 }
 
 #[tokio::test]
+async fn a_password_with_an_interval_of_a_year_outlasts_the_label_of_two_parents() {
+    let selector = json!({"generatorRef": {"kind": "Password", "name": "t"}});
+    let push = json!({"selector": selector, "data": entries(&["password>k"])});
+    for (kind, spec) in [(PULL, generated("Password", "t", "8760h")["spec"].take()), (PUSH, push)] {
+        let mut family = Family::new(kind, &spec);
+        family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+        family.restart().await;
+        family.apply_successor("next");
+        family.restart().await;
+        let values = || (family.test.world.secret("app"), family.test.backends.shown());
+        let before = values();
+        family.test.world.namespace("ns", json!({}));
+        family.test.world.pass_collecting(seconds(60)).await;
+        assert!(before != (None, String::new()) && values() == before, "{spec}");
+    }
+}
+
+#[tokio::test]
 async fn a_password_with_an_interval_of_a_year_outlasts_a_mistyped_name() {
     let mut family = Family::new(PULL, &generated("Password", "t", "8760h")["spec"]);
     family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));

@@ -523,7 +523,10 @@ impl Controller {
         if conclusion.refreshed {
             // Only the time of the last write tells a Secret that is created again from one that was wiped.
             let keeps_time = end.ending == Ending::MergeTargetMissing
-                && spec.is_some_and(|spec| !spec.is_periodic() && placeholder::has_generated(object, spec));
+                && spec.is_some_and(|spec| {
+                    (!spec.is_periodic() || takeover::rarely_generates(spec))
+                        && placeholder::has_generated(object, spec)
+                });
             // Whole seconds, as the object keeps them.
             let time = Timestamp::from_second(started.as_second()).ok();
             new.refresh_time = new.refresh_time.filter(|_| keeps_time).or(time);

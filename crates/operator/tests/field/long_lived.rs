@@ -333,3 +333,18 @@ async fn a_manifest_that_drops_or_replaces_a_password_brings_no_new_one() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_merge_target_that_is_created_again_gets_a_new_password() {
+    let (world, theirs) = (setting(), json!({"data": {"other": encode("x")}}));
+    world.api.put(SECRETS, "ns", "t", theirs.clone());
+    world.api.put(ES, "ns", "es", targeting(yearly("p"), "creationPolicy", json!("Merge")));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(600)).await;
+    world.api.delete_object(SECRETS, "ns", "t");
+    world.pass(seconds(5)).await;
+    world.api.put(SECRETS, "ns", "t", theirs);
+    world.pass(seconds(60)).await;
+    assert_eq!((state(&world, "es").as_str(), world.secret("t").unwrap().len()), (SYNCED, 2));
+    operator.end().await;
+}

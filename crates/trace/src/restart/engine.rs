@@ -83,6 +83,8 @@ pub(super) struct Engine {
     last_start: Mutex<Option<Duration>>,
     /// Of a command.
     last_halt: Mutex<Option<Halt>>,
+    /// The [`machine::abandonment`] of a command's last round.
+    abandonment: Mutex<Option<Halt>>,
 }
 
 impl Engine {
@@ -97,6 +99,7 @@ impl Engine {
             delivered: Mutex::default(),
             last_start: Mutex::default(),
             last_halt: Mutex::default(),
+            abandonment: Mutex::default(),
         }
     }
 
@@ -161,7 +164,12 @@ impl Engine {
 
     pub(super) async fn advance(&self, members: &[Member<'_>]) -> Round {
         let assessed = self.assess(members);
-        let mut seats = lanes::seats(&self.rules, members, &assessed, self.last_halt.lock().as_ref());
+        let is_gone = |halt: &Halt| {
+            let mut running = members.iter().map(|it| it.controller).filter(|it| 0 < it.wanted);
+            running.all(|it| it.name(self.rules.spans_namespaces) != halt.by)
+        };
+        let last_halt = self.last_halt.lock().clone().or(self.abandonment.lock().take().filter(is_gone));
+        let mut seats = lanes::seats(&self.rules, members, &assessed, last_halt.as_ref());
         let (mut acted, mut carried) = (BTreeMap::new(), Vec::new());
         // A workload that turns out to be stuck gives its place to the next.
         let plan = loop {
@@ -204,6 +212,7 @@ impl Engine {
         }
         let mut round = Round { statuses, moved, scouts: plan.scouts, is_unrecorded, ..Round::default() };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
+        *self.abandonment.lock() = self.rules.asked_at.and_then(|_| machine::abandonment(&seats));
         for (lane, halt) in plan.halts {
             match lane {
                 Lane::Input(input) if halt.provisional => drop(round.doubted.insert(input.clone(), halt)),

@@ -139,11 +139,35 @@ impl<'a> Seat<'a> {
     }
 }
 
+/// The halt in case the workload goes away that is trying a key for one with downtime. Somebody may have seen it fail.
+pub(super) fn abandonment(seats: &[Seat<'_>]) -> Option<Halt> {
+    let waiting =
+        Vec::from_iter(seats.iter().filter(|it| it.has_downtime && matches!(it.stage, Stage::Due { .. })));
+    let mut rolling = seats.iter().filter(|it| matches!(it.stage, Stage::Rolling(..)));
+    rolling.find(|seat| waiting.iter().any(|it| seat.tries_for(it))).map(|seat| Halt {
+        by: seat.name.clone(),
+        started: seat.restarted.unwrap_or_default(),
+        keys: BTreeSet::new(),
+        implied: BTreeSet::new(),
+        reason: "it was deleted or scaled to zero".to_owned(),
+        provisional: true,
+        since: None,
+    })
+}
+
 pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {
+    let yielding = seats.iter().filter(|seat| max_parallel != 0 && seat.yields(seats));
+    let mut yielding = BTreeMap::from_iter(yielding.map(|seat| (&*seat.name, seat)));
+    let (plan, count) = (order(seats, max_parallel, &yielding), yielding.len());
+    // A start ends by itself, but a failure does not. So its repair waits only for a scout that nothing holds up.
+    yielding.retain(|_, seat| seat.is_starting || plan.scouts.iter().any(|it| seats[*it].tries_for(seat)));
+    if yielding.len() == count { plan } else { order(seats, max_parallel, &yielding) }
+}
+
+/// The workloads in `yielding` let another go first although they have failed or are starting.
+fn order<'a>(seats: &[Seat<'a>], max_parallel: usize, yielding: &BTreeMap<&str, &Seat<'a>>) -> Plan<'a> {
     let halts = halts::of(seats);
     let tested: BTreeSet<&str> = halts.values().filter(|it| it.provisional).map(|it| &*it.by).collect();
-    let yielding = seats.iter().filter(|seat| max_parallel != 0 && seat.yields(seats));
-    let yielding = BTreeMap::from_iter(yielding.map(|seat| (&*seat.name, seat)));
     // A workload that has failed is the first to try a newer value.
     let has_failed = |seat: &Seat<'_>| matches!(seat.stage, Stage::Due { is_repair, .. } if is_repair || tested.contains(&*seat.name));
     let is_repair = |seat: &Seat<'_>| has_failed(seat) && !yielding.contains_key(&*seat.name);

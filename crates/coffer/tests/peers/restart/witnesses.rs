@@ -260,3 +260,29 @@ pub(super) fn a_password_in_a_url_is_tried_once(ns: &Namespace<'_>) {
         ns.event("a", "RestartHalted")
     });
 }
+
+pub(super) fn a_command_stops_no_pods_after_its_first_workload_has_gone_untried(ns: &Namespace<'_>) {
+    for (first, second, secret) in [("c", "d", "deleted"), ("a", "b", "scaled")] {
+        let (object, key) = (format!("secrets/{secret}"), format!("secrets/{secret}/a"));
+        ns.input(&object);
+        ns.workload(&format!("deployments/{first}"), &[&key], json!({}));
+        ns.workload(
+            &format!("deployments/{second}"),
+            &[&key],
+            json!({"spec": {"strategy": {"type": "Recreate"}}}),
+        );
+        ns.settle();
+        ns.change(&object, &[("a", &format!("{NEW}-{secret}"))]);
+        let report = std::thread::scope(|scope| {
+            let command = scope.spawn(|| ns.restart(&format!("secret/{secret} --wait --probation=5m"), 1));
+            until("the restart", || ns.restarted().contains(&first.to_owned()).then_some(()));
+            match secret {
+                "scaled" => ns.patch("deployments/a", &json!({"spec": {"replicas": 0}})),
+                _ => ns.remove(first),
+            }
+            command.join().expect("the command ends")
+        });
+        assert!(report["problems"].to_string().contains("ended before it had worked"), "{report}");
+        assert!(!ns.restarted().contains(&second.to_owned()), "{report}");
+    }
+}

@@ -201,3 +201,18 @@ async fn a_workload_with_downtime_that_still_serves_is_repaired_only_with_a_trie
         run.settle(Run::is_finished, "the correction did not resume the change").await;
     }
 }
+
+#[tokio::test]
+async fn a_repair_waits_for_no_scout_that_waits_for_it() {
+    let [mut run] = neighbours(&[]);
+    run.cluster.lock().workloads.get_mut("a").unwrap().uses = vec!["db", "tls"];
+    run.write("db", true);
+    run.write("tls", false);
+    run.kill("b", 1);
+    run.cluster.lock().tick(TICK);
+    run.rounds(30).await;
+    run.check(run.has_halt() && !run.has_restarted("a"), "the pod of b has not failed first");
+    run.write("db", false);
+    run.rounds(60).await;
+    run.check(run.has_restarted("a") && run.has_restarted("b"), "each waits for the other");
+}

@@ -12,7 +12,7 @@ pub(crate) const DAEMON_SETS: Resource = Resource::namespaced("apps", "v1", "dae
 pub(crate) const REPLICA_SETS: Resource = Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet");
 pub(crate) const CONTROLLER_REVISIONS: Resource =
     Resource::namespaced("apps", "v1", "controllerrevisions", "ControllerRevision");
-const REPLICATION_CONTROLLERS: Resource =
+pub(crate) const REPLICATION_CONTROLLERS: Resource =
     Resource::namespaced("", "v1", "replicationcontrollers", "ReplicationController");
 pub(crate) const ROLLOUTS: Resource = Resource::namespaced("argoproj.io", "v1alpha1", "rollouts", "Rollout");
 pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "Job");

@@ -38,7 +38,8 @@ use crate::{InputKind, Options, Search, SearchResult, UseKind, Verdict, losses};
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
 
-/// Whether the ReplicaSets that want no pods are searched. A rollback brings their templates back, but nobody can edit them.
+/// Whether finished pods and Jobs, and the earlier revisions that want no pods, are searched. Others can read their
+/// values, but nothing runs with them and nobody can edit them.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Revisions {
     Active,
@@ -73,16 +74,21 @@ pub(super) async fn each(
     );
     // Deployments are listed before their ReplicaSets, and Jobs before their pods.
     let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
-    for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS]) {
+    for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS]) {
         let mut program = |object: Object| {
             let (own, revision) = (object.reference(resource.kind), &object.metadata.annotations[REVISION]);
             let template = object.template();
             let (mut spec, mut annotations) = (&template["spec"], &template["metadata"]["annotations"]);
+            let has_finished =
+                object.has_finished() || matches!(string(&object.status["phase"]), "Succeeded" | "Failed");
             let workload = match (resource.kind, object.controller()) {
-                _ if object.has_finished()
-                    || matches!(string(&object.status["phase"]), "Succeeded" | "Failed") =>
-                {
-                    return;
+                _ if has_finished && revisions == Revisions::Active => return,
+                // Its owner's template may no longer have the value.
+                ("Pod" | "Job", _) if has_finished => {
+                    if resource == kinds::PODS {
+                        (spec, annotations) = (&object.spec, &object.metadata.annotations);
+                    }
+                    own
                 }
                 ("Pod", _) => {
                     (spec, annotations) = (&object.spec, &object.metadata.annotations);
@@ -96,8 +102,11 @@ pub(super) async fn each(
                 ("ReplicaSet", Some(owner)) if paused.get(&owner) == Some(revision) => owner,
                 // An earlier revision still wants pods while a rollout is stuck.
                 ("ReplicaSet", owner) if object.spec["replicas"] != 0 => owner.unwrap_or(own),
-                ("ReplicaSet", _) if revisions == Revisions::All => own,
-                ("ReplicaSet", _) => return,
+                ("ReplicaSet" | "ReplicationController", Some(_))
+                    if object.spec["replicas"] == 0 && revisions == Revisions::Active =>
+                {
+                    return;
+                }
                 _ => {
                     paused.extend((object.spec["paused"] == true).then(|| (own.clone(), revision.clone())));
                     own

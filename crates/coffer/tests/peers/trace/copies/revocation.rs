@@ -17,13 +17,14 @@ fn a_revocation_waits_for_indirect_holders() {
     base.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     drop(base.operator("--install-crds"));
     define(&base, "example.com", "App");
-    let scenarios: [(&str, Scenario); 8] = [
+    let scenarios: [(&str, Scenario); 9] = [
         ("renamed", objects_that_name_a_deleted_predecessor),
         ("named", annotations_and_texts_that_name_the_secret),
         ("literal", a_value_anywhere_in_an_object),
         ("found", a_found_value_needs_its_own_acknowledgement),
         ("vague", references_in_an_unknown_syntax),
         ("mounted", a_value_in_the_options_of_a_volume),
+        ("idle", a_value_in_a_program_that_does_not_run),
         ("stored", values_that_stay_in_a_store),
         // Last, because its ExternalSecret blocks every wait.
         ("remote", other_readers_of_the_store),
@@ -164,6 +165,26 @@ fn a_value_in_the_options_of_a_volume(ns: &Namespace<'_>) {
     ns.kubectl("create serviceaccount agent");
     ns.kubectl(&format!("annotate namespace/{} serviceaccount/agent token=collector-001", ns.name));
     assert_eq!(locations(ns, "collector-001").len(), 2);
+}
+
+fn a_value_in_a_program_that_does_not_run(ns: &Namespace<'_>) {
+    let labels = json!({"app": "idle"});
+    let spec =
+        json!({"containers": [{"name": "c", "image": "i", "env": [{"name": "P", "value": "idle-001"}]}]});
+    let template = json!({"metadata": {"labels": labels}, "spec": spec});
+    for (version, kind, selector) in [
+        ("apps/v1", "ReplicaSet", json!({"matchLabels": labels})),
+        ("v1", "ReplicationController", labels.clone()),
+    ] {
+        ns.apply(&json!({"apiVersion": version, "kind": kind, "metadata": {"name": "idle"},
+            "spec": {"replicas": 0, "selector": selector, "template": template}}));
+    }
+    ns.pod(json!({"name": "once"}), &spec);
+    ns.status("pod/once", json!({"phase": "Succeeded"}));
+    let (old, _file) = old_value(ns);
+    let report = ns.json(&format!("trace db {old}"), 1);
+    assert_eq!(rows(&report["copies"], &["object"]), ["ReplicaSet/idle", "ReplicationController/idle"]);
+    assert_eq!(locations(ns, "idle-001").len(), 3);
 }
 
 /// The operator writes the records that trace reads.

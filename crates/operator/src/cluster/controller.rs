@@ -421,7 +421,8 @@ impl Controller {
             let mut parents =
                 child.waiting.iter().filter_map(|name| self.parents.get(&ObjectKey::new("", name)));
             parents.any(|it| {
-                self.wants(&it, key)
+                !it.meta.is_deleting()
+                    && self.wants(&it, key)
                     && it
                         .spec
                         .as_ref()

@@ -83,8 +83,8 @@ pub(super) struct Engine {
     last_start: Mutex<Option<Duration>>,
     /// Of a command.
     last_halt: Mutex<Option<Halt>>,
-    /// The [`machine::abandonment`] of a command's last round.
-    abandonment: Mutex<Option<Halt>>,
+    /// The [`machine::abandonments`] of a command's last round.
+    abandonments: Mutex<Vec<Halt>>,
 }
 
 impl Engine {
@@ -99,7 +99,7 @@ impl Engine {
             delivered: Mutex::default(),
             last_start: Mutex::default(),
             last_halt: Mutex::default(),
-            abandonment: Mutex::default(),
+            abandonments: Mutex::default(),
         }
     }
 
@@ -168,7 +168,7 @@ impl Engine {
             let mut running = members.iter().map(|it| it.controller).filter(|it| 0 < it.wanted);
             running.all(|it| it.name(self.rules.spans_namespaces) != halt.by)
         };
-        let last_halt = self.last_halt.lock().clone().or(self.abandonment.lock().take().filter(is_gone));
+        let last_halt = self.last_halt.lock().clone().or(self.abandonments.lock().drain(..).find(is_gone));
         let mut seats = lanes::seats(&self.rules, members, &assessed, last_halt.as_ref());
         let (mut acted, mut carried) = (BTreeMap::new(), Vec::new());
         // A workload that turns out to be stuck gives its place to the next.
@@ -212,7 +212,8 @@ impl Engine {
         }
         let mut round = Round { statuses, moved, scouts: plan.scouts, is_unrecorded, ..Round::default() };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();
-        *self.abandonment.lock() = self.rules.asked_at.and_then(|_| machine::abandonment(&seats));
+        *self.abandonments.lock() =
+            self.rules.asked_at.map(|_| machine::abandonments(&seats)).unwrap_or_default();
         for (lane, halt) in plan.halts {
             match lane {
                 Lane::Input(input) if halt.provisional => drop(round.doubted.insert(input.clone(), halt)),

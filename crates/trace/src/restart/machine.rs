@@ -139,12 +139,13 @@ impl<'a> Seat<'a> {
     }
 }
 
-/// The halt in case the workload goes away that is trying a key for one with downtime. Somebody may have seen it fail.
-pub(super) fn abandonment(seats: &[Seat<'_>]) -> Option<Halt> {
+/// For each workload that is trying a key for one with downtime, the halt in case it goes away. Somebody may have
+/// seen it fail.
+pub(super) fn abandonments(seats: &[Seat<'_>]) -> Vec<Halt> {
     let waiting =
         Vec::from_iter(seats.iter().filter(|it| it.has_downtime && matches!(it.stage, Stage::Due { .. })));
-    let mut rolling = seats.iter().filter(|it| matches!(it.stage, Stage::Rolling(..)));
-    rolling.find(|seat| waiting.iter().any(|it| seat.tries_for(it))).map(|seat| Halt {
+    let rolling = seats.iter().filter(|it| matches!(it.stage, Stage::Rolling(..)));
+    let halt = |seat: &Seat<'_>| Halt {
         by: seat.name.clone(),
         started: seat.restarted.unwrap_or_default(),
         keys: BTreeSet::new(),
@@ -152,7 +153,8 @@ pub(super) fn abandonment(seats: &[Seat<'_>]) -> Option<Halt> {
         reason: "it was deleted or scaled to zero".to_owned(),
         provisional: true,
         since: None,
-    })
+    };
+    rolling.filter(|seat| waiting.iter().any(|it| seat.tries_for(it))).map(halt).collect()
 }
 
 pub(super) fn decide<'a>(seats: &[Seat<'a>], max_parallel: usize) -> Plan<'a> {

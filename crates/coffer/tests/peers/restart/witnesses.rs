@@ -97,6 +97,7 @@ pub(super) fn a_change_that_no_controller_has_seen_is_tried_before_a_downtime(ns
     ns.rotate(BAD);
     ns.cluster.compact();
     let operator = ns.operator("");
+    ns.patch("secrets/db", &json!({"metadata": {"labels": {"seen": "true"}}}));
     operator.catch_up();
     assert_eq!(ns.restarted(), [""; 0]);
     ns.change("secrets/other", &[("a", NEW)]);

@@ -13,7 +13,7 @@ use crate::{Input, InputKind};
 
 /// Seconds for which a deleted object is compared with its successor.
 const MEMORY: i64 = 86_400;
-/// Seconds by which the first version is dated back, so that it covers the pods that were created with it.
+/// Seconds by which the creation of an object is dated back, so that it covers the pods that were created with it.
 const ROUNDING: i64 = 2;
 /// The values of one key that are remembered.
 const MAX_VALUES: usize = 8;
@@ -22,6 +22,8 @@ const MAX_VALUES: usize = 8;
 pub(super) struct Fingerprint {
     /// The latest time in its metadata.
     written: Option<i64>,
+    /// Whether that is later than its creation.
+    is_updated: bool,
     keys: Box<[(Box<str>, u64)]>,
     is_immutable: bool,
 }
@@ -42,11 +44,18 @@ impl Fingerprint {
         hasher: &impl BuildHasher,
     ) -> Self {
         let times = metadata.managed_fields.iter().flatten().filter_map(|it| it.time.as_ref());
+        let written = times.chain(&metadata.creation_timestamp).map(|time| time.0.as_second()).max();
         Self {
-            written: times.chain(&metadata.creation_timestamp).map(|time| time.0.as_second()).max(),
+            written,
+            is_updated: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()) < written,
             keys: values.map(|(key, value)| (key.into(), hasher.hash_one(value))).collect(),
             is_immutable: false,
         }
+    }
+
+    /// A time since which pods have had its values. One that has started just before an update has not tried it.
+    fn since(&self) -> Option<i64> {
+        self.written.map(|time| if self.is_updated { time } else { time - ROUNDING })
     }
 
     fn by_key(&self) -> BTreeMap<&str, u64> {
@@ -85,7 +94,7 @@ pub(super) struct Seen {
     /// For the keys that have had their present value before, each period's start and whether it had that value.
     /// The newest comes first.
     pub(super) returned: BTreeMap<String, Vec<(i64, bool)>>,
-    /// A time before the earliest version that was replaced. A key that has not changed is at least that old.
+    /// The start of the earliest version that was replaced. A key that has not changed is at least that old.
     pub(super) first: Option<i64>,
     /// When an immutable version was last replaced.
     pub(super) frozen: Option<i64>,
@@ -170,7 +179,7 @@ impl Ledger {
         // The successor's own times no longer show how old its values are.
         if let Some(old) = &old {
             let entry = self.seen.entry(key.clone()).or_default();
-            entry.seen.first = entry.seen.first.or(old.written.map(|time| time - ROUNDING));
+            entry.seen.first = entry.seen.first.or(old.since());
             entry.seen.frozen = entry.seen.frozen.max(old.is_immutable.then_some(time));
             for name in times.keys() {
                 entry.note(name, time, [&before, &after].map(|it| it.get(name.as_str()).copied()));
@@ -225,7 +234,9 @@ mod tests {
     use crate::text;
 
     fn version(written: i64, data: &Value) -> Arc<Fingerprint> {
-        let object = json!({"metadata": {"managedFields": [{"time": text::time(written)}]}, "data": data});
+        let times =
+            json!({"creationTimestamp": text::time(1), "managedFields": [{"time": text::time(written)}]});
+        let object = json!({"metadata": times, "data": data});
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         Arc::new(Fingerprint::new(&serde_json::from_value(object).unwrap(), &hasher))
     }
@@ -261,6 +272,14 @@ mod tests {
         };
         let returned = Some(vec![(4, true), (3, false), (1 - ROUNDING, true)]);
         assert_eq!([1, 2, 3, 4].map(&mut write), [(0, None), (1, None), (1, returned), (1, None)]);
+    }
+
+    #[test]
+    fn a_write_before_the_watch_is_not_dated_back() {
+        let (mut ledger, key) = (Ledger::default(), (String::new(), Input::new(InputKind::Secret, "db")));
+        let updated = version(10, &json!({"a": "bad"}));
+        assert!(!ledger.write(key.clone(), Some(updated.clone()), &updated, 50), "a new list");
+        assert_eq!(ledger.seen(&key).first, Some(10));
     }
 
     #[test]

@@ -20,6 +20,8 @@ use crate::{Evidence, InputKind, RecentReads, SecretFacts, text};
 
 /// The number of earlier versions that are read. Each takes one request.
 pub(crate) const MAX_HISTORY: usize = 10;
+/// The reasons of the internal errors that last until somebody repairs their cause.
+const LASTING: [&str; 2] = ["InternalError", "StorageReadError"];
 /// The annotations that name an owner, with its API version and kind.
 const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
     ("cert-manager.io/certificate-name", "cert-manager.io/v1", "Certificate"),
@@ -127,14 +129,19 @@ fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Er
 
 /// Whether the server found a stored value that it cannot read. An outage of etcd is also a 500, without these reasons.
 pub(crate) fn is_unreadable(error: &Error) -> bool {
-    matches!(error, Error::Api(status) if matches!(status.reason.as_str(), "InternalError" | "StorageReadError"))
+    matches!(error, Error::Api(status) if LASTING.contains(&status.reason.as_str()))
 }
 
 pub(crate) fn is_transient(error: &Error) -> bool {
     match error {
-        Error::Api(status) => matches!(status.code, 401 | 408 | 429 | 500..) && !is_unreadable(error),
+        Error::Api(status) => may_pass(status.code, &status.reason),
         _ => true,
     }
+}
+
+/// Whether the next attempt may not meet this failure. The code is 0 without a response.
+pub(crate) fn may_pass(code: u16, reason: &str) -> bool {
+    matches!(code, 0 | 401 | 408 | 429 | 500..) && !LASTING.contains(&reason)
 }
 
 impl Secret {

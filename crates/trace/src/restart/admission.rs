@@ -65,7 +65,7 @@ pub(super) async fn check(
             (Hindrance::Blocked, format!("a restart would leave it {left}: {why}"))
         }
         Err(error) => {
-            (Hindrance::Unknown, format!("cannot tell whether a new pod would be admitted: {error}"))
+            (Hindrance::after(&error), format!("cannot tell whether a new pod would be admitted: {error}"))
         }
     };
     Err((hindrance, format!("{why}; to skip this check, annotate it with {SKIP_POD_CHECKS}=true")))

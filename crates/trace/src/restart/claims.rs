@@ -24,7 +24,9 @@ pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
     match loss(api, member).await {
         Ok(None) => Ok(()),
         Ok(Some(why)) => Err((Hindrance::Blocked, why)),
-        Err(error) => Err((Hindrance::Unknown, format!("cannot check its PersistentVolumeClaims: {error}"))),
+        Err(error) => {
+            Err((Hindrance::after(&error), format!("cannot check its PersistentVolumeClaims: {error}")))
+        }
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) enum Status {
     Started(bool, Skipped),
     /// With a description, and whether Coffer has stale pods left to replace, by evictions or another restart.
     Rolling(String, bool),
-    /// A write was refused for now, or its result is unknown.
+    /// A request has failed for now, or the result of a write is unknown.
     Retrying(String),
     Deferred(Deferral),
     /// With the workload that goes first.
@@ -170,7 +170,7 @@ impl Engine {
         };
         let last_halt = self.last_halt.lock().clone().or(self.abandonments.lock().drain(..).find(is_gone));
         let mut seats = lanes::seats(&self.rules, members, &assessed, last_halt.as_ref());
-        let (mut acted, mut carried) = (BTreeMap::new(), Vec::new());
+        let (mut acted, mut unanswered, mut carried) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         // A workload that turns out to be stuck gives its place to the next.
         let plan = loop {
             let plan = machine::decide(&seats, self.rules.max_parallel);
@@ -186,6 +186,10 @@ impl Engine {
                     }
                     seat.stage = Stage::Rolling(String::new(), None);
                     acted.insert(index, status);
+                }
+                Err(Stage::Stuck(Hindrance::Unanswered, why)) => {
+                    seat.stage.postpone();
+                    unanswered.insert(index, Status::Retrying(why));
                 }
                 Err(stage) => seat.stage = stage,
             }
@@ -220,9 +224,8 @@ impl Engine {
                 }
                 is_unrecorded |= !self.keep_record(member, &assessed[index], &halts, holds).await;
             }
-            statuses.push(
-                acted.remove(&index).unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)),
-            );
+            let known = acted.remove(&index).or(unanswered.remove(&index));
+            statuses.push(known.unwrap_or_else(|| status(member, &seats[index].stage, order, attempt)));
         }
         let mut round = Round { statuses, moved, scouts: plan.scouts, is_unrecorded, ..Round::default() };
         *self.last_halt.lock() = plan.halts.get(&Lane::Command).cloned();

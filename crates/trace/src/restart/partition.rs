@@ -39,7 +39,7 @@ impl Partition {
 pub(super) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindrance, String)> {
     let Some(partition) = &member.controller.partition else { return Ok(()) };
     let pods = claims::live_pods(api, member).await;
-    let pods = pods.map_err(|error| (Hindrance::Unknown, format!("cannot read its pods: {error}")))?;
+    let pods = pods.map_err(|error| (Hindrance::after(&error), format!("cannot read its pods: {error}")))?;
     let is_due = |pod: &&Object| {
         member.stale_pods.contains_key(&*pod.metadata.name)
             || member.live().any(|it| it.name == pod.metadata.name && it.health.is_down())

@@ -83,8 +83,8 @@ pub(super) async fn check<'a>(
             }
             Ok(None) => keys.map(|_| input.to_string()),
             Err(error) => {
-                let why = ApiError::from(error).message;
-                return Err((Hindrance::Unknown, format!("cannot read {input}: {why}")));
+                let error = ApiError::from(error);
+                return Err((Hindrance::after(&error), format!("cannot read {input}: {}", error.message)));
             }
         };
         if let Some(missing) = missing {

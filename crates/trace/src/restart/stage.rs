@@ -11,6 +11,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use coffer_runtime::api::ApiError;
+
 use super::controller::{ONLY_POD, Obstacle};
 use super::member::Member;
 use super::progress::{self, Progress};
@@ -18,7 +20,7 @@ use super::record::{Attempt, Method};
 use super::schedule::Invalid;
 use crate::cluster::kinds::STATEFUL_SETS;
 use crate::consumers::pod::Pod;
-use crate::{Verdict, text};
+use crate::{Verdict, secret, text};
 
 /// Seconds by which the time of a change may be ahead of the API server's.
 const MAX_SKEW: i64 = 60;
@@ -59,6 +61,17 @@ pub(super) enum Stage<'a> {
     Stuck(Hindrance, String),
 }
 
+impl Stage<'_> {
+    /// Leaves its next step to the next round. The workload keeps its place.
+    pub(super) fn postpone(&mut self) {
+        match self {
+            Self::Due { deferral, .. } => *deferral = Some(Deferral::Moment),
+            Self::Rolling(_, pod) => *pod = None,
+            Self::Idle | Self::Failed(_) | Self::Stuck(..) => {}
+        }
+    }
+}
+
 /// Why a workload cannot be restarted until somebody acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hindrance {
@@ -72,8 +85,17 @@ pub(super) enum Hindrance {
     Blocked,
     /// It cannot be told whether new pods could start.
     Unknown,
+    /// The same, because of a failed request that may succeed in the next round.
+    Unanswered,
     /// The API server refused, or the restart had no effect.
     Rejected,
+}
+
+impl Hindrance {
+    /// That of a check whose request has failed.
+    pub(super) fn after(error: &ApiError) -> Self {
+        if secret::may_pass(error.code, &error.reason) { Self::Unanswered } else { Self::Unknown }
+    }
 }
 
 /// Why a restart cannot start yet.

@@ -112,7 +112,7 @@ async fn a_claim_that_is_missing_or_being_deleted_blocks_a_restart() {
             ((200, json!({"metadata": {"deletionTimestamp": time(0)}})), Some(Hindrance::Blocked)),
             (failure(404), (template == &volumes).then_some(Hindrance::Blocked)),
             (failure(403), Some(Hindrance::Unknown)),
-            (failure(500), Some(Hindrance::Unknown)),
+            (failure(500), Some(Hindrance::Unanswered)),
         ] {
             let found =
                 check(&workload, &pod(own), &[("/persistentvolumeclaims/data", answer.clone())]).await;

@@ -96,7 +96,7 @@ pub(super) struct Finding {
 pub(super) enum Activity {
     #[default]
     None,
-    /// A write was refused for now, or its result is unknown.
+    /// A request has failed for now, or the result of a write is unknown.
     Stalled,
     Rolling,
 }

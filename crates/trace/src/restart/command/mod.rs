@@ -641,7 +641,7 @@ impl Command<'_> {
                     (Action::Manual, why.clone())
                 }
                 Hindrance::Blocked => (Action::Blocked, why.clone()),
-                Hindrance::Unknown => (Action::Unknown, why.clone()),
+                Hindrance::Unknown | Hindrance::Unanswered => (Action::Unknown, why.clone()),
                 Hindrance::Rejected => (Action::Failed, why.clone()),
             },
         };

@@ -244,3 +244,23 @@ async fn a_workload_with_downtime_is_spared_if_the_first_moves_to_another_secret
     run.rounds(10).await;
     run.check(run.has_restarted("b"), "the correction did not release b");
 }
+
+#[tokio::test]
+async fn a_failed_request_of_a_scout_does_not_let_a_workload_with_downtime_go_first() {
+    let mut run = sharing(&["b"], &[]);
+    for (name, it) in &mut run.cluster.lock().workloads {
+        match &**name {
+            "a" => it.uses.push("tls"),
+            "b" => it.strategy = Strategy::Recreate,
+            _ => {}
+        }
+    }
+    run.write("db", true);
+    for _ in 0..4 {
+        run.cluster.lock().unread = Some(("tls", "Timeout"));
+        run.round().await;
+    }
+    run.check(!run.has_restarted("a") && run.last_round().contains("cannot read"), "a says why it waits");
+    run.rounds(20).await;
+    run.check(run.has_restarted("a") && !run.has_restarted("b"), "b went first");
+}

@@ -15,6 +15,10 @@ use crate::holders::table::names_inner_credential;
 /// The logins and the assignments that are taken from one text.
 const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
+/// A shorter user of a URL is taken for a name.
+const MIN_TOKEN_BYTES: usize = 16;
+/// Stands in for the password after a token of GitHub.
+const TOKEN_MARKER: &[u8] = b":x-oauth-basic";
 /// The words that precede a password in `.netrc` and `redis.conf`.
 const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
 const KEY_MARKER: &[u8] = b"PRIVATE KEY-----";
@@ -24,7 +28,7 @@ const KEY_LINE: RangeInclusive<usize> = 64..=77;
 /// Why a part of a text is taken for a credential.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Clue {
-    /// It is the password of `USER:PASSWORD@`.
+    /// It is the password of `USER:PASSWORD@`, or the token of `://TOKEN@`.
     Login,
     /// It is assigned to this name.
     Name(String),
@@ -46,8 +50,9 @@ impl fmt::Display for Clue {
 }
 
 pub(crate) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
-    let starts = [0].into_iter().chain(memmem::find_iter(text, b"://").map(|at| at + 3));
-    let logins = starts.filter_map(|at| login(&text[at..])).map(|it| (Clue::Login, it));
+    let urls = memmem::find_iter(text, b"://").map(|at| &text[at + 3..]);
+    let logins = urls.filter_map(|it| token(it).or_else(|| login(it)));
+    let logins = login(text).into_iter().chain(logins).map(|it| (Clue::Login, it));
     let assignments = Vec::from_iter(Assignment::all(text).filter_map(credential).take(MAX_EACH));
     let registries = assignments.iter().filter(|(name, _)| name == "auth");
     let registries =
@@ -120,9 +125,25 @@ fn is_indirect(value: &[u8]) -> bool {
 
 /// The password of a text that starts with `USER:PASSWORD@`.
 fn login(text: &[u8]) -> Option<SecretBytes> {
+    let login = user_information(text)?;
+    Some(percent_decoded(&login[memchr::memchr(b':', login)? + 1..]))
+}
+
+/// The token of a text that starts with `TOKEN@`, as in the URL of a Git repository or a Sentry project.
+fn token(text: &[u8]) -> Option<SecretBytes> {
+    let login = user_information(text)?;
+    let token = login.strip_suffix(TOKEN_MARKER).unwrap_or(login);
+    let is_random = MIN_TOKEN_BYTES <= token.len() && token.iter().any(u8::is_ascii_digit);
+    (is_random && !token.contains(&b':') && !is_template(token)).then(|| percent_decoded(token))
+}
+
+fn user_information(text: &[u8]) -> Option<&[u8]> {
     let authority = until(text, b"/ \n\"");
-    let login = &authority[..memchr::memrchr(b'@', authority)?];
-    Some(Vec::from_iter(percent_encoding::percent_decode(&login[memchr::memchr(b':', login)? + 1..])).into())
+    Some(&authority[..memchr::memrchr(b'@', authority)?])
+}
+
+fn percent_decoded(text: &[u8]) -> SecretBytes {
+    Vec::from_iter(percent_encoding::percent_decode(text)).into()
 }
 
 /// The name and the value, if that is a credential.
@@ -167,6 +188,12 @@ mod tests {
         for (text, expected) in [
             ("pg://app:p%40ss@h/a@b redis://:two@h", "p@ss two"),
             ("app:p@ss@tcp(h:1)/a", "p@ss"),
+            (
+                "https://ghp_0123456789abcdef@h/a ssh://git@h https://deployment-account@h",
+                "ghp_0123456789abcdef",
+            ),
+            ("https://ghp_0123456789abcdef:x-oauth-basic@h/a", "ghp_0123456789abcdef"),
+            ("first.lastname.2026@example.com", ""),
             ("Server=h;Password=p@ss;", "p@ss"),
             ("DB_PASSWORD=\"one\"\nA=\"b\"\nAPI_TOKEN=two\n", "one two"),
             ("Password='a; b';Server=h", "a; b"),

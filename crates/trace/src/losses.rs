@@ -24,6 +24,8 @@ pub(crate) enum Loss {
     Inner,
     /// It has gained a line end or a blank, as from `echo`.
     Padded,
+    /// It has gained quotes, as from `jq` without `-r`.
+    Quoted,
 }
 
 impl Loss {
@@ -32,6 +34,7 @@ impl Loss {
             Self::Emptied => format!("the new value of key {key} is empty or a placeholder"),
             Self::Removed => format!("key {key} was removed, and a workload would take it"),
             Self::Padded => format!("the new value of key {key} has gained white space around it"),
+            Self::Quoted => format!("the new value of key {key} has gained quotes around it"),
             Self::Inner => format!("the new value of key {key} has lost a credential"),
         }
     }
@@ -49,6 +52,7 @@ pub(crate) fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMa
         Some(new) if is_blank(new) => Some((key, Loss::Emptied)),
         Some(new) if new == old || !revokes => None,
         Some(new) if is_padded(new) && !is_padded(old) => Some((key, Loss::Padded)),
+        Some(new) if is_quoted(new) && !is_quoted(old) => Some((key, Loss::Quoted)),
         Some(new) => (inner(key, new) < inner(key, old)).then_some((key, Loss::Inner)),
     });
     // One that was never updated may have replaced another.
@@ -65,6 +69,10 @@ pub(crate) fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMa
 fn is_padded(value: &SecretBytes) -> bool {
     let word = value.expose().trim_ascii();
     word.len() < value.len() && word.iter().all(u8::is_ascii_graphic)
+}
+
+fn is_quoted(value: &SecretBytes) -> bool {
+    matches!(value.expose().trim_ascii(), [b'"', .., b'"'] | [b'\'', .., b'\''])
 }
 
 /// Whether it stands for no value, or is a variable that nothing has expanded.
@@ -107,6 +115,8 @@ mod tests {
             ("a", Some("1"), Some("null\n"), Some(Loss::Emptied)),
             ("a", Some("1"), Some("2\n"), Some(Loss::Padded)),
             ("a", Some("1\n"), Some("2\n"), None),
+            ("a", Some("1"), Some("\"2\""), Some(Loss::Quoted)),
+            ("a", Some("'1'"), Some("'2'"), None),
             ("token", None, Some(""), Some(Loss::Emptied)),
             ("url", url, Some("postgres://app:second-002@db/app"), None),
             ("url", url, Some("postgres://app@db/app"), Some(Loss::Inner)),

@@ -86,7 +86,11 @@ pub(crate) async fn everywhere<T: DeserializeOwned>(
 
 impl Search {
     pub(crate) fn new(resource: &'static str, namespace: &str, listed: Result<(), Error>) -> Self {
-        let (result, message) = match listed.map_err(ApiError::from) {
+        Self::after(resource, namespace, listed.map_err(ApiError::from))
+    }
+
+    pub(crate) fn after(resource: &'static str, namespace: &str, listed: Result<(), ApiError>) -> Self {
+        let (result, message) = match listed {
             Ok(()) => (SearchResult::Searched, String::new()),
             Err(error) if error.is_not_found() => (SearchResult::NotInstalled, String::new()),
             Err(error) if error.code == 403 => (SearchResult::Forbidden, error.message),

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::ApiError;
 use kube::{Client, Error};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -51,24 +52,24 @@ pub(crate) struct Forced {
 impl Forced {
     /// Reads the events since the last call, or at first all that the API server has. If it does not say which those
     /// are, they start at the revision `written`. That takes about a second.
+    ///
+    /// A caller who may not watch all namespaces gets that error, and the events of `namespace`.
     pub(super) async fn read(
         &self,
         client: &Client,
         namespace: &str,
         written: Option<u64>,
         now: i64,
-    ) -> Result<(), Error> {
+    ) -> Result<(), ApiError> {
         self.pods.lock().retain(|it| now <= it.end);
-        for namespace in ["", namespace] {
-            match self.catch_up(client, namespace, written, now).await {
-                Err(Error::Api(status)) if status.code == 403 => self.is_partial.store(true, Relaxed),
-                result => return result,
-            }
+        let everywhere = self.catch_up(client, "", written, now).await;
+        if everywhere.as_ref().is_err_and(|it| it.code == 403) {
+            self.catch_up(client, namespace, written, now).await?;
         }
-        Ok(())
+        everywhere
     }
 
-    /// Whether events were forbidden, or could not be replayed.
+    /// Whether events had expired before they were read.
     pub(crate) fn is_partial(&self) -> bool {
         self.is_partial.load(Relaxed)
     }
@@ -80,7 +81,7 @@ impl Forced {
         namespace: &str,
         written: Option<u64>,
         now: i64,
-    ) -> Result<(), Error> {
+    ) -> Result<(), ApiError> {
         let path = kinds::PODS.path(namespace, "", "");
         let list: Object = list::get(client, &format!("{path}?limit=1")).await?;
         let latest: u64 = list.metadata.resource_version.parse().unwrap_or_default();
@@ -104,15 +105,14 @@ impl Forced {
                     may_expire = true;
                     (next.unwrap_or(latest), false)
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             };
             *self.cursor.lock() = Some(reached);
             if is_done {
                 return Ok(());
             }
         }
-        self.is_partial.store(true, Relaxed);
-        Ok(())
+        Err(ApiError::unreachable("the events of pods have not all been read yet"))
     }
 
     /// Returns the revision of the last event after `start`.

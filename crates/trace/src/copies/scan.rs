@@ -339,8 +339,9 @@ impl Scan {
         now: i64,
     ) {
         let written = subjects.iter().filter_map(|it| it.secret.as_ref()?.version().parse().ok()).min();
-        let search =
-            Search::new("deletions", "", options.copies.forced.read(client, namespace, written, now).await);
+        let read = options.copies.forced.read(client, namespace, written, now).await;
+        let name = if read.as_ref().is_err_and(|it| it.code == 403) { "deleted pods" } else { "deletions" };
+        let search = Search::after(name, "", read);
         self.searched.extend(search.is_incomplete().then_some(search));
     }
 
@@ -372,7 +373,8 @@ impl Scan {
                 options.copies.awaited.lock().entry(pod.workload.clone()).or_default().suspect = Some(object);
             }
         }
-        let mut found = BTreeMap::from_iter(self.workloads.flaws(original, &self.drift, options, now));
+        // An acknowledgement waives all the reasons of an object, so none may replace another.
+        let mut found = BTreeSet::from_iter(self.workloads.flaws(original, &self.drift, options, now));
         found.extend(original.own_flaw().map(|it| (own.clone(), it)));
         found.extend(self.workloads.old_logins(original, &traced));
         let known = options.copies.recall(&subject.key);
@@ -383,6 +385,7 @@ impl Scan {
             (is_namesake(it) || is_parked && is_near) && !acknowledged.ignores(it)
         }));
         found.extend(self.runs.failures(&traced, changed));
+        let mut lingering = BTreeMap::new();
         for Lingering { pod, literals, end } in options.copies.forced.pods() {
             let workload = pod.deployment.clone().or(pod.cron_job()).unwrap_or_else(|| pod.workload.clone());
             let is_near =
@@ -399,9 +402,10 @@ impl Scan {
             {
                 let message =
                     format!("pod {} was deleted by force, and may run until {}", pod.name, text::time(end));
-                found.insert(workload, message);
+                lingering.insert(workload, message);
             }
         }
+        found.extend(lingering);
         for (object, (keys, written)) in &self.emptied {
             let is_filled =
                 |key: &&String| original.versions.present.get(*key).is_some_and(|it| !losses::is_blank(it));
@@ -410,7 +414,7 @@ impl Scan {
                 let message = format!(
                     "it may have been written since the change, and key {key} is empty or a placeholder"
                 );
-                found.insert(object.clone(), message);
+                found.insert((object.clone(), message));
             }
         }
         let secrets = copies
@@ -421,12 +425,10 @@ impl Scan {
         found.extend(secrets.flat_map(|it| self.workloads.broken_urls(original, &it.key(), &it.data)));
         for (object, (key, written)) in &self.blanks {
             if changed <= *written && !traced.contains(object) {
-                found.insert(
-                    object.clone(),
-                    format!(
-                        "it may have been written since the change, and key {key} has a URL with an empty password"
-                    ),
+                let message = format!(
+                    "it may have been written since the change, and key {key} has a URL with an empty password"
                 );
+                found.insert((object.clone(), message));
             }
         }
         found.into_iter().filter(|(object, _)| !stale.contains(object)).map(OtherCopy::flawed).collect()

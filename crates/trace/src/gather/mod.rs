@@ -435,6 +435,7 @@ impl Tracer<'_> {
                 holders.extend(scan.restorers(inventory, covered));
                 holders.extend(scan.stranded(inventory, &matches.needs, key));
                 holders.extend(unchecked::parked(inventory, &facts.referrers));
+                holders.extend(needles.has_unclear_value().then(unchecked::unclear_file));
             }
             holders.extend(
                 found.unverified.into_iter().chain(secret.into_iter().flat_map(unchecked::weak_keys)),
@@ -574,7 +575,7 @@ impl Tracer<'_> {
         losses.retain(|lost, loss| match loss {
             Loss::Emptied => revokes || *kind == InputKind::Secret,
             Loss::Removed => revokes && is_missed(lost),
-            Loss::Inner | Loss::Padded => revokes,
+            Loss::Inner | Loss::Padded | Loss::Quoted => revokes,
         });
         losses
     }

@@ -253,6 +253,18 @@ pub(crate) fn weak_keys(secret: &Secret) -> impl Iterator<Item = Match> + '_ {
     })
 }
 
+/// Stands for the parts of a given file that are not searched for alone.
+pub(crate) fn unclear_file() -> Match {
+    Match {
+        object: ObjectRef::new("File", "", "fields"),
+        usage: "the old value's file has several fields or lines, and not each is searched for alone; give only the \
+                credential, unless the whole text is one"
+            .to_owned(),
+        confidence: Confidence::Possible,
+        holds: Holds::Doubted,
+    }
+}
+
 /// Names the first holders for the last line of a report.
 pub(crate) fn phrase<T: fmt::Display>(names: impl IntoIterator<Item = T>) -> Option<String> {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();

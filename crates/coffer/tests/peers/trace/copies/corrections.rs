@@ -129,28 +129,41 @@ fn a_revocation_waits_for_the_grace_period_of_a_pod_that_was_deleted_by_force() 
         line += &format!(" --acknowledge Pod/{name}");
     }
     hub.expect(&format!("trace --wait {line} --timeout 2m"), 0, &[]);
+    // This user may list everything, but cannot see the deletions.
+    let restricted = hub.restricted("pods");
+    hub.kubectl("create clusterrole lister --verb=get,list --resource=*.*");
+    hub.kubectl(&format!("create clusterrolebinding lister --clusterrole=lister --user={}", hub.name));
+    drop(restricted.wait(&line, "such as deleted pods"));
+}
+
+pub(super) fn with_a_file_that_may_hide_the_value(hub: &Namespace<'_>) {
+    write(hub, "unclear", "unclear-002", json!({}));
+    let file = file_with("unclear-001 expires 2030-01-01T00");
+    let line = format!("unclear --old-value-file {}", file.path().display());
+    drop(hub.wait(&line, "--acknowledge File/fields"));
+    hub.expect(&format!("trace --wait {line} --acknowledge File/fields --timeout 2m"), 0, &[]);
 }
 
 pub(super) fn after_a_secret_was_created_again(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let create = |ns: &Namespace<'_>, value: &str| {
-        ns.kubectl("delete secret anew --ignore-not-found");
+        ns.kubectl("delete secret recreated --ignore-not-found");
         // Other writes come between a deletion and the creation.
         (0..5).for_each(|it| write(ns, "busy", &it.to_string(), json!({})));
-        write(ns, "anew", value, json!({}));
+        write(ns, "recreated", value, json!({}));
     };
-    create(hub, "anew-000");
-    write(hub, "anew", "anew-001", json!({}));
-    create(spoke, "anew-001");
-    create(hub, "anew-002\n");
-    assert_eq!(copies(hub, "anew"), ["spoke Secret/anew oldValue stale"]);
-    let file = file_with("anew-001");
-    let line = format!("anew --old-value-file {}", file.path().display());
-    create(spoke, "anew-002");
+    create(hub, "recreated-000");
+    write(hub, "recreated", "recreated-001", json!({}));
+    create(spoke, "recreated-001");
+    create(hub, "recreated-002\n");
+    assert_eq!(copies(hub, "recreated"), ["spoke Secret/recreated oldValue stale"]);
+    let file = file_with("recreated-001");
+    let line = format!("recreated --old-value-file {}", file.path().display());
+    create(spoke, "recreated-002");
     drop(hub.wait(&line, "key a has gained white space"));
-    create(hub, "anew-002");
-    create(spoke, "anew-002\n");
-    let waiting = hub.wait(&line, "Secret/anew in spoke");
-    create(spoke, "anew-002");
+    create(hub, "recreated-002");
+    create(spoke, "recreated-002\n");
+    let waiting = hub.wait(&line, "Secret/recreated in spoke");
+    create(spoke, "recreated-002");
     waiting.passes();
 }
 

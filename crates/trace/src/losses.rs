@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
-use crate::copies::credentials;
+use crate::copies::credentials::{self, Clue};
 use crate::copies::memory::{Memory, Versions};
 use crate::gather::Subject;
 use crate::holders::table::names_credential;
@@ -53,7 +53,7 @@ pub(crate) fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMa
         Some(new) if new == old || !revokes => None,
         Some(new) if is_padded(new) && !is_padded(old) => Some((key, Loss::Padded)),
         Some(new) if is_quoted(new) && !is_quoted(old) => Some((key, Loss::Quoted)),
-        Some(new) => (inner(key, new) < inner(key, old)).then_some((key, Loss::Inner)),
+        Some(new) => has_fewer(key, old, new).then_some((key, Loss::Inner)),
     });
     // One that was never updated may have replaced another.
     let is_known = subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !subject.earlier.is_empty();
@@ -84,12 +84,19 @@ pub(crate) fn is_blank(value: &SecretBytes) -> bool {
     }
 }
 
+/// Whether `new` has fewer credentials inside it. A user that has lost its password can look like a token.
+fn has_fewer(key: &str, old: &SecretBytes, new: &SecretBytes) -> bool {
+    let [old, new] = [old, new].map(|it| inner(key, it));
+    let certain = |all: &[Clue]| all.iter().filter(|it| **it != Clue::User).count();
+    new.len() < old.len() || certain(&new) < certain(&old)
+}
+
 /// A random password can look like a login by chance.
-fn inner(key: &str, value: &SecretBytes) -> usize {
-    match names_credential(key) && memmem::find(value.expose(), b"://").is_none() {
-        true => 0,
-        false => credentials::within(value.expose()).iter().filter(|(_, it)| !is_blank(it)).count(),
+fn inner(key: &str, value: &SecretBytes) -> Vec<Clue> {
+    if names_credential(key) && memmem::find(value.expose(), b"://").is_none() {
+        return Vec::new();
     }
+    credentials::within(value.expose()).into_iter().filter(|(_, it)| !is_blank(it)).map(|it| it.0).collect()
 }
 
 /// Whether it has a URL with `USER:@`.
@@ -120,6 +127,8 @@ mod tests {
             ("token", None, Some(""), Some(Loss::Emptied)),
             ("url", url, Some("postgres://app:second-002@db/app"), None),
             ("url", url, Some("postgres://app@db/app"), Some(Loss::Inner)),
+            ("url", url, Some("postgres://service-account-01@db/app"), Some(Loss::Inner)),
+            ("url", Some("https://ghp_0123456789abcdef@h"), Some("https://@h"), Some(Loss::Inner)),
             ("url", None, Some("postgres://app:@db/app"), Some(Loss::Inner)),
             ("db-secret", url, Some("postgres://app:@db/app"), Some(Loss::Inner)),
             ("password", Some("ab:cdefghij@kl"), Some("abcdefghijkl"), None),

@@ -28,8 +28,10 @@ const KEY_LINE: RangeInclusive<usize> = 64..=77;
 /// Why a part of a text is taken for a credential.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Clue {
-    /// It is the password of `USER:PASSWORD@`, or the token of `://TOKEN@`.
+    /// It is the password of `USER:PASSWORD@`.
     Login,
+    /// It is the user of a URL without a password, and may as well be a long name.
+    User,
     /// It is assigned to this name.
     Name(String),
     /// It follows this word. The text may as well be a table with other credentials.
@@ -42,6 +44,7 @@ impl fmt::Display for Clue {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Login => Ok(()),
+            Self::User => formatter.write_str("(user)"),
             Self::Name(name) => formatter.write_str(name),
             Self::Directive(word) => write!(formatter, "({word})"),
             Self::Quotes => formatter.write_str("quoted"),
@@ -51,8 +54,9 @@ impl fmt::Display for Clue {
 
 pub(crate) fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
     let urls = memmem::find_iter(text, b"://").map(|at| &text[at + 3..]);
-    let logins = urls.filter_map(|it| token(it).or_else(|| login(it)));
-    let logins = login(text).into_iter().chain(logins).map(|it| (Clue::Login, it));
+    let password = |text| Some((Clue::Login, login(text)?));
+    let logins = urls.filter_map(|url| token(url).map(|it| (Clue::User, it)).or_else(|| password(url)));
+    let logins = password(text).into_iter().chain(logins);
     let assignments = Vec::from_iter(Assignment::all(text).filter_map(credential).take(MAX_EACH));
     let registries = assignments.iter().filter(|(name, _)| name == "auth");
     let registries =

@@ -1,6 +1,7 @@
 //! The pods that were deleted by force. They leave the API at once, but their containers can run until the end of
 //! their grace period. Only the event of the deletion shows that, so a wait replays the events of pods.
 
+use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -43,8 +44,8 @@ pub(super) struct Lingering {
 
 #[derive(Default)]
 pub(crate) struct Forced {
-    /// The revision of the last event that was read.
-    cursor: Mutex<Option<u64>>,
+    /// The revision of the last event that was read, by the path of the watch.
+    cursors: Mutex<HashMap<String, u64>>,
     pods: Mutex<Vec<Lingering>>,
     is_partial: AtomicBool,
 }
@@ -85,11 +86,11 @@ impl Forced {
         let path = kinds::PODS.path(namespace, "", "");
         let list: Object = list::get(client, &format!("{path}?limit=1")).await?;
         let latest: u64 = list.metadata.resource_version.parse().unwrap_or_default();
-        let is_first = self.cursor.lock().is_none();
+        let is_first = !self.cursors.lock().contains_key(&path);
         // The server also ends a watch without an error if its first event expires meanwhile.
         let mut may_expire = false;
         for _ in 0..MAX_WATCHES {
-            let start = self.cursor.lock().unwrap_or(1);
+            let start = self.cursors.lock().get(&path).copied().unwrap_or(1);
             let (reached, is_done) = match self.replay(client, &path, start, now).await {
                 Ok(reached) => {
                     let is_sure = !std::mem::take(&mut may_expire);
@@ -107,7 +108,7 @@ impl Forced {
                 }
                 Err(error) => return Err(error.into()),
             };
-            *self.cursor.lock() = Some(reached);
+            self.cursors.lock().insert(path.clone(), reached);
             if is_done {
                 return Ok(());
             }

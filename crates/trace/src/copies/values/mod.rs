@@ -391,7 +391,7 @@ pub(crate) fn replaces_weak(key: &str, old: &SecretBytes, new: Option<&SecretByt
 /// Whether two versions of a value, such as a URL or a file, have credentials inside them, and the same ones.
 pub fn has_same_credentials(old: &SecretBytes, new: &SecretBytes) -> bool {
     let [old, new] = [old, new].map(|it| credentials::within(it.expose()));
-    !old.is_empty() && old == new
+    old.iter().any(|it| it.0 != Clue::User) && old == new
 }
 
 /// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.

@@ -382,3 +382,9 @@ fn the_text_after_an_old_value_does_not_turn_it_into_the_new_one() {
         assert_eq!(old.is_outside(Some(&new), &Views::new(text.as_bytes())), expected, "{text}");
     }
 }
+
+#[test]
+fn an_unchanged_user_does_not_make_a_url_unchanged() {
+    let url = |signature: &str| format!("abfss://prod-data-container1@h/?sig={signature}").into();
+    assert!(!has_same_credentials(&url("1"), &url("2")));
+}

@@ -699,8 +699,7 @@ impl Tally {
     fn is_hindered(&self) -> bool {
         let any = |test: fn(&Status) -> bool| self.statuses.values().any(test);
         let is_moving = any(|it| matches!(it, Status::Started(..) | Status::Rolling(..)));
-        any(|it| matches!(it, Status::Retrying(_)))
-            || (!is_moving && any(|it| *it == Status::Deferred(Deferral::Budget)))
+        !is_moving && any(|it| matches!(it, Status::Retrying(_) | Status::Deferred(Deferral::Budget)))
     }
 
     /// Whether another round can move anything. A failure ends the rollout at once.

@@ -181,10 +181,15 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- $path := "/var/run/onepassword" -}}
 {{- $_ := set . "env" (append (.env | default list) (dict "name" "COFFER_ONEPASSWORD_CORE" "value" (print $path "/core.wasm"))) -}}
 {{- $_ := set . "mounts" (append (.mounts | default list) (dict "name" "onepassword" "path" $path "source" (dict "emptyDir" dict))) -}}
+{{- /* Its image has no user of its own, unlike Coffer's. */ -}}
+{{- $context := .values.securityContext | default dict | deepCopy -}}
+{{- if not $context.enabled }}{{ $context = dict "enabled" true }}{{ end -}}
+{{- $pod := .values.podSecurityContext | default dict -}}
+{{- if not (or (hasKey $context "runAsUser") (and $pod.enabled (hasKey $pod "runAsUser"))) }}{{ $_ := set $context "runAsUser" 65532 }}{{ end -}}
 {{- $_ := set . "sidecars" (list (dict "name" "onepassword-core" "image" $v.image "workingDir" $path "resources" $v.resources
   "command" (list "sh" "-c" (.root.Files.Get "files/onepassword-core.sh")) "env" (list (dict "name" "SDK_URL" "value" $v.url))
   "volumeMounts" (list (dict "name" "onepassword" "mountPath" $path))
-  "securityContext" (include "coffer.securityContext" (list . .values.securityContext) | fromYaml))) -}}
+  "securityContext" (include "coffer.securityContext" (list . $context) | fromYaml))) -}}
 {{- end -}}
 
 {{/* Takes (list COMPONENT PREFIX ETCD): adds the flags and the certificates of one etcd. */}}

@@ -98,6 +98,12 @@ fn one_value_gives_the_operator_1passwords_core() {
         assert_eq!(container["volumeMounts"][0]["mountPath"], "/var/run/onepassword");
         assert_eq!(container["securityContext"]["runAsNonRoot"], true);
     }
+    for (pod_setting, expected) in [("runAsNonRoot=true", json!(65532)), ("runAsUser=7", json!(null))] {
+        let objects = render(&format!(
+            "--set=onepasswordSDK.enabled=true,securityContext.enabled=false,podSecurityContext.{pod_setting}"
+        ));
+        assert_eq!(pod(&objects, "coffer")["containers"][1]["securityContext"]["runAsUser"], expected);
+    }
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod external_secret;
 mod field_warnings;
 mod generator;
 mod generator_state;
+pub mod hand_back;
 pub mod holders;
 mod kinds;
 mod lookup;

@@ -157,6 +157,15 @@ pub(crate) enum OperatorCommand {
     /// Reads each ExternalSecret and PushSecret, its stores and its target. Runs no generator and prints no value.
     /// Exits with 1 unless the target of every ExternalSecret is unchanged. Operator flags go before `plan`.
     Plan,
+    /// Prepare Secrets for a switch back to the External Secrets Operator (ESO)
+    ///
+    /// Renews the hash annotation of each Secret whose generated values ESO would replace because another key was
+    /// edited. Changes no value. Exits with 1 if it lists an object that is still at risk.
+    HandBack {
+        /// Print the results without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 /// `coffer webhook`.

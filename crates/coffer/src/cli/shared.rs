@@ -22,6 +22,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["apiserver"], &["verbose"]),
     (&["operator"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+    (&["operator", "hand-back"], &["namespace", "kubeconfig", "context", "output", "verbose"]),
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["providers"], &["output"]),
@@ -65,12 +66,13 @@ const ACTING: &[(&[&str], &[&str])] = &[
 const OF_THE_CONNECTION: [&str; 3] = ["as_user", "as_group", "request_timeout"];
 
 /// Commands that look at all namespaces by default, and accept `-A` as kubectl would need it.
-const EVERYWHERE: &[&[&str]] = &[&["operator", "plan"], &["monitor"], &["ui"]];
+const EVERYWHERE: &[&[&str]] = &[&["operator", "plan"], &["operator", "hand-back"], &["monitor"], &["ui"]];
 
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
+    (&["operator", "hand-back"], "namespace", "Prepare only this namespace; defaults to all namespaces"),
     (&["restarter"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["monitor"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["ui"], "namespace", "Namespace that the link opens; defaults to all namespaces"),

@@ -21,6 +21,7 @@ mod differential;
 mod dr;
 mod eso_chart;
 mod expiry;
+mod hand_back;
 mod helm;
 mod interchange;
 mod isolation;

@@ -642,7 +642,7 @@ pub(crate) struct Recovered {
 }
 
 /// Whether neither an edit nor an interval causes a refresh.
-pub(super) fn never_refreshes(spec: &Spec) -> bool {
+pub(crate) fn never_refreshes(spec: &Spec) -> bool {
     spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic()
 }
 

@@ -1,6 +1,7 @@
 //! `coffer operator`: the operator alone, on any Kubernetes API server.
 
 pub(super) mod certcontroller;
+mod hand_back;
 pub(super) mod holders;
 mod install;
 mod notify;
@@ -36,8 +37,10 @@ const CONCURRENT: usize = 16;
 
 /// Runs until it is asked to end.
 pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
-    if let Some(OperatorCommand::Plan) = flags.command {
-        return plan::run(global, flags).await;
+    match flags.command {
+        Some(OperatorCommand::Plan) => return plan::run(global, flags).await,
+        Some(OperatorCommand::HandBack { dry_run }) => return hand_back::run(global, flags, dry_run).await,
+        None => {}
     }
     let process = Process::new(global, &flags.process)?;
     let restarts = flags.enable_restarts.then(|| Restarts::new(global, &flags.restarts)).transpose()?;

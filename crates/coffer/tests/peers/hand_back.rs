@@ -1,0 +1,71 @@
+//! `coffer operator hand-back`, on the example of the migration guide.
+
+use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::hash::data_hash;
+use coffer_model::secret::Secret;
+use coffer_sim::peers::{Coffer, until};
+
+const GUIDE: &str = include_str!("../../../../docs/migration.md");
+
+fn external_secret(name: &str, target: &str) -> String {
+    format!(
+        "apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata: {{name: {name}}}
+spec:
+  refreshInterval: 0s
+  target: {target}
+  dataFrom: [{{sourceRef: {{generatorRef: {{kind: Password, name: password}}}}}}]
+"
+    )
+}
+
+#[test]
+fn a_password_beside_an_edited_key_gets_a_hash_that_eso_accepts() {
+    let coffer = Coffer::up(crate::loud, &[]);
+    let kubectl = coffer.kubectl();
+    kubectl.ok(&["create", "secret", "generic", "db", "--from-literal=host=a"]);
+    kubectl.apply(
+        "apiVersion: generators.external-secrets.io/v1alpha1\nkind: Password\nmetadata: {name: password}\n\
+         spec: {length: 24, noUpper: false, allowRepeat: true}",
+    );
+    for (name, target) in [("api", "{}"), ("db", "{creationPolicy: Merge}"), ("untouched", "{}")] {
+        kubectl.apply(&external_secret(name, target));
+    }
+    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    let hand_back = |flags: &[&str]| {
+        let output = coffer.ask(&[&["operator", "hand-back"], flags].concat());
+        (output.code, output.stdout)
+    };
+    assert_eq!(hand_back(&[]), (0, "No object needs preparation.\n".to_owned()));
+
+    let secrets = || {
+        ["api", "db"].map(|name| {
+            let secret: Secret =
+                serde_json::from_str(&kubectl.ok(&["get", "secret", name, "-o", "json"])).expect("JSON");
+            let hash = data_hash(&secret.data);
+            (secret.annotation(HASH_ANNOTATION) == Some(&hash), hash)
+        })
+    };
+    for name in ["api", "db"] {
+        kubectl.ok(&["patch", "secret", name, "-p", r#"{"stringData": {"host": "b"}}"#]);
+    }
+    let edited = secrets();
+    assert!(edited.iter().all(|(is_valid, _)| !is_valid));
+    let (code, rehearsal) = hand_back(&["--dry-run"]);
+    assert_eq!((code, rehearsal.matches("would prepare").count(), secrets()), (0, 2, edited.clone()));
+
+    kubectl.ok(&["create", "secret", "generic", "legacy", "--from-literal=password=typed"]);
+    kubectl.apply(&external_secret("legacy", "{}"));
+    kubectl.ok(&["wait", "--for=condition=Ready=False", "externalsecret/legacy"]);
+    let example = GUIDE.split("```").find_map(|it| it.strip_prefix("console\n$ coffer operator hand-back\n"));
+    assert_eq!(hand_back(&[]), (1, example.expect("an example").to_owned()));
+    assert_eq!(secrets(), edited.map(|(_, hash)| (true, hash)));
+
+    kubectl.apply(
+        "apiVersion: external-secrets.io/v1alpha1\nkind: PushSecret\nmetadata: {name: push}\n\
+         spec: {secretStoreRefs: [{name: absent}], selector: {secret: {name: db}}}",
+    );
+    let at_risk = "default:ExternalSecret/legacy\ndefault:PushSecret/push\n";
+    until("both risks", || (hand_back(&["-o", "name"]) == (1, at_risk.to_owned())).then_some(()));
+}

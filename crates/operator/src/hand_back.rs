@@ -3,6 +3,7 @@
 //! ESO refreshes if the `data-hash` of a target does not cover all its keys. The running operator leaves that hash as
 //! it wrote it, because the mismatch shows which Secrets have values of others, and protects those in a takeover.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
@@ -28,7 +29,8 @@ use crate::view::View;
 use crate::{OperatorConfig, Options, options};
 
 const NOT_READY: &str = "it is not ready, and ESO would sync it without Coffer's checks";
-const EDITED: &str = "it was edited since its last sync, so ESO would generate new values";
+const EDITED: &str = "it was edited since its last sync, so ESO would sync it at once";
+const DAMAGED: &str = "its Secret is gone or may have lost a value, so ESO would sync it at once";
 
 /// What became of an object that ESO would not leave alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -94,13 +96,29 @@ pub fn run(
         let (caches, namespace) = (&view.caches, &config.namespace);
         let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
         list(&view, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
-        let (pushes, mut entries) = (push_secrets(&view, namespace).await?, Vec::new());
+        let (pushes, mut findings) = (push_secrets(&view, namespace).await?, Vec::new());
         for object in caches.external_secrets.select("", |_, it| (!it.deleting).then(|| it.clone())) {
-            let object = Box::pin(view.resolver.with_random_texts(&object)).await.map_or(object, Arc::new);
-            let found = prepare(&view.api, &object, dry_run).await.unwrap_or_else(|error| {
-                Some((Outcome::AtRisk, format!("a request for its Secret has failed: {error}")))
-            });
-            entries.extend(found.map(|it| Entry::new(&EXTERNAL_SECRETS, &object.key, it)));
+            let finding =
+                examine(&view.api, &object).await.unwrap_or_else(|error| Finding::Risk(failed(&error)));
+            findings.push((object, finding));
+        }
+        // One hash covers all writers of a Secret, and a new one would hide the damage of another.
+        let damaged = findings.iter().filter(|it| matches!(it.1, Finding::Damaged));
+        let mut results = BTreeMap::from_iter(damaged.map(|it| (it.0.target(), at_risk(DAMAGED))));
+        let mut entries = Vec::new();
+        for (object, finding) in findings {
+            let key = object.target();
+            let result = match (finding, results.get(&key)) {
+                (Finding::InOrder, _) => continue,
+                (Finding::Risk(why), _) => at_risk(why),
+                (_, Some(known)) => known.clone(),
+                (Finding::Damaged, None) => at_risk(DAMAGED),
+                (Finding::Outdated { version, hash }, None) => {
+                    let result = renew(&view.api, &key, (&version, &hash), dry_run).await;
+                    results.entry(key).or_insert(result).clone()
+                }
+            };
+            entries.push(Entry::new(&EXTERNAL_SECRETS, &object.key, result));
         }
         entries.extend(pushes);
         Ok(entries)
@@ -108,42 +126,73 @@ pub fn run(
     .boxed()
 }
 
-/// `None` if ESO would treat it as this operator does.
-async fn prepare(
-    api: &Api,
-    object: &ExternalSecret,
-    dry_run: bool,
-) -> Result<Option<(Outcome, String)>, ApiError> {
-    let at_risk = |why: &str| Ok(Some((Outcome::AtRisk, why.to_owned())));
-    let (Ok(spec), "True") = (&object.spec, object.status.ready()) else { return at_risk(NOT_READY) };
-    if !provenance::is_needed(spec) || spec.target.creation == CreationPolicy::None {
-        return Ok(None);
+/// What ESO would make of one ExternalSecret.
+enum Finding {
+    /// The same as this operator.
+    InOrder,
+    /// Only the hash of its Secret would cause a refresh. With the Secret's resource version and present hash.
+    Outdated {
+        version: String,
+        hash: String,
+    },
+    /// Its Secret is gone, or may lack a value that it wrote.
+    Damaged,
+    Risk(String),
+}
+
+async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError> {
+    let risk = |why: &str| Ok(Finding::Risk(why.to_owned()));
+    let (Ok(spec), "True") = (&object.spec, object.status.ready()) else { return risk(NOT_READY) };
+    // An early refresh only reads the store again.
+    if (spec.is_periodic() && !spec.has_generators()) || spec.target.creation == CreationPolicy::None {
+        return Ok(Finding::InOrder);
     }
-    if !provenance::never_refreshes(spec)
-        && object.status.synced != object.synced_version(object.source_versions.as_deref())
-    {
-        return at_risk(EDITED);
+    let version = object.synced_version(object.source_versions.as_deref());
+    if !provenance::never_refreshes(spec) && object.status.synced != version {
+        return risk(EDITED);
     }
-    if spec.target.manifest.is_some() || spec.target.creation == CreationPolicy::Orphan {
-        return Ok(None);
+    if spec.target.creation == CreationPolicy::Orphan {
+        return Ok(Finding::InOrder);
     }
-    let key = object.target();
-    let Some(secret) = api.get::<Secret>(&SECRETS, &key).await? else {
-        return at_risk("its Secret does not exist, so ESO would write new values");
+    if spec.target.manifest.is_some() {
+        return risk("its target is no Secret and was not checked; ESO syncs it if its hash differs");
+    }
+    let Some(secret) = api.get::<Secret>(&SECRETS, &object.target()).await? else {
+        return Ok(Finding::Damaged);
     };
     let hash = hash::data_hash(&secret.data);
-    if secret.label(MANAGED_LABEL) == Some("true") && secret.annotation(HASH_ANNOTATION) == Some(&hash) {
-        return Ok(None);
+    Ok(if secret.label(MANAGED_LABEL) == Some("true") && secret.annotation(HASH_ANNOTATION) == Some(&hash) {
+        Finding::InOrder
+    } else if target::is_intact(object, spec, &secret, None) {
+        Finding::Outdated { version: secret.resource_version().to_owned(), hash }
+    } else {
+        Finding::Damaged
+    })
+}
+
+async fn renew(
+    api: &Api,
+    key: &ObjectKey,
+    (version, hash): (&str, &str),
+    dry_run: bool,
+) -> (Outcome, String) {
+    let detail = format!("other keys of Secret/{} were edited", key.name);
+    if dry_run {
+        return (Outcome::WouldPrepare, detail);
     }
-    if !target::is_intact(object, spec, &secret, None) {
-        return at_risk("its Secret was edited and not repaired, so ESO would write new values");
+    let patch = json!({"metadata": {"resourceVersion": version, "annotations": {HASH_ANNOTATION: hash}}});
+    match api.merge_patch::<IgnoredAny>(&SECRETS, key, "", &patch, FIELD_MANAGER).await {
+        Ok(_) => (Outcome::Prepared, detail),
+        Err(error) => at_risk(failed(&error)),
     }
-    if !dry_run {
-        let patch = json!({"metadata": {"resourceVersion": secret.resource_version(), "annotations": {HASH_ANNOTATION: hash}}});
-        api.merge_patch::<IgnoredAny>(&SECRETS, &key, "", &patch, FIELD_MANAGER).await?;
-    }
-    let result = if dry_run { Outcome::WouldPrepare } else { Outcome::Prepared };
-    Ok(Some((result, format!("other keys of Secret/{} were edited", key.name))))
+}
+
+fn at_risk(why: impl Into<String>) -> (Outcome, String) {
+    (Outcome::AtRisk, why.into())
+}
+
+fn failed(error: &ApiError) -> String {
+    format!("a request for its Secret has failed: {error}")
 }
 
 async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Entry>, ApiError> {
@@ -153,9 +202,7 @@ async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Entry>, ApiErr
         Err(error) if error.is_not_found() => {}
         result => result?,
     }
-    Ok(risks.select("", |key, risk| {
-        Some(Entry::new(&PUSH_SECRETS, key, (Outcome::AtRisk, (**risk)?.to_owned())))
-    }))
+    Ok(risks.select("", |key, risk| Some(Entry::new(&PUSH_SECRETS, key, at_risk((**risk)?)))))
 }
 
 fn push_risk(meta: Meta, object: &Json) -> Option<&'static str> {
@@ -164,7 +211,5 @@ fn push_risk(meta: Meta, object: &Json) -> Option<&'static str> {
         return Some(NOT_READY);
     }
     let version = hash::synced_version(meta.generation, &meta.labels, &meta.annotations);
-    (object["spec"]["selector"]["generatorRef"].is_object()
-        && object["status"]["syncedResourceVersion"] != *version)
-        .then_some(EDITED)
+    (object["status"]["syncedResourceVersion"] != *version).then_some(EDITED)
 }

@@ -3,7 +3,7 @@
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash::data_hash;
 use coffer_model::secret::Secret;
-use coffer_sim::peers::{Coffer, until};
+use coffer_sim::peers::Coffer;
 
 const GUIDE: &str = include_str!("../../../../docs/migration.md");
 
@@ -67,5 +67,43 @@ fn a_password_beside_an_edited_key_gets_a_hash_that_eso_accepts() {
          spec: {secretStoreRefs: [{name: absent}], selector: {secret: {name: db}}}",
     );
     let at_risk = "default:ExternalSecret/legacy\ndefault:PushSecret/push\n";
-    until("both risks", || (hand_back(&["-o", "name"]) == (1, at_risk.to_owned())).then_some(()));
+    assert_eq!(hand_back(&["-o", "name"]), (1, at_risk.to_owned()));
+}
+
+#[test]
+fn a_new_hash_does_not_hide_the_damage_of_a_neighbour() {
+    let coffer = Coffer::up(crate::loud, &[]);
+    let kubectl = coffer.kubectl();
+    kubectl.ok(&["create", "secret", "generic", "db", "--from-literal=host=a"]);
+    kubectl.apply(
+        "apiVersion: external-secrets.io/v1\nkind: SecretStore\nmetadata: {name: store}\n\
+         spec: {provider: {fake: {data: [{key: k, value: v}]}}}",
+    );
+    for name in ["a", "b"] {
+        kubectl.apply(&format!(
+            "apiVersion: external-secrets.io/v1\nkind: ExternalSecret\nmetadata: {{name: {name}}}\n\
+             spec: {{refreshPolicy: CreatedOnce, secretStoreRef: {{name: store}}, \
+             target: {{name: db, creationPolicy: Merge}}, data: [{{secretKey: {name}, remoteRef: {{key: k}}}}]}}"
+        ));
+    }
+    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    // The operator ignores the objects of another class, as if it had been stopped.
+    kubectl.ok(&[
+        "patch",
+        "secretstore",
+        "store",
+        "--type=merge",
+        "-p",
+        r#"{"spec": {"controller": "other"}}"#,
+    ]);
+    let edit =
+        |data: &str| kubectl.ok(&["patch", "secret", "db", "-p", &format!(r#"{{"stringData": {data}}}"#)]);
+    let hand_back = || coffer.ask(&["operator", "hand-back"]);
+    edit(r#"{"host": "b"}"#);
+    let shared = hand_back();
+    assert_eq!((shared.code, shared.stdout.matches("prepared").count()), (0, 2), "{}", shared.stdout);
+    edit(r#"{"b": "edited"}"#);
+    for output in [hand_back(), hand_back()] {
+        assert_eq!((output.code, output.stdout.matches("at risk").count()), (1, 2), "{}", output.stdout);
+    }
 }

@@ -136,14 +136,6 @@ fn a_revocation_waits_for_the_grace_period_of_a_pod_that_was_deleted_by_force() 
     drop(restricted.wait(&line, "such as deleted pods"));
 }
 
-pub(super) fn with_a_file_that_may_hide_the_value(hub: &Namespace<'_>) {
-    write(hub, "unclear", "unclear-002", json!({}));
-    let file = file_with("unclear-001 expires 2030-01-01T00");
-    let line = format!("unclear --old-value-file {}", file.path().display());
-    drop(hub.wait(&line, "--acknowledge File/fields"));
-    hub.expect(&format!("trace --wait {line} --acknowledge File/fields --timeout 2m"), 0, &[]);
-}
-
 pub(super) fn after_a_secret_was_created_again(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let create = |ns: &Namespace<'_>, value: &str| {
         ns.kubectl("delete secret recreated --ignore-not-found");

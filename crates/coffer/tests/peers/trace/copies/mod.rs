@@ -44,7 +44,6 @@ fn copies_are_found_and_followed_to_their_consumers() {
     waits::in_a_workload_that_its_correction_breaks(&hub, &spoke);
     waits::in_a_workload_without_pods(&hub, &spoke);
     corrections::after_a_secret_was_created_again(&hub, &spoke);
-    corrections::with_a_file_that_may_hide_the_value(&hub);
     corrections::behind_a_job_that_has_failed_since(&hub);
     corrections::behind_a_namesake_that_was_emptied_or_deleted(&hub, &spoke);
     waits::behind_a_copy_that_was_emptied_before_the_wait(&hub, &spoke);

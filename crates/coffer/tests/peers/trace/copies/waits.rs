@@ -141,7 +141,12 @@ pub(super) fn with_a_file_that_hides_the_value(hub: &Namespace<'_>) {
         ("beside hidden", "DATABASE_CRED=hidden-001\nUSER=app\n", false),
     ] {
         let file = file_with(text);
-        let flags = [&right, &file].map(|it| format!("--old-value-file {}", it.path().display())).join(" ");
+        let mut flags =
+            [&right, &file].map(|it| format!("--old-value-file {}", it.path().display())).join(" ");
+        if !is_found {
+            drop(hub.wait(&format!("{names} {flags}"), "--acknowledge File/fields"));
+            flags += " --acknowledge File/fields";
+        }
         let report = hub.expect(&format!("trace {names} --wait {flags}"), 0, &[]);
         let last = report.lines().last().expect("a line");
         assert_eq!(last.contains("the given old value was found nowhere"), !is_found, "{text}: {report}");

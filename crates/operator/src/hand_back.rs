@@ -19,7 +19,8 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use crate::external_secret::{provenance, target};
+use crate::external_secret::provenance::{self, Provenance};
+use crate::external_secret::{takeover, target};
 use crate::metrics::Metrics;
 use crate::object::{Meta, kept};
 use crate::plan::list;
@@ -80,6 +81,16 @@ impl Entry {
     }
 }
 
+/// The result for all objects.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The number of ExternalSecrets and PushSecrets.
+    pub examined: usize,
+    /// Those that needed preparation or are at risk.
+    pub items: Vec<Entry>,
+}
+
 /// Examines the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces. It reads no store, and
 /// changes only the hash annotation of Secrets.
 ///
@@ -89,7 +100,7 @@ pub fn run(
     config: OperatorConfig,
     options: Options,
     dry_run: bool,
-) -> BoxFuture<'static, Result<Vec<Entry>, ApiError>> {
+) -> BoxFuture<'static, Result<Report, ApiError>> {
     let api = Api::new(config.client.clone());
     let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
     async move {
@@ -105,7 +116,7 @@ pub fn run(
         // One hash covers all writers of a Secret, and a new one would hide the damage of another.
         let damaged = findings.iter().filter(|it| matches!(it.1, Finding::Damaged));
         let mut results = BTreeMap::from_iter(damaged.map(|it| (it.0.target(), at_risk(DAMAGED))));
-        let mut entries = Vec::new();
+        let (examined, mut items) = (findings.len() + pushes.len(), Vec::new());
         for (object, finding) in findings {
             let key = object.target();
             let result = match (finding, results.get(&key)) {
@@ -118,10 +129,10 @@ pub fn run(
                     results.entry(key).or_insert(result).clone()
                 }
             };
-            entries.push(Entry::new(&EXTERNAL_SECRETS, &object.key, result));
+            items.push(Entry::new(&EXTERNAL_SECRETS, &object.key, result));
         }
-        entries.extend(pushes);
-        Ok(entries)
+        items.extend(pushes.into_iter().flatten());
+        Ok(Report { examined, items })
     }
     .boxed()
 }
@@ -143,6 +154,18 @@ enum Finding {
 async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError> {
     let risk = |why: &str| Ok(Finding::Risk(why.to_owned()));
     let (Ok(spec), "True") = (&object.spec, object.status.ready()) else { return risk(NOT_READY) };
+    let secret = match spec.target.manifest {
+        Some(_) => None,
+        None => api.get::<Secret>(&SECRETS, &object.target()).await?,
+    };
+    // This operator refuses such a refresh only when it is due.
+    let has_lasting_values =
+        secret.as_ref().is_some_and(|it| !Provenance::made_once(it, object, spec).is_empty());
+    if spec.is_periodic() && has_lasting_values && !takeover::is_adopted(object) {
+        return risk(
+            "an edit has made its refresh periodic, so ESO would replace the values that were generated once",
+        );
+    }
     // An early refresh only reads the store again.
     if (spec.is_periodic() && !spec.has_generators()) || spec.target.creation == CreationPolicy::None {
         return Ok(Finding::InOrder);
@@ -157,9 +180,7 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
     if spec.target.manifest.is_some() {
         return risk("its target is no Secret and was not checked; ESO syncs it if its hash differs");
     }
-    let Some(secret) = api.get::<Secret>(&SECRETS, &object.target()).await? else {
-        return Ok(Finding::Damaged);
-    };
+    let Some(secret) = secret else { return Ok(Finding::Damaged) };
     let hash = hash::data_hash(&secret.data);
     Ok(if secret.label(MANAGED_LABEL) == Some("true") && secret.annotation(HASH_ANNOTATION) == Some(&hash) {
         Finding::InOrder
@@ -195,14 +216,15 @@ fn failed(error: &ApiError) -> String {
     format!("a request for its Secret has failed: {error}")
 }
 
-async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Entry>, ApiError> {
+/// One item for each PushSecret, which is `None` unless that is at risk.
+async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Option<Entry>>, ApiError> {
     let risks = Informer::default();
     match list(view, &PUSH_SECRETS, namespace, &risks, |it: Object| kept(&it.into_json(), push_risk)).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => {}
         result => result?,
     }
-    Ok(risks.select("", |key, risk| Some(Entry::new(&PUSH_SECRETS, key, at_risk((**risk)?)))))
+    Ok(risks.select("", |key, risk| Some(risk.map(|why| Entry::new(&PUSH_SECRETS, key, at_risk(why))))))
 }
 
 fn push_risk(meta: Meta, object: &Json) -> Option<&'static str> {

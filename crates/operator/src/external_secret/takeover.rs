@@ -523,7 +523,7 @@ fn has_written(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
         || Provenance::of(existing, owner).is_some()
 }
 
-pub(super) fn is_adopted(owner: &ExternalSecret) -> bool {
+pub(crate) fn is_adopted(owner: &ExternalSecret) -> bool {
     owner.annotations.get(ADOPT).is_some_and(|value| value == "true")
 }
 

@@ -30,6 +30,7 @@ use crate::view::View;
 use crate::{OperatorConfig, Options, options};
 
 const NOT_READY: &str = "it is not ready, and ESO would sync it without Coffer's checks";
+const DELETING: &str = "it is being deleted, and ESO would finish that without Coffer's checks";
 const EDITED: &str = "it was edited since its last sync, so ESO would sync it at once";
 const DAMAGED: &str = "its Secret is gone or may have lost a value, so ESO would sync it at once";
 
@@ -108,7 +109,7 @@ pub fn run(
         let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
         list(&view, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
         let (pushes, mut findings) = (push_secrets(&view, namespace).await?, Vec::new());
-        for object in caches.external_secrets.select("", |_, it| (!it.deleting).then(|| it.clone())) {
+        for object in caches.external_secrets.select("", |_, it| Some(it.clone())) {
             let finding =
                 examine(&view.api, &object).await.unwrap_or_else(|error| Finding::Risk(failed(&error)));
             findings.push((object, finding));
@@ -153,7 +154,13 @@ enum Finding {
 
 async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError> {
     let risk = |why: &str| Ok(Finding::Risk(why.to_owned()));
+    if object.deleting {
+        return risk(DELETING);
+    }
     let (Ok(spec), "True") = (&object.spec, object.status.ready()) else { return risk(NOT_READY) };
+    if spec.target.creation == CreationPolicy::None {
+        return Ok(Finding::InOrder);
+    }
     let secret = match spec.target.manifest {
         Some(_) => None,
         None => api.get::<Secret>(&SECRETS, &object.target()).await?,
@@ -161,13 +168,13 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
     // This operator refuses such a refresh only when it is due.
     let has_lasting_values =
         secret.as_ref().is_some_and(|it| !Provenance::made_once(it, object, spec).is_empty());
-    if spec.is_periodic() && has_lasting_values && !takeover::is_adopted(object) {
+    if spec.is_periodic() && !spec.target.immutable && has_lasting_values && !takeover::is_adopted(object) {
         return risk(
             "an edit has made its refresh periodic, so ESO would replace the values that were generated once",
         );
     }
     // An early refresh only reads the store again.
-    if (spec.is_periodic() && !spec.has_generators()) || spec.target.creation == CreationPolicy::None {
+    if spec.is_periodic() && !spec.has_generators() {
         return Ok(Finding::InOrder);
     }
     let version = object.synced_version(object.source_versions.as_deref());
@@ -180,14 +187,17 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
     if spec.target.manifest.is_some() {
         return risk("its target is no Secret and was not checked; ESO syncs it if its hash differs");
     }
-    let Some(secret) = secret else { return Ok(Finding::Damaged) };
+    // Without a record, this operator also reads the store again once it has restarted.
+    let may_have_record = provenance::is_needed(spec) || spec.unsearched_template().is_some();
+    let doubt = if may_have_record { Finding::Damaged } else { Finding::InOrder };
+    let Some(secret) = secret else { return Ok(doubt) };
     let hash = hash::data_hash(&secret.data);
     Ok(if secret.label(MANAGED_LABEL) == Some("true") && secret.annotation(HASH_ANNOTATION) == Some(&hash) {
         Finding::InOrder
     } else if target::is_intact(object, spec, &secret, None) {
         Finding::Outdated { version: secret.resource_version().to_owned(), hash }
     } else {
-        Finding::Damaged
+        doubt
     })
 }
 
@@ -228,6 +238,9 @@ async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Option<Entry>>
 }
 
 fn push_risk(meta: Meta, object: &Json) -> Option<&'static str> {
+    if object["metadata"]["deletionTimestamp"].is_string() {
+        return Some(DELETING);
+    }
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     if !conditions.any(|it| it["type"] == "Ready" && it["status"] == "True") {
         return Some(NOT_READY);

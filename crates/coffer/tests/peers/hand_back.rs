@@ -6,6 +6,7 @@ use coffer_model::secret::Secret;
 use coffer_sim::peers::{Coffer, until};
 
 const GUIDE: &str = include_str!("../../../../docs/migration.md");
+const HOLD: &str = r#"[{"op": "add", "path": "/metadata/finalizers", "value": ["example.com/hold"]}]"#;
 const GENERATOR: &str = "apiVersion: generators.external-secrets.io/v1alpha1
 kind: Password
 metadata: {name: password}
@@ -64,11 +65,14 @@ fn a_password_beside_an_edited_key_gets_a_hash_that_eso_accepts() {
     assert_eq!(hand_back(&[]), (1, example.expect("an example").to_owned()));
     assert_eq!(secrets(), edited.map(|(_, hash)| (true, hash)));
 
+    kubectl.ok(&["patch", "externalsecret/untouched", "--type=json", "-p", HOLD]);
+    kubectl.ok(&["delete", "externalsecret/untouched", "--wait=false"]);
     kubectl.apply(
         "apiVersion: external-secrets.io/v1alpha1\nkind: PushSecret\nmetadata: {name: push}\n\
          spec: {secretStoreRefs: [{name: absent}], selector: {secret: {name: db}}}",
     );
-    let at_risk = "default:ExternalSecret/legacy\ndefault:PushSecret/push\n";
+    let at_risk =
+        "default:ExternalSecret/legacy\ndefault:ExternalSecret/untouched\ndefault:PushSecret/push\n";
     assert_eq!(hand_back(&["-o", "name"]), (1, at_risk.to_owned()));
 }
 

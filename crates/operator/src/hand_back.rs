@@ -188,7 +188,9 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
         return risk("its target is no Secret and was not checked; ESO syncs it if its hash differs");
     }
     // Without a record, this operator also reads the store again once it has restarted.
-    let may_have_record = provenance::is_needed(spec) || spec.unsearched_template().is_some();
+    let may_have_record = provenance::is_needed(spec)
+        || spec.unsearched_template().is_some()
+        || secret.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
     let doubt = if may_have_record { Finding::Damaged } else { Finding::InOrder };
     let Some(secret) = secret else { return Ok(doubt) };
     let hash = hash::data_hash(&secret.data);

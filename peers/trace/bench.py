@@ -107,20 +107,23 @@ def prepare(flags: argparse.Namespace, cluster: Cluster) -> list[str]:
     return sorted({"secrets"} | {it for it in listed if not it.startswith("arguments of ")})
 
 
-def measure(command: list[str], code: int, ending: str) -> tuple[float, float]:
+def run(command: list[str], code: int, ending: str) -> tuple[float, float]:
     """Returns seconds and peak MiB. Linux reports at least this script's own memory for a child."""
-    seconds, memory = [], []
-    for _ in range(RUNS):
-        with tempfile.TemporaryFile() as output:
-            started = time.monotonic()
-            child = subprocess.Popen(command, stdout=output)
-            _, status, usage = os.wait4(child.pid, 0)
-            seconds.append(time.monotonic() - started)
-            memory.append(usage.ru_maxrss / 1024)
-            output.seek(max(0, output.seek(0, os.SEEK_END) - 1000))
-            tail = output.read().decode()
-            assert os.waitstatus_to_exitcode(status) == code and ending in tail, tail
-    return statistics.median(seconds), statistics.median(memory)
+    with tempfile.TemporaryFile() as output:
+        started = time.monotonic()
+        child = subprocess.Popen(command, stdout=output)
+        _, status, usage = os.wait4(child.pid, 0)
+        seconds = time.monotonic() - started
+        output.seek(max(0, output.seek(0, os.SEEK_END) - 1000))
+        tail = output.read().decode()
+        assert os.waitstatus_to_exitcode(status) == code and ending in tail, tail
+    return seconds, usage.ru_maxrss / 1024
+
+
+def measure(*cases: tuple[list[str], int, str]) -> list[tuple[float, float]]:
+    """Runs the cases in turn, and returns the medians of each. The first turn lets the server settle."""
+    turns = [[run(*case) for case in cases] for _ in range(RUNS + 1)][1:]
+    return [(statistics.median(it[0] for it in runs), statistics.median(it[1] for it in runs)) for runs in zip(*turns)]
 
 
 def search_by_value(coffer: str) -> dict[str, float]:
@@ -128,11 +131,12 @@ def search_by_value(coffer: str) -> dict[str, float]:
     by_name = [coffer, "trace", "-n", NAMESPACE, TRACED]
     with tempfile.NamedTemporaryFile("w") as file:
         print(password(TRACED), file=file, flush=True)
-        return {
-            "trace --value-file": measure([coffer, "trace", "--value-file", file.name], 1, "ConfigMap/copy")[0],
-            "trace NAME": measure(by_name, 0, "")[0],
-            "trace NAME --skip-copies": measure([*by_name, "--skip-copies"], 0, "")[0],
+        cases = {
+            "trace --value-file": ([coffer, "trace", "--value-file", file.name], 1, "ConfigMap/copy"),
+            "trace NAME": (by_name, 0, ""),
+            "trace NAME --skip-copies": ([*by_name, "--skip-copies"], 0, ""),
         }
+        return {name: seconds for name, (seconds, _) in zip(cases, measure(*cases.values()))}
 
 
 def relabel(clusters: list[Cluster]) -> int:
@@ -175,8 +179,10 @@ def main() -> None:
         with ThreadPoolExecutor(12) as pool:
             list(pool.map(partial(fill, cluster.pki, cluster.port), chunks))
         expected = f"{size} Secrets: {len(range(0, size, 10))} stale or broken, 0 unknown"
-        ours = measure([flags.coffer, "trace", "-A"], 1, expected)
-        theirs = measure([flags.kubectl, "get", ",".join(kinds), "-A", "-o", "json"], 0, '"kind": "List"')
+        ours, theirs = measure(
+            ([flags.coffer, "trace", "-A"], 1, expected),
+            ([flags.kubectl, "get", ",".join(kinds), "-A", "-o", "json"], 0, '"kind": "List"'),
+        )
         print(f"{f'{size} Secrets and pods':<26}{'kubectl':>10}{'coffer':>10}{'factor':>8}")
         rows = [("time (s)", True), ("peak memory (MiB)", size == sizes[-1])]
         for (what, has_goal), their, our in zip(rows, theirs, ours):

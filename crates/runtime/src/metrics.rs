@@ -78,6 +78,9 @@ pub struct Family {
     series: Mutex<Vec<(Labels, Slot)>>,
 }
 
+// A panic loses at most one observation. Types that count their work stay unwind safe.
+impl std::panic::RefUnwindSafe for Family {}
+
 /// A series that [`One`] may change without looking for it.
 type Shared = Arc<Mutex<Series>>;
 

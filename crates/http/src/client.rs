@@ -1,5 +1,6 @@
 //! The real transport, over reqwest.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -74,9 +75,14 @@ impl SystemNetwork {
     }
 }
 
+#[async_trait]
 impl Network for SystemNetwork {
     fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
         Ok(Arc::new(self.client(options)?))
+    }
+
+    async fn addresses(&self, host: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
+        Ok(tokio::net::lookup_host((host, port)).await?.collect())
     }
 }
 

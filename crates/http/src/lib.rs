@@ -23,6 +23,7 @@ mod proxy;
 pub mod tls;
 mod url;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,9 +60,17 @@ pub trait Transport: Send + Sync {
 }
 
 /// Creates transports. [`SystemNetwork`] is the real one.
+#[async_trait]
 pub trait Network: Send + Sync {
     /// Returns a transport, or an error if the TLS material is invalid.
     fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError>;
+
+    /// The addresses to which a client of another protocol than HTTP may connect for `host`. No proxy applies.
+    ///
+    /// By default there are none, so that a simulated network never reaches a real server.
+    async fn addresses(&self, _host: &str, _port: u16) -> std::io::Result<Vec<SocketAddr>> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// The CA bundle and client certificate of a connection.

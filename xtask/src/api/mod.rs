@@ -18,6 +18,9 @@ const TOOL: &str = "cargo-semver-checks";
 /// The tool's exit code when it has found a break.
 const BROKEN: i32 = 100;
 
+/// Fields that the release 9a918bd9 added to two mocks, which struct literals of df2d590 lack.
+const RELEASED_BREAKS: [&str; 2] = ["  field Ovh.created in ", "  field Scaleway.deleted in "];
+
 /// What the tool passes when it runs rustdoc itself.
 const RUSTDOCFLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
     --document-hidden-items --cap-lints=allow";
@@ -40,12 +43,22 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
         let released = Api::build(&directory.join(commit), commit, &target)?;
         for (name, report) in breaks(&released, &current)? {
             println!("{name} of {commit}:\n{report}");
-            broken.push(format!("{name} of {commit}"));
+            if (commit, name.as_str()) != ("df2d590", "coffer_sim") || !has_only_released_breaks(&report) {
+                broken.push(format!("{name} of {commit}"));
+            }
         }
         println!("compared {} libraries of {commit}", released.features.len());
     }
     anyhow::ensure!(broken.is_empty(), "these APIs are broken: {}", broken.join(", "));
     Ok(())
+}
+
+fn has_only_released_breaks(report: &str) -> bool {
+    let lists = report.split("Failed in:\n").skip(1);
+    let findings = lists.flat_map(|list| list.lines().take_while(|line| !line.is_empty()));
+    report.trim_start().starts_with("--- failure")
+        && findings.count() == RELEASED_BREAKS.len()
+        && RELEASED_BREAKS.iter().all(|finding| report.contains(finding))
 }
 
 /// The files get the commit's time, so cargo reuses what it built from them before.

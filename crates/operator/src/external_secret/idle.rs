@@ -66,8 +66,7 @@ impl Controller {
             }
             end
         } else if (says_missing || matches!(status.ready(), "False" | "Unknown") && !awaits_window)
-            && (stored.delivered().is_some() && spec.target.creation.repairs_drift()
-                || self.is_in_order(object, spec).await?)
+            && (stored.delivered().is_some() || self.is_in_order(object, spec).await?)
         {
             End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })
         } else if is_edited && status.ready() == "True" {

@@ -88,7 +88,9 @@ impl<'a> Evidence<'a> {
 
     /// Whether the generators of the present spec are known to have made the values.
     pub(super) fn has_spec(&self) -> bool {
-        let is_synced = self.has_synced() && writer::is_unedited(self.owner);
+        // A restored object counts its generations from 1 again, so its status can be ahead.
+        let is_synced =
+            self.has_synced() && Some(self.owner.generation) <= self.owner.status.synced_generation();
         match &self.provenance {
             Some(it) => it.has_spec(self.spec) || is_synced && self.is_latest() && it.is_generated(),
             None => is_synced,

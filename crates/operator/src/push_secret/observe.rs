@@ -379,8 +379,11 @@ impl<'a> Observer<'a> {
     /// What the entry of `receipt` would push now.
     async fn source_of(&self, receipt: &Receipt) -> Option<Arc<SourceSecret>> {
         let (entry, is_selected) = (&receipt.entry, self.stores.object.selects_by_label());
-        if !matches!(self.values.value_of(entry), Value::Known | Value::Recovered) {
-            return None;
+        match self.values.value_of(entry) {
+            Value::Known => {}
+            // It may have been read from this very address, so being equal does not show who wrote it.
+            Value::Recovered if receipt.ownership.is_pushed() => {}
+            _ => return None,
         }
         for Source { secret, .. } in &self.values.sources {
             if is_selected && receipt.source().is_some_and(|name| name != secret.name) {

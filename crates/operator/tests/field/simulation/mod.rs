@@ -51,6 +51,17 @@ fn every_seed_destroys_nothing_and_cleans_up() {
 }
 
 #[test]
+fn rare_scenarios_keep_the_invariants() {
+    for (seed, scenario) in [
+        (140, "an entry that ESO skipped under IfNotExists gets another key"),
+        (190, "a read fails while an Orphan target has a further key"),
+        (388, "ESO's password is restored with the status of an edited ExternalSecret"),
+    ] {
+        assert_eq!(run(seed, None).err(), None, "{scenario}");
+    }
+}
+
+#[test]
 fn planted_mistakes_are_caught() {
     // Each search starts at a seed that is known to catch its mistake.
     for (mistake, first, expected) in [

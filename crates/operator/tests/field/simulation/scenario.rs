@@ -1,5 +1,6 @@
 //! One run: random steps with faults, a calm period, and the removal of everything.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_model::hash;
@@ -235,6 +236,10 @@ impl Run {
         self.calm().await?;
         self.stop().await;
         let (api, has_status, has_records) = (&self.world.api, self.random.one_in(2), self.random.one_in(2));
+        // Without its record, a Secret that was edited or has no ExternalSecret counts as made by hand.
+        let needs_record =
+            |it: BTreeMap<String, String>| it.contains_key("added") || self.find(Role::Once).is_none();
+        let has_records = has_records || self.world.secret("once").is_some_and(needs_record);
         let secrets = api
             .all(SECRETS)
             .into_iter()

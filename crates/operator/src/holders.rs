@@ -43,6 +43,10 @@ pub struct Inquiry {
     /// Whether the earlier credentials have ended or are about to, so that no restart waits for its window or for the
     /// repair of another workload.
     pub is_urgent: bool,
+    /// Whether the value has passed the login check, so that no pod has to show that it works.
+    pub has_logged_in: bool,
+    /// Whether the server rejects the value before it. All workloads then restart at once, before the first search.
+    pub is_cut_over: bool,
     /// The names from the last [`Sighting::Holders`]. A copy among them may have been deleted since.
     pub known: Vec<String>,
 }
@@ -89,6 +93,13 @@ pub enum Sighting {
         /// The objects.
         names: Vec<String>,
     },
+    /// Somebody may, and neither a restart nor time will change that.
+    Stuck {
+        /// The first such finding, with what a person can do.
+        obstacle: String,
+        /// The objects.
+        names: Vec<String>,
+    },
 }
 
 /// The result of [`Inspection::restart`].
@@ -99,6 +110,8 @@ pub enum Rollout {
     Complete,
     /// One cannot be restarted now, for this reason.
     Incomplete(String),
+    /// One cannot be restarted until a person acts, for this reason.
+    Stuck(String),
     /// One has failed with the new value. Unless the inquiry is urgent, the others were left alone.
     Failed(String),
 }

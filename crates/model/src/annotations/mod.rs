@@ -2,6 +2,7 @@
 
 pub mod credentials;
 pub mod key_changes;
+pub mod login;
 pub mod refresh;
 pub mod report;
 pub mod rotation;

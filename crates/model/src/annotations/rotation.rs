@@ -191,6 +191,12 @@ pub struct Generation {
     /// Whether it was replaced while workloads still ran with an earlier one, so that it may never have worked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
+    /// Whether it has passed the login check.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub logged_in: bool,
+    /// Whether the server had stopped accepting its predecessor by then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cut_over: bool,
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,

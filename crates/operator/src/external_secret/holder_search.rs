@@ -142,7 +142,7 @@ impl Visitor {
                         if report.proof.is_some() { pause } else { settled.saturating_sub(end).max(PAUSE.0) };
                     publish(&report);
                 }
-                Sighting::Holders { obstacle, mut names } => {
+                Sighting::Holders { obstacle, mut names } | Sighting::Stuck { obstacle, mut names } => {
                     names.truncate(MAX_HOLDERS);
                     (clear_since, report.proof, report.is_clear) = (None, None, false);
                     report.holders = Some(names).filter(|names| !names.is_empty()).or(report.holders);
@@ -171,7 +171,7 @@ impl Visitor {
         report.has_rolled = rollout == Rollout::Complete;
         let hindrance = match rollout {
             Rollout::Complete => return None,
-            Rollout::Incomplete(why) => why,
+            Rollout::Incomplete(why) | Rollout::Stuck(why) => why,
             Rollout::Failed(why) => report.halt.insert(shortened(&why)).clone(),
         };
         report.obstacle = shortened(&hindrance);

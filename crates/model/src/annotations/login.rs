@@ -1,0 +1,42 @@
+//! The login check: its setting on an ExternalSecret, and its result on the target.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::HASH_ANNOTATION;
+
+/// On an ExternalSecret: the server that has to accept new values before they are delivered.
+pub const CHECK: &str = "coffer.dev/check-login";
+/// On a target: a [`Checked`] and the [`HASH_ANNOTATION`] of the values that it is about.
+pub const RESULT: &str = "coffer.dev/login-checked";
+
+/// What the server said just before the target got its values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Checked {
+    /// They have logged in.
+    Accepted,
+    /// They have logged in, and those before them were rejected. Every workload needs them at once.
+    CutOver,
+}
+
+impl Checked {
+    /// The result for the present values of a Secret. A later change of values ends it.
+    pub fn of(metadata: &ObjectMeta) -> Option<Self> {
+        let found = metadata.annotations.as_ref()?.get(RESULT)?;
+        [Self::Accepted, Self::CutOver].into_iter().find(|it| it.text(metadata).as_ref() == Some(found))
+    }
+
+    /// Records it in a target that has its [`HASH_ANNOTATION`] already.
+    pub fn write(self, metadata: &mut ObjectMeta) {
+        let entry = self.text(metadata).map(|text| (RESULT.to_owned(), text));
+        metadata.annotations.get_or_insert_default().extend(entry);
+    }
+
+    fn text(self, metadata: &ObjectMeta) -> Option<String> {
+        let name = match self {
+            Self::Accepted => "accepted",
+            Self::CutOver => "cut-over",
+        };
+        Some(format!("{name} {}", metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?))
+    }
+}

@@ -30,6 +30,7 @@ pub mod generators;
 mod go_json;
 pub mod https;
 pub mod json;
+pub mod login;
 pub mod property;
 pub mod references;
 pub mod registry;

@@ -40,6 +40,10 @@ impl Resolved {
         self.generator.kind()
     }
 
+    pub(crate) fn generator(&self) -> &dyn Generator {
+        &*self.generator
+    }
+
     pub(crate) fn spec(&self) -> &Json {
         &self.resource["spec"]
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use coffer_http::Options;
+use coffer_http::{Network, Options};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -115,6 +115,11 @@ impl ProviderContext {
             causes.clone(),
             denied.clone(),
         )
+    }
+
+    /// The network, for other protocols than HTTP.
+    pub(crate) fn network(&self) -> &dyn Network {
+        &*self.0.ambient.network
     }
 
     /// Whether a server has responded to one of this context's clients with 401 or 403.

@@ -4,15 +4,20 @@ use async_trait::async_trait;
 use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::{ProviderContext, Result, SecretMap, parse};
+use crate::login::{Outcome, Sessions};
 
 /// A kind of generator. Every backend is also a [`Generator`].
 #[async_trait]
 pub trait GeneratorBackend: Send + Sync + 'static {
     /// The kind of its custom resource.
     const KIND: &'static str;
+
+    /// See [`Generator::capacity`].
+    const CAPACITY: Option<usize> = None;
 
     /// The resource's `spec`. Its schema and doc comments become the CRD and the reference page.
     type Spec: DeserializeOwned + JsonSchema + Send + Sync;
@@ -38,6 +43,60 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     /// Releases what [`Generated::state`] or [`Issued::lease`] describes. It may be called more than once.
     async fn release(_spec: Self::Spec, _state: &Json, _context: &ProviderContext) -> Result<()> {
         Ok(())
+    }
+
+    /// See [`Generator::prepare`].
+    async fn reserve(
+        _spec: Self::Spec,
+        _claim: &Claim,
+        _context: &ProviderContext,
+    ) -> Result<Option<Generated>> {
+        Ok(None)
+    }
+
+    /// See [`Generator::activate`].
+    async fn enable(_spec: Self::Spec, _prepared: &Generated, _context: &ProviderContext) -> Result<()> {
+        Ok(())
+    }
+
+    /// See [`Generator::check`].
+    async fn try_login(
+        _spec: Self::Spec,
+        _values: &SecretMap,
+        _context: &ProviderContext,
+    ) -> Result<Option<Outcome>> {
+        Ok(None)
+    }
+
+    /// See [`Generator::sessions`].
+    async fn count_sessions(
+        _spec: Self::Spec,
+        _state: &Json,
+        _context: &ProviderContext,
+    ) -> Result<Option<Sessions>> {
+        Ok(None)
+    }
+
+    /// See [`Generator::cleanup_urgently`].
+    async fn release_urgently(spec: Self::Spec, state: &Json, context: &ProviderContext) -> Result<()> {
+        Self::release(spec, state, context).await
+    }
+}
+
+/// Who asks for a credential, within a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Claim {
+    /// `KIND/NAME` of the object that names the generator.
+    pub owner: String,
+    /// `KIND/NAME` of the object that gets the values.
+    pub target: String,
+}
+
+impl Claim {
+    /// Two claims with the same `owner` or the same `target` count as one, so that either can be renamed.
+    pub fn new(owner: String, target: String) -> Self {
+        Self { owner, target }
     }
 }
 
@@ -142,6 +201,54 @@ pub trait Generator: Send + Sync {
 
     /// Releases what an earlier run left behind.
     async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()>;
+
+    /// How many credentials can be valid at a time, if that is limited.
+    fn capacity(&self) -> Option<usize> {
+        None
+    }
+
+    /// Chooses the next values and their state, and changes nothing. `None` if its capacity is used up.
+    ///
+    /// A generator with a [`Self::capacity`] cannot afford to lose a credential. Instead of [`Self::issue`], its caller
+    /// uses this, records the result, and then calls [`Self::activate`].
+    async fn prepare(
+        &self,
+        _spec: &Json,
+        _claim: &Claim,
+        _context: &ProviderContext,
+    ) -> Result<Option<Generated>> {
+        Ok(None)
+    }
+
+    /// Makes the result of [`Self::prepare`] valid. It may be called more than once.
+    async fn activate(&self, _spec: &Json, _prepared: &Generated, _context: &ProviderContext) -> Result<()> {
+        Ok(())
+    }
+
+    /// Tries the `values` that it has issued, before any rewrite or template. `None` if it has no check.
+    async fn check(
+        &self,
+        _spec: &Json,
+        _values: &SecretMap,
+        _context: &ProviderContext,
+    ) -> Result<Option<Outcome>> {
+        Ok(None)
+    }
+
+    /// The sessions of the credential that `state` describes. `None` if the service has no sessions.
+    async fn sessions(
+        &self,
+        _spec: &Json,
+        _state: &Json,
+        _context: &ProviderContext,
+    ) -> Result<Option<Sessions>> {
+        Ok(None)
+    }
+
+    /// Like [`Self::cleanup`], and also ends the sessions of the credential.
+    async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
+        self.cleanup(spec, state, context).await
+    }
 }
 
 #[async_trait]
@@ -170,6 +277,45 @@ impl<B: GeneratorBackend> Generator for B {
 
     async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
         B::release(parse_spec(spec)?, state, context).await
+    }
+
+    fn capacity(&self) -> Option<usize> {
+        B::CAPACITY
+    }
+
+    async fn prepare(
+        &self,
+        spec: &Json,
+        claim: &Claim,
+        context: &ProviderContext,
+    ) -> Result<Option<Generated>> {
+        B::reserve(parse_spec(spec)?, claim, context).await
+    }
+
+    async fn activate(&self, spec: &Json, prepared: &Generated, context: &ProviderContext) -> Result<()> {
+        B::enable(parse_spec(spec)?, prepared, context).await
+    }
+
+    async fn check(
+        &self,
+        spec: &Json,
+        values: &SecretMap,
+        context: &ProviderContext,
+    ) -> Result<Option<Outcome>> {
+        B::try_login(parse_spec(spec)?, values, context).await
+    }
+
+    async fn sessions(
+        &self,
+        spec: &Json,
+        state: &Json,
+        context: &ProviderContext,
+    ) -> Result<Option<Sessions>> {
+        B::count_sessions(parse_spec(spec)?, state, context).await
+    }
+
+    async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
+        B::release_urgently(parse_spec(spec)?, state, context).await
     }
 }
 

@@ -198,7 +198,12 @@ impl Access for Observed<dyn Objects> {
     }
 }
 
+#[async_trait]
 impl Network for Observed<dyn Network> {
+    async fn addresses(&self, host: &str, port: u16) -> std::io::Result<Vec<std::net::SocketAddr>> {
+        self.inner.addresses(host, port).await
+    }
+
     fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
         let inner = self.inner.transport(options).inspect_err(|_| {
             self.log.record(None, Event::InvalidTls);

@@ -1,0 +1,147 @@
+//! Tries a credential on the server that it is for.
+//!
+//! TLS is verified unless the URL says otherwise. No error contains a user name or password that was tried.
+//!
+//! ```
+//! use coffer_providers::login::Target;
+//!
+//! let (target, credential) = Target::parse("postgresql://ann:hunter2@db.example.com/shop")?;
+//! assert_eq!(target.to_string(), "postgresql://db.example.com:5432/shop");
+//! assert!(credential.is_some());
+//! # Ok::<(), coffer_providers::contract::ProviderError>(())
+//! ```
+
+#[cfg(feature = "mysql")]
+mod mysql;
+#[cfg(feature = "postgresql")]
+mod postgresql;
+pub(crate) mod sql;
+mod url;
+
+use std::fmt;
+use std::time::Duration;
+
+use coffer_http::{Options, Tls};
+use coffer_types::SecretBytes;
+
+use self::sql::Database;
+use crate::client::Request;
+use crate::contract::{ProviderContext, ProviderError, Result};
+
+/// The time limit of one connection, with all its statements.
+const DEADLINE: Duration = Duration::from_secs(15);
+
+/// Where to log in. Its `Display` has no user, password or query.
+#[derive(Clone)]
+pub struct Target(Service);
+
+#[derive(Clone)]
+enum Service {
+    Sql(Database),
+    Https { url: String, authority: Option<Vec<u8>> },
+}
+
+/// A user with a password, or a bearer token.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Credential {
+    /// Empty for a token.
+    pub username: String,
+    /// The password or token.
+    pub password: SecretBytes,
+}
+
+impl Credential {
+    /// A token needs no `username`.
+    pub fn new(username: impl Into<String>, password: SecretBytes) -> Self {
+        Self { username: username.into(), password }
+    }
+}
+
+/// The result of one attempt to log in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// The credential works.
+    Accepted,
+    /// The server has refused the credential.
+    Rejected(String),
+    /// Nothing is known about the credential.
+    Unreachable(String),
+}
+
+impl Outcome {
+    /// Only [`ProviderError::Auth`] is a rejection.
+    pub(crate) fn of<T>(result: Result<T>) -> Self {
+        match result {
+            Ok(_) => Self::Accepted,
+            Err(ProviderError::Auth(why)) => Self::Rejected(why),
+            Err(error) => Self::Unreachable(error.to_string()),
+        }
+    }
+}
+
+/// The open sessions of a user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Sessions {
+    /// Zero is no proof of disuse, because a client may connect only briefly.
+    Count(u64),
+    /// Why the server could not say.
+    Unknown(String),
+}
+
+impl Sessions {
+    pub(crate) fn of(result: Result<u64>) -> Self {
+        result.map_or_else(|error| Self::Unknown(error.to_string()), Self::Count)
+    }
+}
+
+impl Target {
+    /// Parses a `postgresql`, `mysql` or `https` URL, and returns its user and password if it has a user.
+    pub fn parse(url: &str) -> Result<(Self, Option<Credential>)> {
+        url::parse(url).map(|(service, credential)| (Self(service), credential))
+    }
+
+    /// Trusts only the certificates in `pem`.
+    #[must_use]
+    pub fn with_authority(mut self, pem: Vec<u8>) -> Self {
+        let (Service::Sql(Database { authority, .. }) | Service::Https { authority, .. }) = &mut self.0;
+        *authority = Some(pem);
+        self
+    }
+
+    /// Whether it takes a bearer token instead of a user and a password.
+    pub fn takes_token(&self) -> bool {
+        matches!(self.0, Service::Https { .. })
+    }
+
+    /// Makes one attempt, of at most 15 seconds.
+    pub async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
+        match &self.0 {
+            Service::Sql(database) => database.try_login(credential, context).await,
+            Service::Https { url, authority } => {
+                let mut options = Options::from(Tls { authority: authority.clone(), identity: None });
+                options.timeout = DEADLINE;
+                let request = Request::get(url).bearer(&credential.password).idempotent(false);
+                let attempt =
+                    async { context.http("Login", options)?.send("Check", request).await?.success() };
+                Outcome::of(attempt.await)
+            }
+        }
+    }
+
+    /// Logs in and counts the user's other sessions, which takes no privilege. `None` for a service without sessions.
+    pub async fn sessions(&self, credential: &Credential, context: &ProviderContext) -> Option<Sessions> {
+        let Service::Sql(database) = &self.0 else { return None };
+        let count = async { database.connect(credential, context).await?.sessions(None).await };
+        Some(Sessions::of(database.limited(context, count).await))
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Service::Sql(database) => database.fmt(formatter),
+            Service::Https { url, .. } => formatter.write_str(&coffer_http::redact_url(url)),
+        }
+    }
+}

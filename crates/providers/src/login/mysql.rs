@@ -1,0 +1,207 @@
+//! A connection to MySQL or MariaDB. MariaDB has no comments on accounts, so the marks are rows of `coffer.logins`.
+
+use std::net::SocketAddr;
+
+use async_trait::async_trait;
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use data_encoding::HEXUPPER;
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Error, OptsBuilder, SslOpts};
+
+use super::Credential;
+use super::sql::{Account, Connection, Database, Grant, RESPONSE_LIMIT, TlsMode, failure};
+use crate::contract::{ProviderError, Result, config};
+
+const NO_SUCH_DATABASE: u16 = 1049;
+const NO_SUCH_THREAD: u16 = 1094;
+const NO_SUCH_TABLE: u16 = 1146;
+
+struct Mysql {
+    client: Conn,
+    database: String,
+}
+
+pub(super) async fn connect(
+    database: &Database,
+    addresses: &[SocketAddr],
+    credential: &Credential,
+) -> Result<Box<dyn Connection>> {
+    let password = str::from_utf8(credential.password.expose())
+        .map_err(|_| config("the password is not valid UTF-8"))?;
+    let tls = SslOpts::default()
+        .with_disable_built_in_roots(database.authority.is_some())
+        .with_root_certs(database.authority.iter().map(|pem| pem.clone().into()).collect())
+        .with_danger_accept_invalid_certs(database.tls == TlsMode::Require);
+    let is_encrypted = database.tls != TlsMode::Disable;
+    // By default, the client moves to any Unix socket that the server names. Without a handler, it sends no local file.
+    let options = OptsBuilder::default()
+        .prefer_socket(false)
+        .ip_or_hostname(database.host.as_str())
+        .resolved_ips(Some(Vec::from_iter(addresses.iter().map(SocketAddr::ip))))
+        .tcp_port(addresses.first().map_or(database.port, SocketAddr::port))
+        .ssl_opts(is_encrypted.then_some(tls))
+        .enable_cleartext_plugin(is_encrypted)
+        .max_allowed_packet(Some(RESPONSE_LIMIT))
+        .user(Some(credential.username.as_str()))
+        .pass(Some(password))
+        .db_name(Some(database.name.as_str()).filter(|name| !name.is_empty()))
+        // A server can ignore the character set of the handshake, and quoting depends on it.
+        .init(vec!["SET NAMES utf8mb4, autocommit = 1, wait_timeout = 15"]);
+    let client = Conn::new(options).await.map_err(login_error)?;
+    Ok(Box::new(Mysql { client, database: database.name.clone() }))
+}
+
+/// The server's own text has the user name, which comes from a Secret.
+fn login_error(error: Error) -> ProviderError {
+    let Some(code) = code(&error) else { return failure(&error) };
+    let why = match code {
+        1045 | 1698 => "the user or password is wrong",
+        1044 => "the user may not use the database",
+        NO_SUCH_DATABASE => "the database does not exist",
+        1820 | 1862 => "the password has expired",
+        3118 | 3955 | 4150 | 4151 => "the account is locked",
+        _ => return failure(&format!("the server did not accept the connection (error {code})")),
+    };
+    ProviderError::Auth(format!("{why} (error {code})"))
+}
+
+fn code(error: &Error) -> Option<u16> {
+    if let Error::Server(error) = error { Some(error.code) } else { None }
+}
+
+fn identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// A literal that is the same under every `sql_mode`, and compares byte by byte.
+fn literal(text: &str) -> String {
+    format!("CAST(X'{}' AS BINARY)", HEXUPPER.encode(text.as_bytes()))
+}
+
+impl Mysql {
+    async fn run(&mut self, statement: &str) -> Result<()> {
+        self.client.query_drop(statement).await.map_err(|error| failure(&error))
+    }
+
+    /// The only column of the first row.
+    async fn number(&mut self, query: &str) -> Result<Option<u64>> {
+        let row = self.client.query_first::<Option<u64>, _>(query).await;
+        row.map(Option::flatten).map_err(|error| failure(&error))
+    }
+
+    async fn is_mariadb(&mut self) -> Result<bool> {
+        Ok(self.number("SELECT VERSION() LIKE '%MariaDB%'").await? == Some(1))
+    }
+
+    /// The clauses that select the other sessions of `username`, or of the user that is logged in.
+    async fn session_rows(&mut self, username: Option<&str>) -> Result<String> {
+        const LIST: &str = "FROM information_schema.PROCESSLIST";
+        if username.is_some() {
+            // Without the privilege PROCESS this fails, whereas the list silently omits other users.
+            self.run("SHOW ENGINE INNODB MUTEX").await?;
+        }
+        let user =
+            username.map_or_else(|| format!("(SELECT USER {LIST} WHERE ID = CONNECTION_ID())"), literal);
+        Ok(format!("{LIST} WHERE USER = {user} AND ID <> CONNECTION_ID()"))
+    }
+}
+
+#[async_trait]
+impl Connection for Mysql {
+    async fn sessions(&mut self, username: Option<&str>) -> Result<u64> {
+        let rows = self.session_rows(username).await?;
+        let count = self.number(&format!("SELECT COUNT(*) {rows}")).await?;
+        count.ok_or_else(|| failure(&"the server did not count the sessions"))
+    }
+
+    async fn lock(&mut self, role: &str) -> Result<()> {
+        match self
+            .number(&format!("SELECT GET_LOCK(CONCAT('coffer.dev/', CRC32({})), 10)", literal(role)))
+            .await?
+        {
+            Some(1) => Ok(()),
+            _ => Err(failure(&"another session is changing the logins")),
+        }
+    }
+
+    async fn account(&mut self, username: &str) -> Result<Option<Account>> {
+        let name = literal(username);
+        let source = match self.is_mariadb().await? {
+            true => {
+                "MIN(COALESCE(JSON_CONTAINS(Priv, 'true', '$.account_locked'), 0)) FROM mysql.global_priv"
+            }
+            false => "MIN(account_locked = 'Y') FROM mysql.user",
+        };
+        let Some(locked) = self.number(&format!("SELECT {source} WHERE User = {name}")).await? else {
+            return Ok(None);
+        };
+        let query = format!("SELECT mark FROM coffer.logins WHERE name = {name}");
+        let mark = match self.client.query_first::<String, _>(query).await {
+            Err(error) if matches!(code(&error), Some(NO_SUCH_DATABASE | NO_SUCH_TABLE)) => None,
+            result => result.map_err(|error| failure(&error))?,
+        };
+        Ok(Some(Account { is_enabled: locked == 0, mark: mark.unwrap_or_default() }))
+    }
+
+    async fn enable(&mut self, grant: &Grant<'_>) -> Result<()> {
+        let (login, is_mariadb) = (format!("{}@'%'", identifier(grant.username)), self.is_mariadb().await?);
+        // MySQL removes a password from what it logs. MariaDB does not, and gets the hash.
+        let secret = if is_mariadb {
+            let sha1 = |bytes: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
+            format!(
+                "PASSWORD '*{}'",
+                HEXUPPER.encode(sha1(sha1(grant.password.as_bytes()).as_ref()).as_ref())
+            )
+        } else {
+            format!("'{}'", grant.password.replace('\'', "''"))
+        };
+        // In a grant, the name of a database is a pattern, unless MySQL has partial revokes.
+        let database = match !is_mariadb && self.number("SELECT @@partial_revokes").await? == Some(1) {
+            true => self.database.clone(),
+            false => self.database.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%"),
+        };
+        let privileges =
+            if grant.privileges.is_empty() { "ALL".to_owned() } else { grant.privileges.join(", ") };
+        self.run("SET sql_mode = 'NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES'").await?;
+        self.run("CREATE DATABASE IF NOT EXISTS coffer").await?;
+        self.run(
+            "CREATE TABLE IF NOT EXISTS coffer.logins (name VARBINARY(128) PRIMARY KEY, mark TEXT NOT NULL)",
+        )
+        .await?;
+        // No transaction covers accounts, so the mark comes first and the unlocking last.
+        self.run(&format!(
+            "REPLACE INTO coffer.logins VALUES ({}, {})",
+            literal(grant.username),
+            literal(grant.mark)
+        ))
+        .await?;
+        let verb = if grant.exists { "ALTER" } else { "CREATE" };
+        // The server's text may quote the statement.
+        self.client
+            .query_drop(format!("{verb} USER {login} IDENTIFIED BY {secret} ACCOUNT LOCK"))
+            .await
+            .map_err(|error| match code(&error) {
+                Some(1227) => failure(&"the administrator needs the privilege CREATE USER"),
+                Some(code) => failure(&format!("{verb} USER failed with error {code}")),
+                None => failure(&error),
+            })?;
+        // On MariaDB, a view fails if its definer has its rights only through a role.
+        self.run(&format!("GRANT {privileges} ON {}.* TO {login}", identifier(&database))).await?;
+        self.run(&format!("ALTER USER {login} ACCOUNT UNLOCK")).await
+    }
+
+    async fn disable(&mut self, username: &str) -> Result<()> {
+        self.run(&format!("ALTER USER {}@'%' ACCOUNT LOCK", identifier(username))).await
+    }
+
+    async fn end_sessions(&mut self, username: &str) -> Result<()> {
+        let (rows, mut last) = (self.session_rows(Some(username)).await?, 0);
+        while let Some(id) = self.number(&format!("SELECT MIN(ID) {rows} AND ID > {last}")).await? {
+            match self.client.query_drop(format!("KILL {id}")).await {
+                Err(error) if code(&error) != Some(NO_SUCH_THREAD) => return Err(failure(&error)),
+                _ => last = id,
+            }
+        }
+        Ok(())
+    }
+}

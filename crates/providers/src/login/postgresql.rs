@@ -1,0 +1,202 @@
+//! A connection to PostgreSQL. The mark of a login is the comment on its role.
+
+use std::error::Error as _;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use async_trait::async_trait;
+use coffer_http::tls::{Trust, client_config};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Fuse};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio::io::{AsyncRead, Join, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::Credential;
+use super::sql::{Account, Connection, Database, Grant, RESPONSE_LIMIT, TlsMode, failure};
+use crate::contract::{ProviderError, Result, config};
+
+/// The owner of a database could otherwise have its own functions and operators run as the administrator.
+const SEARCH_PATH: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
+
+struct Postgresql {
+    /// `None` only while it is dropped.
+    client: Option<Client>,
+    /// Does the client's I/O. As a task of its own, it could outlive the deadline.
+    driver: Fuse<BoxFuture<'static, Result<(), Error>>>,
+}
+
+pub(super) async fn connect(
+    database: &Database,
+    addresses: &[SocketAddr],
+    credential: &Credential,
+) -> Result<Box<dyn Connection>> {
+    let trust = match database.tls {
+        TlsMode::Require => Ok(Trust::insecure()),
+        _ => Trust::new(database.authority.as_deref()),
+    };
+    let tls =
+        trust.and_then(|trust| client_config(trust, None)).map_err(|error| config(error.to_string()))?;
+    let Ok(tls) = MakeTlsConnect::<Join<Guarded, OwnedWriteHalf>>::make_tls_connect(
+        &mut MakeRustlsConnect::new(tls),
+        &database.host,
+    );
+    let mut settings = Config::new();
+    settings
+        .user(credential.username.as_str())
+        .password(credential.password.expose())
+        .dbname(database.name.as_str())
+        .application_name("coffer")
+        .ssl_mode(if database.tls == TlsMode::Disable { SslMode::Disable } else { SslMode::Require });
+    let (inner, writer) = TcpStream::connect(addresses).await.map_err(|error| failure(&error))?.into_split();
+    let stream = tokio::io::join(Guarded { inner, start: Vec::new(), length: 0 }, writer);
+    let (client, driver) = settings.connect_raw(stream, tls).await.map_err(login_error)?;
+    Ok(Box::new(Postgresql { client: Some(client), driver: driver.boxed().fuse() }))
+}
+
+/// The server's own text has the user name, which comes from a Secret.
+fn login_error(error: Error) -> ProviderError {
+    let Some(code) = error.code().map(|it| it.code()) else { return statement_error(error) };
+    let why = match code {
+        "28P01" => "the user or password is wrong",
+        "28000" => "the user is unknown, disabled, or not admitted by pg_hba.conf",
+        "3D000" => "the database does not exist",
+        "42501" => "the user may not connect to the database",
+        _ => return failure(&format!("the server did not accept the connection (SQLSTATE {code:.5})")),
+    };
+    ProviderError::Auth(format!("{why} (SQLSTATE {code})"))
+}
+
+fn statement_error(error: Error) -> ProviderError {
+    match (error.as_db_error(), error.source()) {
+        (Some(error), _) => failure(&format!("{} (SQLSTATE {})", error.message(), error.code().code())),
+        (None, Some(cause)) => failure(&format!("{error}: {cause}")),
+        (None, None) => failure(&error),
+    }
+}
+
+impl Postgresql {
+    /// Returns the first row, or nothing.
+    async fn run(&mut self, statements: &str) -> Result<Vec<String>> {
+        let closed = || failure(&"the server closed the connection");
+        let (client, text) =
+            (self.client.as_ref().ok_or_else(closed)?, format!("{SEARCH_PATH}; {statements}"));
+        let messages = tokio::select! {
+            biased;
+            result = client.simple_query(&text) => result.map_err(statement_error)?,
+            end = &mut self.driver => return Err(end.err().map_or_else(closed, statement_error)),
+        };
+        for message in messages {
+            if let SimpleQueryMessage::Row(row) = message {
+                let cells = (0..row.len()).map(|index| row.try_get(index).map_err(statement_error));
+                return cells.map(|cell| cell.map(|it| it.unwrap_or_default().to_owned())).collect();
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+impl Drop for Postgresql {
+    /// Sends `Terminate` if that takes no waiting, so that the server logs no broken connection.
+    fn drop(&mut self) {
+        self.client = None;
+        if !std::thread::panicking() {
+            drop((&mut self.driver).now_or_never());
+        }
+    }
+}
+
+#[async_trait]
+impl Connection for Postgresql {
+    async fn sessions(&mut self, username: Option<&str>) -> Result<u64> {
+        let user = username.map_or_else(|| "session_user".to_owned(), escape_literal);
+        // Without pg_read_all_stats, most other columns are null.
+        let query = format!(
+            "SELECT count(*) FROM pg_stat_activity WHERE usename = {user} AND pid <> pg_backend_pid()"
+        );
+        let row = self.run(&query).await?;
+        row.first()
+            .and_then(|it| it.parse().ok())
+            .ok_or_else(|| failure(&"the server did not count the sessions"))
+    }
+
+    async fn lock(&mut self, role: &str) -> Result<()> {
+        let role = escape_literal(role);
+        // A stricter isolation would read the logins as they were before the wait.
+        let statements = format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '10s'; \
+             SET LOCAL idle_in_transaction_session_timeout = '15s'; \
+             SELECT pg_advisory_xact_lock(hashtext('coffer.dev'), hashtext({role}))"
+        );
+        self.run(&statements).await.map(drop)
+    }
+
+    async fn account(&mut self, username: &str) -> Result<Option<Account>> {
+        let name = escape_literal(username);
+        let query = format!(
+            "SELECT rolcanlogin, shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = {name}"
+        );
+        let row = <[String; 2]>::try_from(self.run(&query).await?).ok();
+        Ok(row.map(|[can_login, mark]| Account { is_enabled: can_login != "f", mark }))
+    }
+
+    async fn enable(&mut self, grant: &Grant<'_>) -> Result<()> {
+        let (login, role) = (escape_identifier(grant.username), escape_identifier(grant.role));
+        // The server logs a statement that fails, so it gets no password.
+        let verifier = escape_literal(&postgres_protocol::password::scram_sha_256(grant.password.as_bytes()));
+        let (verb, mark) = (if grant.exists { "ALTER" } else { "CREATE" }, escape_literal(grant.mark));
+        let statements = format!(
+            "{verb} ROLE {login} LOGIN PASSWORD {verifier}; GRANT {role} TO {login}; \
+             ALTER ROLE {login} SET role = {role}; COMMENT ON ROLE {login} IS {mark}; COMMIT"
+        );
+        self.run(&statements).await.map(drop)
+    }
+
+    async fn disable(&mut self, username: &str) -> Result<()> {
+        self.run(&format!("ALTER ROLE {} NOLOGIN; COMMIT", escape_identifier(username))).await.map(drop)
+    }
+
+    async fn end_sessions(&mut self, username: &str) -> Result<()> {
+        let name = escape_literal(username);
+        let query =
+            format!("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = {name}");
+        self.run(&query).await.map(drop)
+    }
+}
+
+/// Limits what the server sends, and hides a request for a plaintext password, which the client would obey.
+/// It lies below TLS, so it sees that request only on an unencrypted connection.
+struct Guarded {
+    inner: OwnedReadHalf,
+    /// The tag, the length and the method of the first message.
+    start: Vec<u8>,
+    length: usize,
+}
+
+impl AsyncRead for Guarded {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (Self { inner, start, length }, before) = (self.get_mut(), buffer.filled().len());
+        ready!(Pin::new(inner).poll_read(context, buffer))?;
+        let new = &buffer.filled()[before..];
+        start.extend(new.iter().take(9_usize.saturating_sub(*length)));
+        *length += new.len();
+        let why = match start[..] {
+            [b'R', _, _, _, _, 0, 0, 0, 3] => "the server asks for a plaintext password without TLS",
+            _ if RESPONSE_LIMIT < *length => "the server sent more than 1 MiB",
+            _ => return Poll::Ready(Ok(())),
+        };
+        buffer.set_filled(before);
+        Poll::Ready(Err(io::Error::other(why)))
+    }
+}

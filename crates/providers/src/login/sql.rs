@@ -1,0 +1,169 @@
+//! What PostgreSQL and MySQL have in common: an address, and the operations of a connection.
+
+use std::fmt;
+use std::net::Ipv6Addr;
+use std::panic::AssertUnwindSafe;
+
+use async_trait::async_trait;
+use futures::FutureExt as _;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{Credential, DEADLINE, Outcome};
+use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::https::escape;
+
+/// The most bytes that PostgreSQL may send on a connection, and MySQL in a packet.
+pub(super) const RESPONSE_LIMIT: usize = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Engine {
+    Postgresql,
+    Mysql,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum TlsMode {
+    #[default]
+    VerifyFull,
+    Require,
+    Disable,
+}
+
+#[derive(Clone)]
+pub(crate) struct Database {
+    pub(crate) engine: Engine,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) name: String,
+    pub(crate) tls: TlsMode,
+    /// PEM.
+    pub(crate) authority: Option<Vec<u8>>,
+}
+
+/// A login that exists on the server.
+pub(crate) struct Account {
+    pub(crate) is_enabled: bool,
+    /// The last [`Grant::mark`], or any other text if Coffer has not created it.
+    pub(crate) mark: String,
+}
+
+/// What a login gets when it is enabled.
+pub(crate) struct Grant<'a> {
+    pub(crate) username: &'a str,
+    pub(crate) password: &'a str,
+    pub(crate) mark: &'a str,
+    pub(crate) exists: bool,
+    /// For PostgreSQL.
+    pub(crate) role: &'a str,
+    /// For MySQL. They consist of ASCII letters and blanks.
+    pub(crate) privileges: &'a [String],
+}
+
+/// Dropping a connection closes it.
+#[async_trait]
+pub(crate) trait Connection: Send {
+    /// Counts the other sessions of `username`, or of the user that is logged in.
+    async fn sessions(&mut self, username: Option<&str>) -> Result<u64>;
+
+    /// Keeps other connections from changing the logins of `role` until this one has made its change.
+    async fn lock(&mut self, role: &str) -> Result<()>;
+
+    async fn account(&mut self, username: &str) -> Result<Option<Account>>;
+
+    /// An interruption leaves the login as it was, or disabled and marked.
+    async fn enable(&mut self, grant: &Grant<'_>) -> Result<()>;
+
+    async fn disable(&mut self, username: &str) -> Result<()>;
+
+    async fn end_sessions(&mut self, username: &str) -> Result<()>;
+}
+
+impl Database {
+    pub(crate) fn new(engine: Engine, host: &str, port: Option<u16>, name: String) -> Result<Self> {
+        let host = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
+        let is_name =
+            !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
+        if !is_name && host.parse::<Ipv6Addr>().is_err() {
+            return Err(config("the host must be one DNS name or IP address"));
+        }
+        if name.contains('\0') {
+            return Err(config("the name of the database has a NUL character"));
+        }
+        let port = port.unwrap_or(if engine == Engine::Mysql { 3306 } else { 5432 });
+        Ok(Self { engine, host: host.to_owned(), port, name, tls: TlsMode::default(), authority: None })
+    }
+
+    /// The URL with which an application logs in.
+    pub(crate) fn uri(&self, username: &str, password: &str) -> String {
+        let query = match (self.engine, self.tls) {
+            (Engine::Postgresql, TlsMode::VerifyFull) => "sslmode=verify-full",
+            (Engine::Postgresql, TlsMode::Require) => "sslmode=require",
+            (Engine::Postgresql, TlsMode::Disable) => "sslmode=disable",
+            (Engine::Mysql, TlsMode::VerifyFull) => "ssl-mode=VERIFY_IDENTITY",
+            (Engine::Mysql, TlsMode::Require) => "ssl-mode=REQUIRED",
+            (Engine::Mysql, TlsMode::Disable) => "ssl-mode=DISABLED",
+        };
+        format!("{self}?{query}").replacen(
+            "://",
+            &format!("://{}:{}@", escape(username), escape(password)),
+            1,
+        )
+    }
+
+    pub(crate) async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
+        Outcome::of(self.limited(context, self.connect(credential, context)).await)
+    }
+
+    /// A refusal of `credential` is [`ProviderError::Auth`]. Call it within [`Self::limited`].
+    pub(crate) async fn connect(
+        &self,
+        credential: &Credential,
+        context: &ProviderContext,
+    ) -> Result<Box<dyn Connection>> {
+        if credential.username.is_empty() || credential.username.contains('\0') {
+            return Err(config("the user name is empty or has a NUL character"));
+        }
+        let addresses = context.network().addresses(&self.host, self.port).await;
+        match (self.engine, addresses.map_err(|error| failure(&error))?) {
+            #[cfg(feature = "postgresql")]
+            (Engine::Postgresql, addresses) => super::postgresql::connect(self, &addresses, credential).await,
+            #[cfg(feature = "mysql")]
+            (Engine::Mysql, addresses) => super::mysql::connect(self, &addresses, credential).await,
+            #[cfg(not(all(feature = "postgresql", feature = "mysql")))]
+            _ => Err(config("this build of Coffer has no client for this kind of database")),
+        }
+    }
+
+    /// Gives `work` a deadline, and its error the address. A client may panic on a response that it does not support.
+    pub(crate) async fn limited<T>(
+        &self,
+        context: &ProviderContext,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let result = tokio::select! {
+            result = AssertUnwindSafe(Box::pin(work)).catch_unwind() => {
+                result.unwrap_or_else(|_| Err(failure(&"the server's response is not supported")))
+            }
+            () = context.clock().sleep(DEADLINE) => {
+                Err(failure(&format!("no response within {} s", DEADLINE.as_secs())))
+            }
+        };
+        result.map_err(|error| error.context(&self.to_string()))
+    }
+}
+
+impl fmt::Display for Database {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.engine == Engine::Mysql { "mysql" } else { "postgresql" };
+        let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
+        write!(formatter, "{scheme}://{open}{}{close}:{}/{}", self.host, self.port, escape(&self.name))
+    }
+}
+
+/// A server chooses part of the text, so it is cut to one short line.
+pub(super) fn failure(why: &dyn fmt::Display) -> ProviderError {
+    ProviderError::Retryable(why.to_string().chars().filter(|it| !it.is_control()).take(300).collect())
+}

@@ -1,0 +1,52 @@
+//! Parses the URL of a login. It may contain a password, so no error quotes it.
+
+use percent_encoding::percent_decode_str;
+
+use super::sql::{Database, Engine, TlsMode};
+use super::{Credential, Service};
+use crate::contract::{Result, config};
+
+pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
+    let url = url.trim();
+    let (engine, rest) = match url.split_once("://") {
+        Some(("postgresql" | "postgres", rest)) => (Engine::Postgresql, rest),
+        Some(("mysql" | "mysql2" | "mariadb", rest)) => (Engine::Mysql, rest),
+        Some(("https", _)) => {
+            let parsed = coffer_http::request_url(url).map_err(|error| config(error.to_string()))?;
+            if !parsed.username().is_empty() || parsed.password().is_some() {
+                return Err(config("an https URL must not have a user or password"));
+            }
+            return Ok((Service::Https { url: parsed.to_string(), authority: None }, None));
+        }
+        _ => return Err(config("the URL must start with postgresql://, mysql:// or https://")),
+    };
+    let (user, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+    if user.contains(['/', '?']) {
+        return Err(config("the URL has a \"/\", \"?\" or \"@\" that must be percent-encoded"));
+    }
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (address, name) = rest.split_once('/').unwrap_or((rest, ""));
+    let (host, port) = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+        Some((host, port)) => (host, Some(port.parse().map_err(|_| config("the URL has an invalid port"))?)),
+        None => (address, None),
+    };
+    let mut database = Database::new(engine, host, port, decode(name)?)?;
+    // The other parameters are for the application's driver.
+    for (key, value) in form_urlencoded::parse(query.as_bytes()) {
+        if matches!(&*key, "sslmode" | "ssl-mode" | "sslMode") {
+            database.tls = match &*value.to_ascii_lowercase() {
+                "verify-full" | "verify_identity" | "verify-ca" | "verify_ca" => TlsMode::VerifyFull,
+                "require" | "required" => TlsMode::Require,
+                "disable" | "disabled" => TlsMode::Disable,
+                _ => return Err(config("the URL's sslmode must be verify-full, require or disable")),
+            };
+        }
+    }
+    let (username, password) = user.split_once(':').unwrap_or((user, ""));
+    let credential = Credential::new(decode(username)?, decode(password)?.into());
+    Ok((Service::Sql(database), (!user.is_empty()).then_some(credential)))
+}
+
+fn decode(text: &str) -> Result<String> {
+    percent_decode_str(text).decode_utf8().map(String::from).map_err(|_| config("the URL is not valid UTF-8"))
+}

@@ -1,4 +1,4 @@
-//! Every store and generator of the External Secrets Operator: whether this build has it, and how it was verified.
+//! Every store and generator: whether this build has it, and how it was verified.
 //!
 //! `coffer providers` and the "Tested against" text of the pages in `docs/providers` come from here.
 

@@ -9,7 +9,9 @@ use super::common::{self, Condition, Name};
 
 /// The API group of generators.
 pub const GROUP: &str = "generators.external-secrets.io";
-/// Their only version.
+/// The API group of the generators that only Coffer has.
+pub const OWN_GROUP: &str = "generators.coffer.dev";
+/// The only version of both groups.
 pub const VERSION: &str = "v1alpha1";
 
 /// Every generator of the External Secrets Operator, with its field in a ClusterGenerator.
@@ -32,6 +34,15 @@ pub const KINDS: [(&str, &str); 17] = [
     ("VaultDynamicSecret", "vaultDynamicSecretSpec"),
     ("Webhook", "webhookSpec"),
 ];
+
+/// Every generator of [`OWN_GROUP`], with its field in a ClusterGenerator.
+pub const OWN_KINDS: &[(&str, &str)] =
+    &[("DatabaseLogin", "databaseLoginSpec"), ("HttpCredential", "httpCredentialSpec")];
+
+/// The API group of a generator's kind.
+pub fn group_of(kind: &str) -> &'static str {
+    if OWN_KINDS.iter().any(|(own, _)| *own == kind) { OWN_GROUP } else { GROUP }
+}
 
 /// A generator that produces new values at each refresh.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
@@ -92,11 +103,12 @@ pub struct StateStatus {
 }
 
 impl GeneratorRef {
-    /// Rejects a reference to another group or version.
+    /// Rejects a reference to another group or version. [`GROUP`] is valid for every kind, because it is the default.
     pub fn check_version(&self) -> Result<(), SpecError> {
         match self.api_version.split_once('/').unwrap_or(("", &self.api_version)) {
             ("", "") | (GROUP, VERSION) => Ok(()),
-            (GROUP, _) => Err(SpecError::GeneratorVersion {
+            (OWN_GROUP, VERSION) if group_of(&self.kind) == OWN_GROUP => Ok(()),
+            (GROUP | OWN_GROUP, _) => Err(SpecError::GeneratorVersion {
                 api_version: self.api_version.clone(),
                 kind: self.kind.clone(),
             }),
@@ -118,5 +130,5 @@ impl ClusterSpec {
 }
 
 fn kinds() -> impl Iterator<Item = &'static str> {
-    KINDS.into_iter().map(|(kind, _)| kind)
+    KINDS.iter().chain(OWN_KINDS).map(|(kind, _)| *kind)
 }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use coffer_model::annotations::credentials::{Credential, Term};
-use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION};
+use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION, group_of};
 use coffer_model::{Object, eso};
 use coffer_providers::contract::Generator;
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
@@ -106,8 +106,8 @@ pub(crate) async fn resolve(
         let spec = read_spec(view, &resource(generator.kind()), &key).await?;
         (generator, spec)
     };
-    let resource =
-        json!({"apiVersion": CLUSTER_GENERATORS.api_version(), "kind": generator.kind(), "spec": spec});
+    let kind = generator.kind();
+    let resource = json!({"apiVersion": resource(kind).api_version(), "kind": kind, "spec": spec});
     Ok(Resolved { generator, resource })
 }
 
@@ -119,7 +119,7 @@ fn implementation(view: &View, kind: &str) -> Option<Arc<dyn Generator>> {
 fn resource(kind: &'static str) -> Resource {
     static PLURALS: LazyLock<Mutex<HashMap<&str, &str>>> = LazyLock::new(Mutex::default);
     let plural = *PLURALS.lock().entry(kind).or_insert_with(|| format!("{}s", kind.to_lowercase()).leak());
-    Resource::namespaced(GROUP, VERSION, plural, kind)
+    Resource::namespaced(group_of(kind), VERSION, plural, kind)
 }
 
 async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
@@ -131,7 +131,9 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
             view.note_unknown_fields(resource, &object);
             Ok(object.spec)
         }
-        Ok(_) => Err(Unresolved::Failed(format!("{}.{GROUP} {:?} not found", resource.kind, key.name))),
+        Ok(_) => {
+            Err(Unresolved::Failed(format!("{}.{} {:?} not found", resource.kind, resource.group, key.name)))
+        }
         Err(error) => Err(Unresolved::Api(error)),
     }
 }

@@ -63,7 +63,7 @@ subjects:
 {{/* The resources of the generators, as a JSON list. */}}
 {{- define "coffer.generators" -}}
 {{- $names := list -}}
-{{- range $path, $_ := .Files.Glob "files/crds/generators.*" -}}
+{{- range $path, $_ := .Files.Glob "files/crds/generators.external-secrets.io_*" -}}
 {{- $names = append $names (splitList "_" $path | last | trimSuffix ".yaml") -}}
 {{- end -}}
 {{- without $names "generatorstates" (.Values.processClusterGenerator | ternary "" "clustergenerators") | toJson -}}
@@ -131,6 +131,7 @@ subjects:
 - apiGroups: [generators.external-secrets.io]
   resources: {{ without (include "coffer.generators" . | fromJsonArray) ($wide | ternary "" "clustergenerators") | toJson }}
   verbs: [get]
+- {apiGroups: [generators.coffer.dev], resources: [databaselogins, httpcredentials], verbs: [get]}
 - {apiGroups: [generators.external-secrets.io], resources: [generatorstates], verbs: [get, list, watch, create, patch, delete]}
 - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, update, delete]}
 - {apiGroups: [""], resources: [configmaps], verbs: [get, list, watch]}

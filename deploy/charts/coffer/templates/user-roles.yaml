@@ -1,5 +1,5 @@
 {{- include "coffer.resolveNulls" . -}}
-{{- /* Roles for the cluster's users, with the same resources as in ESO's chart. */ -}}
+{{- /* Roles for the cluster's users, with the resources of ESO's chart and Coffer's own generators. */ -}}
 {{- $v := .Values -}}
 {{- if $v.rbac.create -}}
 {{- $c := dict "root" . "values" dict "suffix" "" -}}
@@ -18,7 +18,8 @@
 {{- end -}}
 {{- $rules := list
   (dict "apiGroups" (list "external-secrets.io") "resources" $kinds "verbs" $verbs)
-  (dict "apiGroups" (list "generators.external-secrets.io") "resources" $generators "verbs" $verbs) -}}
+  (dict "apiGroups" (list "generators.external-secrets.io") "resources" $generators "verbs" $verbs)
+  (dict "apiGroups" (list "generators.coffer.dev") "resources" (list "databaselogins" "httpcredentials") "verbs" $verbs) -}}
 {{- include "coffer.role" (list $c (dict "ending" (print "-" $role) "unbound" true "labels" $labels "rules" $rules
   "cluster" (not $v.scopedRBAC) "namespace" ($v.scopedNamespace | default $.Release.Namespace))) -}}
 {{- end -}}

@@ -101,13 +101,14 @@ fn push_kinds() -> [Json; 2] {
 }
 
 fn generator_kinds() -> Vec<Json> {
-    let crd = |kind: Kind<'_>| kind.crd(generator::GROUP, "v1alpha1");
+    let crd = |kind: Kind<'_>| kind.crd(generator::group_of(kind.kind), generator::VERSION);
     let schemas = generator_schemas();
-    let members = generator::KINDS.map(|(kind, field)| (field.to_owned(), schemas[kind].clone()));
+    let members = (generator::KINDS.iter().chain(generator::OWN_KINDS))
+        .filter_map(|(kind, field)| Some(((*field).to_owned(), schemas.get(*kind)?.clone())));
     let cluster = crd(Kind {
         kind: "ClusterGenerator",
         description: "A generator that every namespace can use.",
-        spec: with_members(schema::<generator::ClusterSpec>(), "generator", members.into()),
+        spec: with_members(schema::<generator::ClusterSpec>(), "generator", members.collect()),
         ..Kind::default()
     });
     let mut state = crd(Kind {
@@ -137,7 +138,7 @@ impl Kind<'_> {
         if let Some(short_name) = self.short_name {
             names["shortNames"] = json!([short_name]);
         }
-        if group == generator::GROUP {
+        if group != GROUP {
             names["categories"] = json!(["external-secrets", "external-secrets-generators"]);
         }
         let mut versions = vec![self.version(version)];
@@ -260,6 +261,7 @@ fn the_catalog_lists_the_same_kinds() {
         coffer_providers::catalog::generators()
             .iter()
             .map(|entry| entry.name)
+            .filter(|kind| generator::group_of(kind) == generator::GROUP)
             .eq(generator::KINDS.map(|(kind, _)| kind))
     );
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{self, FILES_REREAD, REFRESH_AT, RETIRE, REVOKE};
 use coffer_model::{Labels, Object};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
@@ -27,7 +28,7 @@ pub(crate) const FORCE_SYNC: [&str; 2] = [rotation::FORCE_SYNC, PARENT_FORCE_SYN
 
 /// Whether the annotation `name` of an ExternalSecret asks for no new value.
 pub(crate) fn is_no_request(name: &str) -> bool {
-    is_bookkeeping(name) || [ADOPT, FILES_REREAD, REFRESH_AT, RETIRE, REVOKE].contains(&name)
+    is_bookkeeping(name) || [ADOPT, CHECK, FILES_REREAD, REFRESH_AT, RETIRE, REVOKE].contains(&name)
 }
 
 /// Whether a deployment or backup tool sets the annotation `name` for itself, so that it asks for no new value.

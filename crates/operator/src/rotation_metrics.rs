@@ -42,7 +42,7 @@ impl Gauges {
     /// `None` removes a series.
     pub(crate) fn set(&self, key: &ObjectKey, expires: Option<Timestamp>, record: Option<&Rotation>) {
         let labels = [key.name.as_str(), &key.namespace];
-        let open = record.filter(|it| it.stage != Stage::Finished);
+        let open = record.filter(|it| !matches!(it.stage, Stage::Issuing | Stage::Finished));
         let held = open.filter(|it| !it.is_verified() && !it.clear).into_iter().flat_map(Rotation::previous);
         let deadline = held
             .filter(|it| it.fate == Fate::Kept)
@@ -61,7 +61,7 @@ impl Gauges {
             }
         }
         let Some(record) = record else { return self.stage.remove_starting_with(&labels) };
-        for stage in Stage::ALL.into_iter().filter(|stage| *stage != Stage::Issuing) {
+        for stage in Stage::ALL {
             self.stage.set(&[labels[0], labels[1], stage.name()], f64::from(stage == record.stage));
         }
     }

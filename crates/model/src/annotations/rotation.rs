@@ -57,7 +57,7 @@ pub fn rereads_files(annotations: &BTreeMap<String, String>) -> bool {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Stage {
-    /// The new credential is being requested.
+    /// The new credential is being requested and checked.
     #[default]
     Issuing,
     /// The target does not have it yet.
@@ -197,6 +197,12 @@ pub struct Generation {
     /// Whether the server had stopped accepting its predecessor by then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cut_over: bool,
+    /// When the sessions of earlier users stop delaying its rotation.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub sessions_deadline: Option<Timestamp>,
+    /// Whether its values stay for an undo until the next rotation, because nothing has tested their successor.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub spare: bool,
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
@@ -243,7 +249,9 @@ impl Generation {
 
     /// Whether an undo may put it back.
     pub fn is_restorable(&self, now: Timestamp) -> bool {
-        self.fate == Fate::Kept && !self.failed && self.expires.is_none_or(|expires| now < expires)
+        (self.fate == Fate::Kept || self.spare)
+            && !self.failed
+            && self.expires.is_none_or(|expires| now < expires)
     }
 }
 
@@ -267,6 +275,9 @@ pub struct Rotation {
     /// Whether the rotation cannot end until a person acts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
+    /// The version of the ExternalSecret whose refresh keeps failing or waits for a stuck rotation, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stuck_refresh: String,
     /// The objects that may hold an earlier value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<String>,

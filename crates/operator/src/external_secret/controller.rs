@@ -17,6 +17,8 @@ use tokio::sync::Semaphore;
 
 use super::holder_search::Visit;
 use super::indexes::Indexes;
+use super::login::Pause;
+use super::rotation::Failing;
 use super::status;
 use super::target::Own;
 use crate::generator::{Run, Undelivered};
@@ -39,7 +41,7 @@ pub(crate) struct Controller {
     pub(crate) sweeps: Arc<WorkQueue<ObjectKey, ()>>,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
-    /// The searches for holders that may run at once.
+    /// The searches before a deletion that may run at once.
     pub(super) searches: Arc<Semaphore>,
 }
 
@@ -64,6 +66,10 @@ pub(super) struct Memory {
     pub(super) has_lost_neighbour: bool,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
+    /// Since when they have failed, if it has rotations.
+    pub(super) failing: Option<Box<Failing>>,
+    /// The wait after a failed login check.
+    pub(super) pause: Option<Box<Pause>>,
     /// The exact time of the last refresh; the object holds whole seconds.
     pub(super) refreshed: Option<Timestamp>,
     /// Its Secret is being written: the watch may tell of that before the answer comes.

@@ -1,6 +1,6 @@
 //! The one decision of a refresh. Pure: the controller carries it out, and `operator plan` prints it.
 
-use coffer_model::annotations::{self, credentials, key_changes};
+use coffer_model::annotations::{self, credentials, key_changes, login};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::fetch::ReadStores;
 use coffer_resolver::managed;
@@ -240,6 +240,13 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
     }
     record_stores(object, &product.fetched.stores, secret);
     let Some(existing) = existing else { return Ok(wanted) };
+    if let Some(result) = existing.annotation(login::RESULT).filter(|_| existing.data == secret.data) {
+        secret
+            .metadata
+            .annotations
+            .get_or_insert_default()
+            .insert(login::RESULT.to_owned(), result.to_owned());
+    }
     if observed.records_key_changes {
         key_changes::keep(existing, secret);
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::holders::{Inquiry, Inspection, Rollout, Sighting};
@@ -48,6 +47,10 @@ pub(super) struct Report {
     pub(super) holders: Option<Vec<String>>,
     /// Why a restart has failed.
     pub(super) halt: Option<String>,
+    /// Whether the restarts have continued since a halt.
+    pub(super) has_resumed: bool,
+    /// Whether the obstacle has needed a person for a settling time.
+    pub(super) is_stuck: bool,
     pub(super) proof: Option<Unheld>,
 }
 
@@ -72,8 +75,6 @@ pub(crate) struct Visit {
 pub(super) struct Visitor {
     pub(super) inspection: Box<dyn Inspection>,
     pub(super) clock: Arc<dyn Clock>,
-    /// Each search lists much of the cluster.
-    pub(super) searches: Arc<Semaphore>,
     pub(super) settling_time: Duration,
     /// The halt that an earlier task has found.
     pub(super) halt: Option<String>,
@@ -88,7 +89,7 @@ impl Visit {
         interruption: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
         let report = Arc::new(Mutex::new(Report::waiting()));
-        let (shared, is_urgent) = (report.clone(), subject.1.is_urgent);
+        let (shared, inquiry) = (report.clone(), subject.1.clone());
         let task = tokio::spawn(async move {
             let publish = |new: &Report| {
                 if std::mem::replace(&mut *shared.lock(), new.clone()) != *new {
@@ -98,7 +99,7 @@ impl Visit {
             tokio::select! {
                 biased;
                 () = interruption => changed(),
-                () = visitor.run(is_urgent, &publish) => {}
+                () = visitor.run(&inquiry, &publish) => {}
             }
         });
         Self { subject, report, task: AbortOnDropHandle::new(task) }
@@ -113,18 +114,29 @@ impl Visit {
 }
 
 impl Visitor {
-    async fn run(mut self, is_urgent: bool, publish: &(dyn Fn(&Report) + Sync)) {
+    async fn run(mut self, inquiry: &Inquiry, publish: &(dyn Fn(&Report) + Sync)) {
         let (begun, mut clear_since) = (self.clock.monotonic(), None);
         let mut report = Report { halt: self.halt.take(), ..Report::default() };
-        let mut hindrance: Option<String> = None;
+        let (mut rollout, mut stuck_since) = (Rollout::Complete, None);
+        // A search can be slow, and pods cannot wait for it if their credential has ended or is about to.
+        if inquiry.is_cut_over || inquiry.is_urgent {
+            rollout = self.restart(&mut report, publish).await;
+        }
         loop {
-            let Ok(turn) = self.searches.acquire().await else { return };
             let start = self.clock.monotonic();
             let sighting = self.inspection.search().await;
-            drop(turn);
             let end = self.clock.monotonic();
             let mut pause =
                 (end.saturating_sub(begun) / 10).clamp(PAUSE.0, PAUSE.1).max(end.saturating_sub(start));
+            let needs_person = match sighting {
+                Sighting::Holders { .. } => matches!(rollout, Rollout::Stuck(_)),
+                _ => matches!(sighting, Sighting::Stuck { .. }),
+            };
+            stuck_since = stuck_since.or(Some(end)).filter(|_| needs_person);
+            report.is_stuck = stuck_since.is_some_and(|since| self.settling_time < end.saturating_sub(since));
+            // A restart that only waits must not hide what needs a person.
+            let hindrance =
+                hindrance(&rollout).filter(|_| !(needs_person && matches!(rollout, Rollout::Incomplete(_))));
             match sighting {
                 Sighting::Nobody { .. } | Sighting::Untried => {
                     let (is_in_use, is_untried) =
@@ -146,13 +158,13 @@ impl Visitor {
                     names.truncate(MAX_HOLDERS);
                     (clear_since, report.proof, report.is_clear) = (None, None, false);
                     report.holders = Some(names).filter(|names| !names.is_empty()).or(report.holders);
-                    report.obstacle = shortened(hindrance.as_ref().unwrap_or(&obstacle));
+                    report.obstacle = shortened(hindrance.unwrap_or(&obstacle));
                     publish(&report);
                     // The restart engine decides when a halt ends. An urgent restart goes past some failed
                     // workloads, so repeating it would give a bad value to all.
-                    if report.halt.is_none() || !is_urgent {
+                    if report.halt.is_none() || !inquiry.is_urgent {
                         let had_rolled = report.has_rolled;
-                        hindrance = self.restart(&mut report, publish).await;
+                        rollout = self.restart(&mut report, publish).await;
                         pause = if report.has_rolled && !had_rolled { Duration::ZERO } else { pause };
                     }
                 }
@@ -161,22 +173,30 @@ impl Visitor {
         }
     }
 
-    /// Returns why a workload cannot be restarted now.
-    async fn restart(&mut self, report: &mut Report, publish: &(dyn Fn(&Report) + Sync)) -> Option<String> {
+    async fn restart(&mut self, report: &mut Report, publish: &(dyn Fn(&Report) + Sync)) -> Rollout {
         let mut progress = |line: &str| {
             (report.has_rolled, report.obstacle) = (false, shortened(line));
+            report.has_resumed |= report.halt.take().is_some();
             publish(report);
         };
         let rollout = self.inspection.restart(&mut progress).await;
         report.has_rolled = rollout == Rollout::Complete;
-        let hindrance = match rollout {
-            Rollout::Complete => return None,
-            Rollout::Incomplete(why) | Rollout::Stuck(why) => why,
-            Rollout::Failed(why) => report.halt.insert(shortened(&why)).clone(),
-        };
-        report.obstacle = shortened(&hindrance);
-        publish(report);
-        Some(hindrance)
+        if let Rollout::Failed(why) = &rollout {
+            report.halt = Some(shortened(why));
+        }
+        if let Some(why) = hindrance(&rollout).filter(|_| !report.is_stuck) {
+            report.obstacle = shortened(why);
+            publish(report);
+        }
+        rollout
+    }
+}
+
+/// Why a workload cannot be restarted now.
+fn hindrance(rollout: &Rollout) -> Option<&str> {
+    match rollout {
+        Rollout::Complete => None,
+        Rollout::Incomplete(why) | Rollout::Stuck(why) | Rollout::Failed(why) => Some(why),
     }
 }
 

@@ -251,6 +251,8 @@ pub(crate) enum Ending {
     /// The Secret keeps a token of an earlier ExternalSecret, and nothing shows that it is valid.
     TokenUnverified,
 
+    /// New values have not passed the login check.
+    LoginFailed,
     /// New values are not allowed yet.
     Held,
     /// Somebody else wrote at the same time.
@@ -379,6 +381,7 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             Next::AtInterval,
         ),
 
+        Ending::LoginFailed => row(false, "LoginFailed", "", false, Next::BackOff),
         Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }

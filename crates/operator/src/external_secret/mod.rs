@@ -7,6 +7,7 @@
 //! 3. `decide` turns both into actions or a `refusal`. It is pure, and `loss` has its rules.
 //! 4. `act` copies what is displaced, stores what is generated, and writes the target.
 //!
+//! Before the last step, `login` tries the credentials that it would replace.
 //! `report` then writes the status. `operator plan` takes the first three steps.
 
 mod act;
@@ -20,8 +21,10 @@ mod holder_search;
 mod idle;
 mod ignored;
 mod indexes;
+mod login;
 mod loss;
 pub(crate) mod machine;
+mod metadata;
 pub(crate) mod observe;
 mod pending;
 pub(crate) mod produce;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coffer_model::annotations::login::Checked;
 use coffer_model::hash;
 use coffer_providers::budget::Budget;
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -16,18 +17,19 @@ use futures::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 
 use super::controller::Controller;
-use super::decide::decide;
+use super::decide::{Action, Decision, decide};
 use super::due::Due;
 use super::end::{End, failed, fetch_failed, refused};
 use super::indexes::Link;
+use super::login::Change;
 use super::machine::{self, Ending, Step, Why};
 use super::observe::{self, Observed, Target};
 use super::produce::{self, Product};
 use super::refusal::{Hold, named};
 use super::standing::CredentialStatus;
 use super::{generic, restored, rotation, target};
-use crate::generated::{Class, Entry, NextGeneration, Stored, Trigger, writer};
-use crate::generator::{self, Delivery, Issuer, Reserved, Run};
+use crate::generated::{Class, Entry, Location, NextGeneration, Stored, Trigger, writer};
+use crate::generator::{self, Delivery, Issuer, Reserved, Resolved, Run};
 use crate::generator_state::Holder;
 use crate::internal;
 
@@ -73,6 +75,9 @@ impl Controller {
                             return Ok((time.map_or(Outcome::Done, Outcome::After), false));
                         }
                     };
+                    if let Some(wait) = self.paused(object).boxed().await {
+                        return Ok((Outcome::After(wait), false));
+                    }
                     let refresh = Refresh { controller: self, object, spec, why, standing, cancelled };
                     let end;
                     (end, waiting) = self.pending(object, refresh.run(&mut stored).boxed()).boxed().await;
@@ -87,7 +92,13 @@ impl Controller {
             },
         };
         let has_expired = standing.expires.is_some_and(|expires| expires <= self.shared.clock.now());
-        Ok((self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?, true))
+        let values_wait =
+            end.ending == Ending::LoginFailed || end.ending == Ending::Held && standing.hold.is_some();
+        let outcome = self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?;
+        if let Some(spec) = object.spec.as_deref().ok().filter(|_| values_wait) {
+            self.apply_metadata(object, spec).boxed().await?;
+        }
+        Ok((outcome, true))
     }
 
     /// Reads the generated values, and records those that only the target has.
@@ -123,6 +134,10 @@ impl Refresh<'_> {
         let Self { controller, object, spec, standing, .. } = self;
         let now = controller.shared.clock.now();
         let is_open = spec.windows.as_ref().is_none_or(|it| it.blocked_for(now).is_none());
+        // Its generator cannot issue another, and none is retired without the target, so the present values return.
+        if standing.is_exhausted && stored.location == Location::DeletedTarget {
+            stored.location = Location::Record;
+        }
         let mut next = NextGeneration::new((object, spec), stored, &standing.expiring(now), is_open, now);
         // In a foreground deletion, the target goes first.
         if next.trigger == Some(Trigger::TargetDeleted) && !controller.is_alive_now(object).await? {
@@ -147,8 +162,10 @@ impl Refresh<'_> {
     async fn obstacle(self, stored: &Stored, next: &NextGeneration) -> Result<Option<End>, ApiError> {
         let Self { controller, object, spec, why, standing, .. } = self;
         let is_urgent = why == Why::Drifted || !standing.expiring(controller.shared.clock.now()).is_empty();
-        if let Some(why) =
-            standing.hold.as_ref().filter(|_| !is_urgent && (next.issues(spec) || spec.reads_stores()))
+        if let Some(why) = standing
+            .hold
+            .as_ref()
+            .filter(|_| !is_urgent && (next.issues(spec) || standing.is_blocked && spec.reads_stores()))
         {
             return Ok(Some(failed(Ending::Held, why).saying(format!(": {why}"))));
         }
@@ -228,8 +245,8 @@ impl Refresh<'_> {
     ) -> Option<Result<End, Hold>> {
         let Self { controller, object, spec, standing, cancelled, .. } = self;
         let generators = generator::resolve_all(&controller.shared, object, spec).await?;
-        let kinds = BTreeMap::from_iter(
-            generators.iter().filter_map(|(index, it)| Some((*index, it.as_ref().ok()?.kind()))),
+        let resolved = BTreeMap::from_iter(
+            generators.iter().filter_map(|(index, it)| Some((*index, it.as_ref().ok()?.clone()))),
         );
         let mut run = self.start(&next).await;
         let interruption = run.interruption(cancelled);
@@ -243,8 +260,10 @@ impl Refresh<'_> {
             Some(Ok((fetched, mut issued))) => {
                 let mut credentials = run.credentials().unwrap_or_default();
                 for entry in &mut issued {
-                    let (key, kind) =
-                        (entry.source.index.to_string(), kinds.get(&entry.source.index).copied());
+                    let (key, kind) = (
+                        entry.source.index.to_string(),
+                        resolved.get(&entry.source.index).map(Resolved::kind),
+                    );
                     (entry.credential, entry.revocable) =
                         (credentials.remove(&key), run.revocable().contains(&key));
                     entry.class = Class::of_value(
@@ -256,7 +275,7 @@ impl Refresh<'_> {
                 if !next.has_values() {
                     next.generation.since = run.oldest().unwrap_or(controller.shared.clock.now());
                 }
-                let deliver = self.deliver(stored, next, (fetched, issued), &run).boxed();
+                let deliver = self.deliver(stored, next, (fetched, issued), (&run, &resolved)).boxed();
                 Budget::current().interruptible(cancelled.cancelled(), deliver).await
             }
             Some(Err(error)) => Some(Ok(fetch_failed(spec, &error))),
@@ -285,7 +304,7 @@ impl Refresh<'_> {
         stored: &mut Stored,
         next: NextGeneration,
         values: (Fetched, Vec<Entry>),
-        run: &Run,
+        (run, generators): (&Run, &BTreeMap<usize, Resolved>),
     ) -> Result<End, Hold> {
         let Self { controller, object, spec, standing, .. } = self;
         let shared = &controller.shared;
@@ -321,7 +340,7 @@ impl Refresh<'_> {
             memory.has_credentials |= product.credentials.as_ref().is_some_and(|it| it.expires().is_some());
         });
         let is_put_back = product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
-        let written = self.write(stored, &product, target).boxed().await;
+        let written = self.write(stored, &product, target, generators).boxed().await;
         let mut end = written.unwrap_or_else(|error| failed(Ending::WriteFailed, error.message));
         if let Some(generation) = product.generation.as_ref().filter(|_| end.delivery == Delivery::Complete) {
             end.since = (generation.interval.is_some() || !spec.is_periodic()).then_some(generation.since);
@@ -359,6 +378,7 @@ impl Refresh<'_> {
         stored: &mut Stored,
         product: &Product,
         mut target: Target,
+        generators: &BTreeMap<usize, Resolved>,
     ) -> Result<End, ApiError> {
         let Self { controller, object, spec, why, standing, .. } = self;
         let (key, earlier, fingerprint) =
@@ -395,10 +415,45 @@ impl Refresh<'_> {
                     && super::requests::is_served(&rotation::request_digest(object), &it.request)
         });
         let (decision, target) = (decide(&observed, product), observed.target);
-        Ok(match decision {
-            Ok(decision) => controller.act((object, spec), decision, &target, stored, fingerprint).await,
-            Err(refusal) => refused(&key.name, &refusal),
+        let mut decision = match decision {
+            Ok(decision) => decision,
+            Err(refusal) => return Ok(refused(&key.name, &refusal)),
+        };
+        let changed = |entry| Change::generated(entry, stored.current(), product.generation.as_ref());
+        let changes = generators.iter().filter_map(changed).collect();
+        Ok(match self.check(&mut decision, &target, changes).boxed().await {
+            Ok(()) => controller.act((object, spec), decision, &target, stored, fingerprint).await,
+            Err(end) => end,
         })
+    }
+
+    /// Tries the credentials that `decision` would deliver, and adds the result to its write.
+    async fn check(
+        self,
+        decision: &mut Decision,
+        target: &Target,
+        mut changes: Vec<Change>,
+    ) -> Result<(), End> {
+        let Self { controller, object, spec, why, .. } = self;
+        let existing = target.secret.as_ref();
+        for action in &mut decision.actions {
+            let wanted = match action {
+                Action::Write(wanted) if existing.is_none_or(|it| it.data != wanted.secret.data) => {
+                    Some(wanted)
+                }
+                Action::WriteGeneric(_) => None,
+                _ => continue,
+            };
+            changes.extend(wanted.as_ref().and_then(|it| Change::annotated(object, existing, it)));
+            let checked = controller.check_logins((object, spec), changes).await?;
+            if let Some((checked, wanted)) = checked.zip(wanted) {
+                // A repair replaces an edit by hand, not the value that the pods have.
+                let checked = if why == Why::Drifted { Checked::Accepted } else { checked };
+                checked.write(&mut wanted.secret.metadata);
+            }
+            break;
+        }
+        Ok(())
     }
 
     /// The Secrets that it controls under other names.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::rotation::RETIRE;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_providers::budget::Budget;
 use coffer_resolver::spec::ExternalSecret;
@@ -13,6 +14,7 @@ use coffer_types::time::Timestamp;
 use super::controller::Controller;
 use super::end::End;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot};
+use super::rotation::Failing;
 use super::status;
 
 impl Controller {
@@ -78,7 +80,18 @@ impl Controller {
         if let Some(binding) = end.binding {
             new.binding = binding;
         }
-        self.remember(object, |memory| memory.failed = !conclusion.refreshed);
+        let pause = self.remember(object, |memory| {
+            memory.failed = !conclusion.refreshed;
+            let earlier = memory.failing.take();
+            if memory.failed && end.ending != Ending::Held && object.annotations.contains_key(RETIRE) {
+                let (version, since) = (object.synced_version(None), self.shared.clock.now());
+                let earlier = earlier.filter(|it| it.version == version);
+                memory.failing = earlier.or_else(|| Some(Box::new(Failing { version, since })));
+            }
+            memory.pause.take_if(|_| conclusion.refreshed);
+            let pause = memory.pause.as_ref().filter(|_| end.ending == Ending::LoginFailed);
+            pause.map(|it| it.next_look(self.shared.clock.monotonic()))
+        });
         if conclusion.refreshed {
             // Whole seconds, as the object keeps them.
             new.refresh_time = Timestamp::from_second(started.as_second()).ok();
@@ -89,7 +102,7 @@ impl Controller {
         }
         self.write_status(object, &new).await?;
         Ok(match (conclusion.next, spec) {
-            (Next::BackOff, _) => Outcome::Retry,
+            (Next::BackOff, _) => pause.map_or(Outcome::Retry, Outcome::After),
             (Next::AtInterval, Some(spec)) => {
                 let snapshot = Snapshot::new(spec, &new, &new.synced, self.shared.clock.now());
                 let snapshot = Snapshot { refresh_time: Some(started), ..snapshot }.spread(&object.key);

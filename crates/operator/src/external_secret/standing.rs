@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
-use coffer_model::annotations::rotation::{RETIRE, Undone, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{RETIRE, Rotation, Undone, WHEN_UNUSED};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
+use super::login::Setting;
 use super::rotation::{self, Step};
 use crate::expiry::{self, Share};
 use crate::generator::{Reserved, Run};
@@ -25,8 +26,8 @@ pub(super) struct CredentialStatus {
     due: BTreeMap<String, Timestamp>,
     /// The first expiry.
     pub(super) expires: Option<Timestamp>,
-    /// When the restarts of its rotation become urgent.
-    urgency: Option<Timestamp>,
+    /// When its rotation becomes urgent or stuck.
+    deadlines: Vec<Timestamp>,
     /// Whether the credentials are retired when unused.
     pub(super) is_traced: bool,
     /// The name of the companion, or "".
@@ -38,7 +39,9 @@ pub(super) struct CredentialStatus {
     /// What its refresh must not retire.
     pub(super) reserved: Reserved,
     /// Whether the companion cannot be written.
-    is_blocked: bool,
+    pub(super) is_blocked: bool,
+    /// Whether a generator has used up its capacity.
+    pub(super) is_exhausted: bool,
     /// Why the annotations allow no refresh.
     pub(super) invalid: Option<String>,
 }
@@ -83,7 +86,7 @@ impl CredentialStatus {
             .values()
             .copied()
             .chain(self.expires)
-            .chain(self.urgency)
+            .chain(self.deadlines.iter().copied())
             .filter(|time| now < *time)
             .min();
         next.map(|time| expiry::span(now, time))
@@ -116,7 +119,8 @@ impl Controller {
             return Ok(CredentialStatus::default());
         };
         let (traced, share) = (is_traced(object, spec), Share::of(&object.annotations));
-        let invalid = traced.as_ref().err().or(share.as_ref().err()).cloned();
+        let invalid =
+            traced.as_ref().err().or(share.as_ref().err()).cloned().or_else(|| Setting::of(object).err());
         let mut standing =
             CredentialStatus { is_traced: traced == Ok(true), invalid, ..CredentialStatus::default() };
         let secrets = &self.shared.caches.secrets;
@@ -145,13 +149,17 @@ impl Controller {
             true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
             false => self.without_rotation(object, target).await?,
         };
-        let Step { credentials, terms, record, undone, urgency, hold, is_blocked, reserved } = step;
-        (standing.urgency, standing.undone, standing.reserved) = (urgency, undone, reserved);
+        let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, is_exhausted, reserved } =
+            step;
+        (standing.deadlines, standing.undone, standing.reserved) = (deadlines, undone, reserved);
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
-        (standing.hold, standing.is_blocked) = (hold, is_blocked);
+        (standing.hold, standing.is_blocked, standing.is_exhausted) = (hold, is_blocked, is_exhausted);
         if standing.is_traced || record.is_some() {
             standing.companion = rotation::companion_key(object).name;
         }
+        let mut blocked = Rotation::default();
+        blocked.stuck = true;
+        let record = record.or(is_blocked.then_some(blocked));
         self.shared.metrics.rotations.set(&object.key, standing.expires, record.as_ref());
         self.remember(object, |memory| {
             memory.has_credentials = standing.expires.is_some() || record.is_some()

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::annotations::NOTIFIED;
+use coffer_model::annotations::login::Checked;
 use coffer_model::annotations::rotation::{
     self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, Undone,
 };
@@ -43,6 +44,7 @@ pub(super) struct Delivered {
     pub(super) values: SecretMap,
     pub(super) states: Vec<String>,
     pub(super) annotations: BTreeMap<String, String>,
+    pub(super) checked: Option<Checked>,
 }
 
 #[derive(Default)]
@@ -82,7 +84,11 @@ impl Companion {
     }
 
     /// Makes what the target has the current generation.
-    pub(super) fn follow(&mut self, Delivered { values, states, annotations }: Delivered, now: Timestamp) {
+    pub(super) fn follow(
+        &mut self,
+        Delivered { values, states, annotations, checked }: Delivered,
+        now: Timestamp,
+    ) {
         let (verified, Self { record, values: all }) = (self.record.verified, self);
         let is_same = |it: &Generation| it.states == states && all.get(&it.number) == Some(&values);
         if let Some(current) = record.generations.last_mut().filter(|it| is_same(it)) {
@@ -90,8 +96,13 @@ impl Companion {
             return;
         }
         let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
-        new.restores =
-            record.generations.iter().rfind(|it| it.fate == Fate::Kept && is_same(it)).map(|it| it.number);
+        new.restores = record
+            .generations
+            .iter()
+            .rfind(|it| (it.fate == Fate::Kept || it.spare) && is_same(it))
+            .map(|it| it.number);
+        (new.logged_in, new.cut_over) = (checked.is_some(), checked == Some(Checked::CutOver));
+        record.generations.iter_mut().for_each(|it| it.spare = false);
         let was_rolling =
             record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
         if let Some(replaced) = record.generations.last_mut() {
@@ -167,9 +178,9 @@ impl Companion {
     }
 }
 
-/// Whether nobody holds it, and nothing is left to revoke.
+/// Whether nobody holds it, and nothing is left to revoke or to restore.
 fn is_settled(generation: &Generation, verified: u64) -> bool {
-    generation.fate.has_ended() && generation.number < verified
+    generation.fate.has_ended() && generation.number < verified && !generation.spare
 }
 
 #[cfg(test)]
@@ -184,7 +195,8 @@ mod tests {
         let (mut companion, mut secret) = (Companion::default(), None);
         for number in 1..=20 {
             let values = SecretMap::from([("password".to_owned(), number.to_string().into())]);
-            let delivered = Delivered { values, states: Vec::new(), annotations: BTreeMap::new() };
+            let delivered =
+                Delivered { values, states: Vec::new(), annotations: BTreeMap::new(), checked: None };
             companion.follow(delivered, Timestamp::UNIX_EPOCH);
             companion.record.stage = Stage::Rolling;
             secret = Some(companion.write(&owner, None).unwrap());

@@ -6,7 +6,7 @@
 //! | any, while the target is not what was written or does not name its credentials | no |
 //! | named by an emergency, once the target has none that it names | at once |
 //! | of a kept generation, or was never delivered | with a proof for the current generation |
-//! | of the oldest good generation, while no pod has tried the current one | no |
+//! | of the oldest good generation, while neither a check nor a pod has tried the current one | no |
 //! | possibly delivered, while the companion lacks its values | no, because its copies cannot be found |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,6 +94,7 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
     };
     let (verified, mut retire) = (record.verified, BTreeSet::new());
     let previous = record.generations.len() - 1;
+    let is_untested = !record.generations[previous].logged_in;
     for generation in &mut record.generations[..previous] {
         generation
             .states
@@ -101,6 +102,11 @@ pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
         let own = Vec::from_iter(generation.states.iter().filter(|name| is_free(name)));
         let is_requested = own.iter().any(|name| facts.emergency.contains(name.as_str()));
         let is_gone = own.iter().all(|name| !facts.states.contains_key(*name));
+        generation.spare |= is_proven
+            && is_untested
+            && generation.fate == Fate::Kept
+            && !generation.failed
+            && generation.credentials().is_none_or(|it| it.entries.is_empty());
         generation.fate = match generation.fate {
             Fate::Kept | Fate::Retiring if is_gone && !own.is_empty() => Fate::Revoked,
             Fate::Kept | Fate::Retiring if is_gone && generation.number < verified => Fate::Unused,
@@ -177,11 +183,14 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
         }
     };
     if let Some(halt) = &report.halt {
-        (record.halt, current.failed) = (halt.clone(), true);
+        // The first generation has replaced nothing, so it is not the cause.
+        (record.halt, current.failed) = (halt.clone(), 1 < current.number);
+    } else if report.has_resumed {
+        (record.halt, current.failed) = Default::default();
     }
     record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
     record.obstacle.clone_from(&report.obstacle);
-    record.clear = report.is_clear;
+    (record.clear, record.stuck) = (report.is_clear, report.is_stuck);
     if let Some(holders) = &report.holders {
         record.holders.clone_from(holders);
     }
@@ -196,6 +205,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
         }
         Some(proof)
             if let Some(fallback) = fallback
+                && !current.logged_in
                 && (proof.is_untried || has_failed && !proof.is_in_use) =>
         {
             record.obstacle =
@@ -259,6 +269,16 @@ pub(super) fn is_unfinished(record: &Rotation) -> bool {
 pub(super) fn unsettled(record: &Rotation) -> BTreeSet<String> {
     let open = record.generations.iter().filter(|it| is_unfinished(record) && it.number <= record.begun);
     open.flat_map(|it| it.states.clone()).collect()
+}
+
+/// How many credentials of the generator entry `index` are not revoked yet.
+pub(super) fn valid_credentials(record: &Rotation, index: usize) -> usize {
+    let live = record.generations.iter().filter(|it| !it.fate.has_ended());
+    let state = |it: &Generation| {
+        Some(it.credentials()?.entries.remove(&index.to_string())?.state)
+            .filter(|name| it.states.contains(name))
+    };
+    BTreeSet::from_iter(live.filter_map(state)).len()
 }
 
 /// Whether one more credential would exceed [`MAX_LIVE`].

@@ -4,8 +4,10 @@
 //! `companion` keeps the values, `states` the GeneratorStates, `holder_search` gathers the evidence, and `machine` decides.
 
 mod companion;
+mod failing;
 mod machine;
 mod request;
+mod sessions;
 mod states;
 mod undo;
 
@@ -13,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::{self, Credentials, Term};
 use coffer_model::annotations::key_changes;
+use coffer_model::annotations::login::Checked;
 use coffer_model::annotations::rotation::{self, RETIRE, REVOKE, Rotation, Stage, UNDO, Undone};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::managed::{self, Owned};
@@ -25,13 +28,14 @@ use serde::de::IgnoredAny;
 
 use self::companion::{Companion, Delivered};
 pub(super) use self::companion::{key as companion_key, request_digest};
+pub(super) use self::failing::Failing;
 use self::machine::Facts;
 use self::states::{States, terms};
 use super::controller::Controller;
 use super::holder_search::{Report, Visit, Visitor};
 use super::target;
 use crate::generated::provenance::{self, Provenance};
-use crate::generator::Reserved;
+use crate::generator::{self, Reserved};
 use crate::holders::{Inquiry, Rotations};
 use crate::shared::FIELD_MANAGER;
 
@@ -47,8 +51,10 @@ pub(super) struct Step {
     pub(super) record: Option<Rotation>,
     /// The values that were undone, and that only a request delivers again.
     pub(super) undone: Option<Undone>,
-    /// When its restarts become urgent.
-    pub(super) urgency: Option<Timestamp>,
+    /// When it becomes urgent or stuck.
+    pub(super) deadlines: Vec<Timestamp>,
+    /// Whether a generator has used up its capacity.
+    pub(super) is_exhausted: bool,
     /// Why the values must not be replaced now.
     pub(super) hold: Option<String>,
     /// Whether the companion cannot be written. No event tells when it can.
@@ -186,10 +192,14 @@ impl Case<'_> {
         if !is_wanted && !is_needed {
             return self.end(credentials.unwrap_or_default()).await;
         }
+        let mut report = self.report(&companion.record);
+        if let Ok(report) = &mut report {
+            Box::pin(self.await_sessions(&mut companion, report)).await.map_err(Failure::Passing)?;
+        }
         let record = &mut companion.record;
         (record.target, record.synced) = (object.target().name, object.status.synced.clone());
         let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
-        let (waiting, report) = (waiting.unwrap_or_default(), self.report(record));
+        let waiting = waiting.unwrap_or_default();
         let in_use =
             credentials.as_ref().map(|it| it.states().chain(waiting.iter().map(String::as_str)).collect());
         let named = self.emergency();
@@ -203,27 +213,46 @@ impl Case<'_> {
             report: report.as_ref().map_err(String::as_str),
         };
         let orders = machine::advance(record, &facts);
+        let exhausted = Box::pin(self.exhausted(record)).await;
+        let limit = exhausted.or(machine::is_full(record).then_some(machine::MAX_LIVE));
+        // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
+        let hold = limit
+            .filter(|_| self.is_traced && is_delivered && !awaits_successor)
+            .map(|limit| format!("{limit} credentials are valid already, and {}", record.obstacle));
+        let refresh = (controller.remember(object, |memory| memory.failing.clone()), hold.is_some());
+        let stuck_from = failing::note(object, (&before, record), refresh, controller.shared.clock.now());
         self.store(&mut companion, request).await?;
         self.announce(&before, &companion.record);
         for proof in orders.retire {
             self.retire(proof).await.map_err(Failure::Passing)?;
         }
         self.visit(Some(&companion.record).filter(|_| orders.search));
-        // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
-        let is_full = self.is_traced && machine::is_full(&companion.record);
-        let hold = (is_full && is_delivered && !awaits_successor).then(|| {
-            format!("{} credentials are valid already, and {}", machine::MAX_LIVE, companion.record.obstacle)
-        });
         Ok(Step {
             credentials: credentials.unwrap_or_default(),
             terms: terms(&states),
-            urgency: machine::urgency(&companion.record),
+            deadlines: machine::urgency(&companion.record).into_iter().chain(stuck_from).collect(),
+            is_exhausted: exhausted.is_some(),
             reserved: Reserved::States(machine::unsettled(&companion.record)),
             record: Some(companion.record),
             undone,
             hold,
             is_blocked: false,
         })
+    }
+
+    /// The capacity of a generator that has as many valid credentials.
+    async fn exhausted(&self, record: &Rotation) -> Option<usize> {
+        for (index, reference) in Vec::from_iter(self.spec.generators()) {
+            let valid = machine::valid_credentials(record, index);
+            if 1 < valid
+                && let Ok(by) =
+                    generator::resolve(&self.controller.shared, &self.object.key.namespace, reference).await
+                && let Some(capacity) = by.generator().capacity().filter(|it| *it <= valid)
+            {
+                return Some(capacity);
+            }
+        }
+        None
     }
 
     fn emergency(&self) -> BTreeSet<&str> {
@@ -266,7 +295,8 @@ impl Case<'_> {
         let annotations =
             names.into_iter().filter_map(|name| Some((target.annotation(&name)?.to_owned(), name)));
         let annotations = annotations.map(|(text, name)| (name, text)).collect();
-        companion.follow(Delivered { values, states, annotations }, shared.clock.now());
+        let checked = Checked::of(&target.metadata);
+        companion.follow(Delivered { values, states, annotations, checked }, shared.clock.now());
         Ok(())
     }
 
@@ -338,7 +368,6 @@ impl Case<'_> {
                 .holders
                 .inspect(Inquiry { known: record.holders.clone(), ..subject.1.clone() }),
             clock: controller.shared.clock.clone(),
-            searches: controller.searches.clone(),
             settling_time: rotations.settling_time,
             halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty() && !subject.1.is_urgent),
         };
@@ -383,7 +412,10 @@ impl Case<'_> {
         let number = after.current().map(|it| it.number).unwrap_or_default();
         if after.stuck && !before.stuck {
             self.controller.event(self.object, Severity::Warning, "RotationStuck", &after.obstacle);
-        } else if after.stage == Stage::Finished && before.stage != Stage::Finished && 1 < number {
+        } else if after.stage == Stage::Finished
+            && !matches!(before.stage, Stage::Issuing | Stage::Finished)
+            && 1 < number
+        {
             let text = format!("nobody holds a value from before generation {number}");
             self.controller.event(self.object, Severity::Normal, "RotationFinished", text);
         }

@@ -1,10 +1,12 @@
 //! Puts the values of an earlier generation back into the target.
 
 use coffer_model::annotations::credentials::{self, Credentials};
+use coffer_model::annotations::login::Checked;
 use coffer_model::annotations::rotation::Generation;
 use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_model::{Object, hash};
+use coffer_providers::login::Outcome;
 use coffer_resolver::managed;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
@@ -12,6 +14,7 @@ use coffer_runtime::events::Severity;
 
 use super::companion::Companion;
 use crate::external_secret::controller::Controller;
+use crate::external_secret::login::Setting;
 use crate::external_secret::target::Own;
 use crate::generated::provenance::{self, Provenance};
 use crate::generator;
@@ -22,6 +25,7 @@ struct Restorable<'a> {
     generation: &'a Generation,
     values: &'a SecretMap,
     replaced: &'a SecretMap,
+    has_logged_in: bool,
 }
 
 impl Controller {
@@ -39,8 +43,7 @@ impl Controller {
             return Ok(None);
         }
         let Some(proof) = self.prove_restorable(object, companion, number).await? else {
-            let text =
-                "the requested generation was not restored, because it has failed, expired or been revoked";
+            let text = "the requested generation was not restored, because it has failed, expired, been revoked or cannot log in";
             self.event(object, Severity::Warning, "UndoRefused", text);
             return Ok(None);
         };
@@ -74,14 +77,28 @@ impl Controller {
         }
         let values = companion.values(generation).filter(|values| !values.is_empty());
         let replaced = record.current().and_then(|current| companion.values(current));
-        Ok(values.zip(replaced).map(|(values, replaced)| Restorable { generation, values, replaced }))
+        let mut has_logged_in = false;
+        if let Ok(Some(setting)) = Setting::of(object)
+            && let Some(Ok(login)) = values.map(|it| setting.login(it))
+        {
+            match Box::pin(setting.try_login(&login, &self.login_context(object))).await {
+                Outcome::Rejected(_) => return Ok(None),
+                outcome => has_logged_in = outcome == Outcome::Accepted,
+            }
+        }
+        Ok(values.zip(replaced).map(|(values, replaced)| Restorable {
+            generation,
+            values,
+            replaced,
+            has_logged_in,
+        }))
     }
 
     async fn restore(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-        Restorable { generation, values, replaced }: &Restorable<'_>,
+        Restorable { generation, values, replaced, has_logged_in }: &Restorable<'_>,
         target: &Secret,
     ) -> Result<Secret, ApiError> {
         let (mut wanted, now, name) = (target.clone(), self.shared.clock.now(), &object.key.name);
@@ -92,6 +109,9 @@ impl Controller {
             .retain(|key, _| *key != provenance::annotation(object) && *key != credentials::annotation(name));
         annotations.extend(generation.annotations.clone());
         annotations.insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&wanted.data));
+        if *has_logged_in {
+            Checked::Accepted.write(&mut wanted.metadata);
+        }
         // The next refresh counts from now, or it would end the undo at once.
         // The import accepts only a later write than the recorded one, and a clock can go back.
         let last = Provenance::of(target, object).and_then(|it| it.time()).max(object.status.refresh_time);

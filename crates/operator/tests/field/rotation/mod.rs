@@ -1,5 +1,6 @@
 //! Credentials that expire, and their rotation.
 
+mod login;
 pub(crate) mod outside;
 pub(crate) mod site;
 mod undo;
@@ -136,6 +137,10 @@ async fn a_halt_ends_when_the_failed_workload_works() {
     assert!(site.record().stuck);
     site.outside().workloads[0].is_broken = false;
     assert!(site.outside().start_pod(0, value(2), site.world.clock.monotonic()));
+    site.outside().copy = Some(value(1));
+    site.pass(100).await;
+    assert_eq!((site.record().stuck, site.record().halt.as_str()), (false, ""));
+    site.outside().copy = None;
     site.pass(100).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
 }
@@ -827,6 +832,13 @@ async fn a_value_from_a_store_is_rolled_out_and_verified() {
     let record = site.record();
     assert_eq!((record.stage, record.previous()[0].fate), (Stage::Finished, Fate::Unused));
     assert_eq!(site.outside().holder("old"), None);
+    // Nothing has tested the new value, so the one before it stays until the next rotation.
+    site.world.remote.set("key", "newer");
+    site.rotate_and_pass(100).await;
+    assert!(site.world.secret(COMPANION).unwrap().values().eq(["new", "newer"]));
+    site.undo(2);
+    site.pass(100).await;
+    assert_eq!((site.outside().holder("newer"), site.record().stage), (None, Stage::Finished));
     assert!(site.world.secret(COMPANION).unwrap().values().eq(["new"]));
 }
 

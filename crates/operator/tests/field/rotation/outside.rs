@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Sighting};
-use coffer_providers::contract::{Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError};
+use coffer_providers::contract::{
+    Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError, SecretMap,
+};
+use coffer_providers::login::{Outcome, Sessions};
 use coffer_runtime::api::ObjectKey;
 use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
@@ -26,6 +29,7 @@ pub(crate) const VALUE: &str = "s3cret-";
 pub(crate) const WRONG: &str = "wrong";
 /// The backends that can be down.
 pub(crate) const SERVER: &str = "server";
+pub(crate) const LOGIN: &str = "login";
 pub(crate) const SEARCH: &str = "search";
 /// More calls than this at one instant are a loop.
 const MAX_CALLS: u64 = 600;
@@ -39,6 +43,7 @@ pub(crate) enum Mistake {
     RenewsForNoTime,
     LosesRetirement,
     MisreadsLifetime,
+    TakesRejectionForLogin,
 }
 
 /// Its times are monotonic, because the server has its own clock.
@@ -47,7 +52,7 @@ pub(crate) struct Lease {
     pub(crate) ends: Duration,
     pub(crate) limit: Duration,
     pub(crate) is_revoked: bool,
-    works: bool,
+    pub(crate) works: bool,
 }
 
 #[derive(Default)]
@@ -71,6 +76,14 @@ pub(crate) struct Outside {
     /// What an issue or a renewal grants, and the maximum lifetime.
     pub(crate) lifetime: (Duration, Duration),
     pub(crate) issues_bad_ones: bool,
+    /// Whether its generator has a login check, and how many logins that has failed.
+    pub(crate) checks: bool,
+    pub(crate) rejections: usize,
+    pub(crate) capacity: Option<usize>,
+    /// The open sessions of each user.
+    pub(crate) sessions: u64,
+    /// Whether a search finds a holder that needs a person.
+    pub(crate) has_unchecked_holder: bool,
     pub(crate) rejects_companion: bool,
     /// Whether it issues tokens, which have no term to renew.
     pub(crate) issues_tokens: bool,
@@ -206,6 +219,8 @@ impl Services {
             found("a pod is stale or not ready")
         } else if earlier.values().any(|it| *it != current && outside.copy.as_ref() == Some(it)) {
             found("a copy has an earlier value")
+        } else if outside.has_unchecked_holder {
+            Sighting::Stuck { obstacle: "an Ingress cannot be checked".to_owned(), names: Vec::new() }
         } else {
             Sighting::Nobody { is_in_use: visible.iter().any(|it| it.running.is_some()) }
         }
@@ -269,6 +284,37 @@ impl Generator for Services {
             Some(Lifetime::new(self.wall(ends), Some(self.wall(lease.limit))))
         };
         self.call(SERVER, renew).await
+    }
+
+    fn capacity(&self) -> Option<usize> {
+        self.outside.lock().capacity
+    }
+
+    async fn check(
+        &self,
+        _: &Json,
+        values: &SecretMap,
+        _: &ProviderContext,
+    ) -> Result<Option<Outcome>, ProviderError> {
+        if !self.outside.lock().checks {
+            return Ok(None);
+        }
+        let login = |outside: &mut Outside, now| {
+            let works = outside.works(std::str::from_utf8(values["token"].expose()).unwrap(), now)
+                || self.mistake == Some(Mistake::TakesRejectionForLogin);
+            outside.rejections += usize::from(!works);
+            Some(if works { Outcome::Accepted } else { Outcome::Rejected("no such user".to_owned()) })
+        };
+        self.call(LOGIN, login).await
+    }
+
+    async fn sessions(
+        &self,
+        _: &Json,
+        _: &Json,
+        _: &ProviderContext,
+    ) -> Result<Option<Sessions>, ProviderError> {
+        self.call(LOGIN, |outside, _| Some(Sessions::Count(outside.sessions))).await
     }
 
     async fn cleanup(&self, _: &Json, lease: &Json, _: &ProviderContext) -> Result<(), ProviderError> {

@@ -1,4 +1,4 @@
-//! Rotations among pods, copies, undos, emergencies, outages, kills, stale caches and jumps of the clock.
+//! Rotations with and without a login check, among pods, copies, undos, emergencies, outages, kills, stale caches and jumps of the clock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 use super::faults::Weather;
 use crate::generators::STATES;
-use crate::rotation::outside::{Mistake, SEARCH, SERVER, number, value};
+use crate::rotation::outside::{LOGIN, Mistake, SEARCH, SERVER, number, value};
 use crate::rotation::site::{COMPANION, NAME, Site, leased, rotated, with_password};
 use crate::world::{SECRETS, seconds, with};
 
@@ -28,6 +28,7 @@ struct Counts {
     revoked: u64,
     undone: u64,
     halts: u64,
+    rejected_logins: usize,
     /// The credentials that a person had to revoke, because their values were lost.
     stuck: u64,
 }
@@ -59,6 +60,7 @@ fn run(seed: u64, mistake: Option<Mistake>, counts: &mut Counts) -> Result<(), S
     let outside = run.site.outside();
     run.counts.issued += outside.leases.len() as u64;
     run.counts.revoked += outside.leases.iter().filter(|it| it.is_revoked).count() as u64;
+    run.counts.rejected_logins += outside.rejections;
     run.counts.undone += u64::from(run.site.world.events(NAME).contains("were restored"));
     result.map_err(|violation| format!("{violation}\nafter: {}", run.history.join("\n  ")))
 }
@@ -71,8 +73,10 @@ impl<'a> Run<'a> {
         let policy = pick(&random, &["Owner", "Owner", "Orphan"]);
         let object = with(object, "target", json!({"creationPolicy": policy}));
         let lifetime = pick(&random, &[(150, 900), (600, 7200), (3600, 86_400)]);
+        let site = Site::new(object, lifetime, seed, mistake);
+        site.outside().checks = seed % 4 == 3;
         Self {
-            site: Site::new(object, lifetime, seed, mistake),
+            site,
             random,
             counts,
             lags: false,
@@ -104,12 +108,14 @@ impl<'a> Run<'a> {
         let what =
             ["fuse", "fuse", "fuse", "reject", "flaky", "outage", "lag", "jump", "clear", "clear", "", ""];
         let what = pick(random, &what);
+        let backends: &[_] =
+            if self.site.outside().checks { &[SERVER, SEARCH, LOGIN] } else { &[SERVER, SEARCH] };
         let (mut weather, mut detail) = (self.site.weather(), on.to_string());
         match what {
             "fuse" => detail = weather.fuse.insert(random.below(24)).to_string(),
             "reject" => weather.rejects_secrets = on,
             "flaky" => weather.flaky = on,
-            "outage" => detail = (*weather.outage.insert(pick(random, &[SERVER, SEARCH]))).to_owned(),
+            "outage" => detail = (*weather.outage.insert(pick(random, backends))).to_owned(),
             "clear" => (weather.rejects_secrets, weather.flaky, weather.outage) = (false, false, None),
             "jump" => {
                 let (clock, by) =
@@ -251,6 +257,9 @@ impl<'a> Run<'a> {
         if let Some(id) = target.filter(|id| !self.recorded.contains(id) && time == 0) {
             return Err(format!("lease {id} was delivered without a record"));
         }
+        if let Some(id) = target.filter(|id| outside.checks && !outside.leases[id - 1].works) {
+            return Err(format!("lease {id} was delivered without a login"));
+        }
         for (id, lease) in (1..).zip(&outside.leases) {
             let is_held = outside.holder(&value(id)).is_some() || target == Some(id);
             let has_lapsed = !lease.is_revoked && lease.ends <= now && lease.ends < lease.limit;
@@ -294,7 +303,7 @@ impl<'a> Run<'a> {
             // Somebody runs a pod, and replaces a credential that has halted the rotation.
             self.site.outside().start_pod(0, current.clone(), now);
             let works = self.site.outside().works(&current, now);
-            let needs_repair = !record.halt.is_empty() || !works;
+            let needs_repair = !record.halt.is_empty() || !works || self.site.ready() == "False LoginFailed";
             if needs_repair && repairs < 3 {
                 (repairs, self.explained, self.exceptions) =
                     (repairs + 1, self.explained + 1, self.exceptions + 1);
@@ -356,6 +365,7 @@ fn planted_mistakes_are_caught() {
         (Mistake::RenewsForNoTime, 2, "was not renewed"),
         (Mistake::LosesRetirement, 0, "did not finish"),
         (Mistake::MisreadsLifetime, 0, "a loop of"),
+        (Mistake::TakesRejectionForLogin, 3, "without a login"),
     ] {
         let catches = |seed: &u64| {
             run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))

@@ -1,0 +1,40 @@
+//! A rotation that cannot begin, because its refresh keeps failing or has to wait. Pure.
+
+use std::time::Duration;
+
+use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_model::eso::Condition;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_types::time::Timestamp;
+
+/// How long refreshes may fail before a person has to look at them.
+const TOLERANCE: Duration = Duration::from_secs(120);
+
+/// Since when the refreshes for one version of an ExternalSecret have failed.
+#[derive(Clone)]
+pub(crate) struct Failing {
+    pub(crate) version: String,
+    pub(crate) since: Timestamp,
+}
+
+/// Notes in `record` whether the refresh is stuck, and returns when it will be. `before` is the stored record.
+pub(super) fn note(
+    object: &ExternalSecret,
+    (before, record): (&Rotation, &mut Rotation),
+    (failing, is_held): (Option<Box<Failing>>, bool),
+    now: Timestamp,
+) -> Option<Timestamp> {
+    record.stuck_refresh.clear();
+    let ready = Condition::ready(&object.status.conditions).filter(|it| !it.holds())?;
+    let version = object.synced_version(None);
+    let time = failing.filter(|it| it.version == version).and_then(|it| it.since.checked_add(TOLERANCE).ok());
+    let keeps_failing = time.is_some_and(|time| time <= now)
+        || before.stuck_refresh == version && before.stage <= Stage::Delivering;
+    if keeps_failing && matches!(record.stage, Stage::Finished | Stage::Delivering) {
+        (record.stage, record.stuck, record.obstacle) = (Stage::Issuing, true, ready.message.clone());
+    }
+    if keeps_failing || is_held && record.stuck {
+        record.stuck_refresh = version;
+    }
+    time
+}

@@ -1,0 +1,151 @@
+//! The login check, and rotations that need a person.
+
+use coffer_model::annotations::login::{CHECK, RESULT};
+use coffer_model::annotations::rotation::Stage;
+use serde_json::{Value as Json, json};
+
+use super::outside::{LOGIN, SERVER, value};
+use super::site::{NAME, Site, leased, rotated};
+use super::{LONG, READY};
+use crate::world::{ES, SECRETS};
+
+impl Site {
+    async fn checking(object: Json) -> Self {
+        let site = Self::running(object, LONG).await;
+        site.outside().checks = true;
+        site.pass(60).await;
+        site
+    }
+
+    fn annotation(&self, name: &str) -> String {
+        let target = self.world.api.get(SECRETS, "ns", NAME).unwrap();
+        target["metadata"]["annotations"][name].as_str().unwrap_or_default().to_owned()
+    }
+
+    /// By the record and by the metric.
+    fn is_stuck(&self) -> bool {
+        let is_set = |line: &str| line.starts_with("coffer_rotation_stuck{") && line.ends_with(" 1");
+        assert_eq!(self.metrics.render().lines().any(is_set), self.record().stuck);
+        self.record().stuck
+    }
+
+    async fn edit_template(&self) {
+        let template = json!({"metadata": {"annotations": {"team": "shop"}}});
+        self.world.api.edit(ES, "ns", NAME, |it| it["spec"]["target"]["template"] = template);
+        self.pass(1).await;
+        assert_eq!(self.annotation("team"), "shop");
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_credential_is_issued_once_tried_rarely_and_delivered_when_it_works() {
+    let mut site = Site::checking(rotated(leased("24h"))).await;
+    site.outside().issues_bad_ones = true;
+    site.rotate_and_pass(100).await;
+    assert_eq!((site.ready().as_str(), site.is_stuck()), ("False LoginFailed", false));
+    site.pass(3500).await;
+    assert_eq!((site.state(), site.is_stuck()), ((1, vec![1, 2], Stage::Issuing), true));
+    assert_eq!(site.record().obstacle, "the server has rejected the new values: no such user");
+    assert_eq!(site.outside().rejections, 9);
+    site.outside().leases[1].works = true;
+    site.pass(1000).await;
+    assert_eq!((site.state(), site.is_stuck()), ((2, vec![2], Stage::Finished), false));
+}
+
+#[tokio::test]
+async fn an_outage_is_stuck_across_a_restart_and_ends_by_itself() {
+    for outage in [LOGIN, SERVER] {
+        let mut site = Site::checking(rotated(leased("24h"))).await;
+        site.weather().outage = Some(outage);
+        site.rotate_and_pass(200).await;
+        assert_eq!((site.state().0, site.is_stuck()), (1, true), "{outage}");
+        site.start().await;
+        assert!(site.is_stuck(), "{outage}");
+        site.weather().outage = None;
+        site.pass(200).await;
+        let (delivered, live, stage) = site.state();
+        assert_eq!((1 < delivered, live, stage), (true, vec![delivered], Stage::Finished));
+    }
+}
+
+#[tokio::test]
+async fn an_unreachable_server_holds_no_unchanged_value() {
+    let mut site = Site::checking(rotated(leased("24h"))).await;
+    site.rotate_and_pass(100).await;
+    site.weather().outage = Some(LOGIN);
+    site.edit_template().await;
+    assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
+    assert!(site.annotation(RESULT).starts_with("accepted"));
+}
+
+#[tokio::test]
+async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
+    for (object, running) in [(rotated(leased("24h")), 2), (leased("24h"), 1)] {
+        let mut site = Site::checking(object).await;
+        site.outside().leases[0].works = false;
+        site.rotate_and_pass(0).await;
+        assert!(site.annotation(RESULT).starts_with("cut-over"));
+        assert_eq!(site.outside().workloads[0].running, Some(value(running)));
+    }
+}
+
+#[tokio::test]
+async fn sessions_delay_a_revocation_for_five_minutes_at_most() {
+    for (left, time) in [(0, 50), (2, 200)] {
+        let mut site = Site::checking(rotated(leased("24h"))).await;
+        site.outside().sessions = 2;
+        site.rotate_and_pass(200).await;
+        assert_eq!((site.state(), site.is_stuck()), ((2, vec![1, 2], Stage::Verifying), false));
+        assert!(site.record().obstacle.contains("generation 1 has open sessions: 2"));
+        site.outside().sessions = left;
+        site.start().await;
+        site.pass(time).await;
+        assert_eq!(site.state(), (2, vec![2], Stage::Finished));
+        assert_eq!(site.world.events(NAME).contains("continues, although"), 0 < left);
+    }
+}
+
+#[tokio::test]
+async fn a_full_generator_waits_for_a_stuck_rotation_but_metadata_does_not() {
+    let mut site = Site::checking(rotated(leased("24h"))).await;
+    site.outside().has_unchecked_holder = true;
+    site.rotate_and_pass(100).await;
+    site.outside().capacity = Some(2);
+    site.world.api.delete_object(SECRETS, "ns", NAME);
+    site.pass(1).await;
+    site.rotate_and_pass(100).await;
+    assert!(site.message().contains("2 credentials are valid already, and an Ingress"), "{}", site.message());
+    site.edit_template().await;
+    assert_eq!((site.state(), site.is_stuck()), ((2, vec![1, 2], Stage::Verifying), true));
+    assert_ne!(site.record().stuck_refresh, "");
+    site.outside().capacity = None;
+    site.outside().has_unchecked_holder = false;
+    site.pass(200).await;
+    assert_eq!((site.state(), site.is_stuck()), ((3, vec![3], Stage::Finished), false));
+}
+
+#[tokio::test]
+async fn a_mistake_in_the_annotation_is_named_and_delivers_nothing() {
+    for (text, expected) in [
+        ("", "either a URL or url-key"),
+        ("localhost", "NAME=VALUE"),
+        ("redis://localhost", "must start with"),
+        ("postgresql://ann:hunter2@localhost/shop", "must not have a user"),
+        ("url-key=a url-key=b", "repeated"),
+        ("url-key=a password=hunter2", "the options are"),
+        ("url-key=token", "must start with"),
+        ("postgresql://localhost/shop", "no key username"),
+        ("mysql://localhost/shop username-key=token password-key=pw", "no key pw"),
+        ("https://localhost/me ca-configmap=absent", "absent"),
+    ] {
+        let mut site = Site::running(leased("24h"), LONG).await;
+        site.annotate(CHECK, text.into());
+        site.rotate_and_pass(1).await;
+        let message = site.message();
+        assert!(
+            message.contains(expected) && !message.contains("hunter2") && !message.contains(&value(2)),
+            "{message}"
+        );
+        assert_eq!(site.state().0, 1);
+    }
+}

@@ -1,10 +1,11 @@
 //! The plan, the progress and the report of `rotate` as text.
 
+use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, Rotation, Stage, WHEN_UNUSED};
 use coffer_trace::text::{count, printable, span};
 use coffer_types::time::Timestamp;
 
-use crate::cmd::rotate::{Plan, Remainder};
+use crate::cmd::rotate::{Plan, Remainder, Untested};
 use crate::print::columns;
 
 /// The lines of a dry run.
@@ -16,6 +17,10 @@ pub(crate) fn plan(plan: &Plan) -> String {
     steps.extend(plan.restores.map(|number| format!("restore the values of generation {number}")));
     steps.extend((plan.reads_stores && plan.restores.is_none()).then(|| "read the stores".to_owned()));
     steps.extend(plan.generators.iter().map(|it| format!("replace the values of {it}")));
+    steps.extend(
+        (plan.untested.is_none() && plan.restores.is_none())
+            .then(|| "log in with the new values, and stop if that fails".to_owned()),
+    );
     steps.push(format!("write Secret/{}", plan.target));
     let revoked = count(plan.revokes.len(), "credential");
     steps.extend(plan.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
@@ -35,6 +40,16 @@ pub(crate) fn plan(plan: &Plan) -> String {
             .then(|| format!("not revoke the values from: {}", plan.not_revoked.join(", "))),
     );
     steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
+        + &plan.untested.as_ref().map(|it| untested("would test", it)).unwrap_or_default()
+}
+
+fn untested(verb: &str, untested: &Untested) -> String {
+    let probes = match untested.without_probe.as_deref() {
+        None => "Not checked: which workloads have a readiness probe.\n".to_owned(),
+        Some([]) => String::new(),
+        Some(names) => format!("These workloads have no readiness probe: {}\n", printable(&names.join(", "))),
+    };
+    format!("Nothing {verb} the new credential; the annotation {CHECK} adds a login check.\n{probes}")
 }
 
 fn holders(plan: &Plan) -> String {
@@ -93,7 +108,12 @@ fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
     let current = rotation.current()?;
     let (name, text) = match stage {
         Stage::Delivering => {
-            ("delivered", format!("Secret/{} has generation {}", rotation.target, current.number))
+            let check = match (current.logged_in, current.cut_over) {
+                (_, true) => ", which has logged in; the earlier one no longer does",
+                (true, _) => ", which has logged in",
+                _ => "",
+            };
+            ("delivered", format!("Secret/{} has generation {}{check}", rotation.target, current.number))
         }
         Stage::Rolling => ("rolled", "no restart is left to do".to_owned()),
         Stage::Verifying => ("verified", "two searches have found no holder of an earlier value".to_owned()),
@@ -144,7 +164,14 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
         text += "\nThe values or credentials of these keys were not replaced, and are still in use: ";
         text += &printable(&keys.join(", "));
     }
-    format!("{}\n{text}\n", columns(&rows, ""))
+    if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
+        text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
+    }
+    let caution = remainder
+        .and_then(|it| it.untested.as_ref())
+        .map(|it| untested("has tested", it))
+        .unwrap_or_default();
+    format!("{}\n{caution}{text}\n", columns(&rows, ""))
 }
 
 fn result(rotation: &Rotation, remainder: &Remainder) -> String {
@@ -162,6 +189,9 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
             "{found}. Coffer has revoked what it can of {revoked}, but nothing from: {}.",
             printable(&not_revoked.join(", "))
         ),
+        None if rotation.current().is_some_and(|it| it.cut_over) => {
+            format!("{found}, and the server rejects the earlier login.")
+        }
         None if is_foreign => format!("{found}. Coffer has revoked nothing."),
         None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),
     };

@@ -6,6 +6,7 @@ mod progress;
 pub(super) mod refresh;
 mod remainder;
 mod subject;
+mod untested;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use self::progress::{Ending, Progress, Request, Watcher};
 use self::remainder::Before;
 pub(crate) use self::remainder::Remainder;
 use self::subject::{POLL, Subject};
+pub(crate) use self::untested::Untested;
 use crate::cli::rotate::Rotate;
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
@@ -61,14 +63,15 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         Err(Failure::timed_out(format!("the rotation is unfinished after {:?}", flags.timeout))
             .next(format!("it goes on while the operator runs; watch it with: {watch}")))
     });
-    let Some(progress) = last else { return ending.map(|_| Exit::Done) };
+    let Some(mut progress) = last else { return ending.map(|_| Exit::Done) };
+    let has_succeeded = matches!(ending, Ok(Some(Ending::Finished | Ending::Delivered)));
+    if has_succeeded && progress.rotation.current().is_some_and(|it| !it.logged_in && it.restores.is_none()) {
+        progress.remainder.untested = Some(Untested::find(global, &subject).await);
+    }
     put(&match global.output {
         Output::Table => print::report(
             &progress.rotation,
-            ending
-                .as_ref()
-                .is_ok_and(|it| matches!(it, Some(Ending::Finished | Ending::Delivered)))
-                .then_some(&progress.remainder),
+            has_succeeded.then_some(&progress.remainder),
             subject.clock.now(),
         ),
         format => document(&progress, format)?,
@@ -199,7 +202,7 @@ async fn watch(
                         object.key.namespace
                     )));
                 }
-                let (mut progress, ending) = watcher.look(&object, companion);
+                let (mut progress, mut ending) = watcher.look(&object, companion);
                 // Such a record has ended its stages, but not for this request.
                 let is_void = matches!(
                     ending,
@@ -208,6 +211,15 @@ async fn watch(
                 let now = subject.clock.monotonic();
                 let lines = display.update(&progress.rotation, progress.is_routine && now < began + REACTION);
                 lines.iter().filter(|_| shows && !is_void).for_each(|line| say(line));
+                let doubt = watcher.doubt(&progress.rotation, subject.clock.now());
+                if ending.take_if(|it| *it == Ending::Stuck && now < began + doubt).is_some()
+                    && last.is_none()
+                {
+                    say(&format!(
+                        "coffer: waiting for the operator to confirm: {}",
+                        printable(&progress.rotation.obstacle)
+                    ));
+                }
                 if ending.as_ref().map_or(checked + REACTION <= now, |it| *it == Ending::Unfinished) {
                     let found = subject.missing_operator().await.unwrap_or_default();
                     if let Some(failure) = &found

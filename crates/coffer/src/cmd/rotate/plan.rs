@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::remainder;
 use super::subject::Subject;
+use super::untested::{self, Untested};
 use crate::cli::Global;
 use crate::cmd::operator::holders;
 use crate::cmd::trace;
@@ -52,6 +53,8 @@ pub(crate) struct Plan {
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
     pub(crate) not_checked: Vec<String>,
+    /// Present if no login check covers the new values.
+    pub(crate) untested: Option<Untested>,
 }
 
 impl Plan {
@@ -142,6 +145,7 @@ impl Plan {
             revokes,
             unrevocable,
             not_revoked: remainder::issuers(spec, &credentials),
+            untested: (!untested::has_check(object, spec, &target)).then(Untested::default),
             values: target.data,
             unrecorded: credentials
                 .entries
@@ -196,6 +200,9 @@ impl Plan {
     }
 
     pub(super) async fn find_holders(&mut self, global: &Global, subject: &Subject) -> Result<(), Failure> {
+        if let Some(untested) = self.untested.as_mut().filter(|_| subject.is_dry_run) {
+            *untested = Untested::find(global, subject).await;
+        }
         let rereads_files = rotation::rereads_files(&subject.object.annotations);
         let options = holders::searching(trace::defaults(global), &self.target, rereads_files);
         let names = std::slice::from_ref(&self.target);

@@ -1,7 +1,10 @@
 //! What the cluster shows of a rotation, and when the command ends. Pure.
 
+use std::time::Duration;
+
 use coffer_model::annotations::rotation::{FORCE_SYNC, Generation, RETIRE, ROTATE, Rotation, Stage};
 use coffer_resolver::spec::ExternalSecret;
+use coffer_types::time::Timestamp;
 use serde::Serialize;
 
 use super::emergency::Emergency;
@@ -98,6 +101,15 @@ impl Watcher {
         Self { after, ..self }
     }
 
+    /// How long a wait that has sent no request doubts a stuck record. A person may just have removed the cause, and
+    /// the operator searches again after a tenth of the rotation's age.
+    pub(super) fn doubt(&self, rotation: &Rotation, now: Timestamp) -> Duration {
+        let applies = self.waits && matches!(self.request, Request::Status(_)) && rotation.halt.is_empty();
+        let age =
+            rotation.current().filter(|_| applies).map(|it| now.duration_since(it.delivered).unsigned_abs());
+        age.map_or(Duration::ZERO, |age| (age / 10).min(Duration::from_secs(300)) + Duration::from_secs(30))
+    }
+
     /// The GeneratorStates that an emergency waits for. Remove those that have gone.
     pub(super) fn awaited(&mut self) -> Option<&mut Vec<String>> {
         match &mut self.request {
@@ -138,9 +150,12 @@ impl Watcher {
                 Some(Ending::Dropped)
             }
             Some(pending) => {
+                let is_stuck = matches!(pending, Pending::Readiness(_))
+                    && rotation.stuck_refresh == object.synced_version(None);
                 (rotation.stage, rotation.obstacle, rotation.stuck) =
-                    (pending.stage(), pending.to_string(), false);
-                (matches!(self.request, Request::Status(_)) && !self.waits).then_some(Ending::Unfinished)
+                    (pending.stage(), pending.to_string(), is_stuck);
+                let is_glance = matches!(self.request, Request::Status(_)) && !self.waits;
+                is_stuck.then_some(Ending::Stuck).or(is_glance.then_some(Ending::Unfinished))
             }
             None => match self.ending(&rotation) {
                 Some(Ending::Finished | Ending::Delivered) if shortfall.is_some() => shortfall,
@@ -239,6 +254,11 @@ impl Watcher {
                 Some(Ending::Unrevoked)
             }
             Request::Rotation { revoked, .. } if !revoked.is_empty() => None,
+            Request::Rotation { replaced, .. }
+                if !self.waits && !is_finished && *replaced < accepted && rotation.halt.is_empty() =>
+            {
+                Some(Ending::Delivered)
+            }
             _ if rotation.stuck => Some(Ending::Stuck),
             Request::Rotation { replaced, .. } if accepted <= *replaced => Some(Ending::Unchanged),
             Request::Status(_) if is_finished && current.restores.is_some() => Some(Ending::Undone),
@@ -292,6 +312,18 @@ mod tests {
             unrevocable: Vec::new(),
             left_valid: Vec::new(),
             before: Before::default(),
+        }
+    }
+
+    #[test]
+    fn only_the_stuck_refresh_of_this_request_ends_the_wait() {
+        let failing = object(false, "False");
+        for (version, expected) in
+            [(failing.synced_version(None), Some(Ending::Stuck)), ("earlier".to_owned(), None)]
+        {
+            let mut companion = companion("issuing", json!([{"number": 1}])).unwrap();
+            (companion.record.stuck, companion.record.stuck_refresh) = (true, version);
+            assert_eq!(Watcher::new(rotation(&[]), true).look(&failing, Some(companion)).1, expected);
         }
     }
 

@@ -10,6 +10,7 @@ use coffer_types::SecretBytes;
 use serde::Serialize;
 
 use super::subject::Companion;
+use super::untested::Untested;
 
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -18,6 +19,8 @@ pub(crate) struct Remainder {
     pub(crate) not_revoked: Vec<String>,
     /// The keys that have the same value as before the request, or the same credentials inside their value.
     pub(crate) unchanged_keys: Vec<String>,
+    /// Present if the new values have passed no login check.
+    pub(crate) untested: Option<Untested>,
     /// Whether the Secret may have changed without a new credential.
     #[serde(skip)]
     pub(super) is_doubtful: bool,
@@ -85,7 +88,7 @@ impl Remainder {
             && !replaced.iter().any(is_credential)
             && (before.data.iter().any(|it| is_credential(&it))
                 || !kept.is_empty() && replaced.iter().all(|it| table.is_public(it.0)));
-        Some(Self { not_revoked, unchanged_keys, is_doubtful, has_foreign_credential: false })
+        Some(Self { not_revoked, unchanged_keys, is_doubtful, ..Self::default() })
     }
 }
 

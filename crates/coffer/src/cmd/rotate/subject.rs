@@ -114,11 +114,15 @@ impl Subject {
 
     /// The GeneratorStates of its namespace.
     pub(super) async fn states(&self) -> Result<Vec<Object>, Failure> {
+        self.list(&STATES).await
+    }
+
+    pub(super) async fn list(&self, resource: &Resource) -> Result<Vec<Object>, Failure> {
         #[derive(Deserialize)]
         struct List {
             items: Vec<Object>,
         }
-        let request = http::Request::get(STATES.path(&self.object.key.namespace, "", "")).body(Vec::new());
+        let request = http::Request::get(resource.path(&self.object.key.namespace, "", "")).body(Vec::new());
         match self.api.request::<List>(request.map_err(Failure::problem)?).await {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
             result => result.map(|list| list.items).map_err(|error| self.failed(&error)),

@@ -210,6 +210,51 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
 }
 
 #[test]
+fn a_password_is_delivered_when_the_server_has_it() {
+    let (cluster, postgres) = (Cluster::start(), Postgres::start());
+    let home = tempfile::tempdir().expect("a directory");
+    let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
+    let (ns, operator) = (&shop.ns, operator_of(&shop.ns, &shop.home));
+    let sql =
+        |statement: &str| assert_eq!(psql(&postgres.port, "postgres", ADMINISTRATOR, statement).code, 0);
+    let (old, new) = ("First-password-1", "Second 'p@ss/wörd' 2");
+    sql(&format!("CREATE ROLE app LOGIN PASSWORD '{old}'"));
+    for (name, password) in [("old", old), ("new", new)] {
+        let value = json!({"username": "app", "password": password}).to_string();
+        let store = json!({"apiVersion": "external-secrets.io/v1", "kind": "SecretStore", "metadata": {"name": name},
+            "spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
+        cluster.send(Method::POST, "/apis/external-secrets.io/v1/namespaces/shop/secretstores", &store);
+    }
+    let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
+        "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "when-unused"}},
+        "spec": {"secretStoreRef": {"name": "old"}, "dataFrom": [{"extract": {"key": "db"}}]}});
+    cluster.send(Method::POST, EXTERNAL_SECRET, &object);
+    wait_for_secret(ns, "db.previous");
+    next_second();
+    ns.workload("deployments/web", &["secrets/db/password", "secrets/db/username"], json!({}));
+    ns.settle();
+    assert!(shop.rotate(&["--dry-run"], 0)["untested"]["withoutProbe"].is_array());
+
+    let (before, url) =
+        (ns.get("secrets/db"), format!("postgresql://127.0.0.1:{}/postgres?sslmode=disable", postgres.port));
+    let change = json!({"metadata": {"annotations": {"coffer.dev/check-login": url}}, "spec": {"secretStoreRef": {"name": "new"}}});
+    cluster.send(Method::PATCH, &format!("{EXTERNAL_SECRET}/db"), &change);
+    until("the rejection", || {
+        ns.get("externalsecrets/db").to_string().contains("has rejected the new values").then_some(())
+    });
+    assert!(ns.get("secrets/db")["data"] == before["data"]);
+
+    sql(&format!("ALTER ROLE app PASSWORD $${new}$$"));
+    until("the restart", || {
+        matches!(&shop.credentials()[..], [(_, values)] if values[0] == new).then_some(())
+    });
+    let report = shop.rotate(&["--status", "--wait"], 0);
+    assert_eq!((&report["generations"][1]["cutOver"], &report["untested"]), (&json!(true), &Value::Null));
+    shop.assert_no_password("the events", &ns.get("events").to_string());
+    shop.assert_no_password("the operator's log", &operator.log());
+}
+
+#[test]
 fn a_deletion_revokes_no_lease_under_the_pods_of_a_copy() {
     let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
     let (ns, home) = (Namespace::create(&cluster, "shop"), tempfile::tempdir().expect("a directory"));

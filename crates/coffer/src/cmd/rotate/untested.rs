@@ -1,0 +1,51 @@
+//! What a person has to know about a credential that no login check covers.
+
+use std::collections::BTreeSet;
+
+use coffer_model::Object;
+use coffer_model::annotations::login::{CHECK, Checked};
+use coffer_model::eso::generator::{OWN_GROUP, group_of};
+use coffer_model::secret::Secret;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_runtime::api::Resource;
+use coffer_trace::gather;
+use serde::Serialize;
+
+use super::subject::Subject;
+use crate::cli::Global;
+use crate::cmd::trace;
+
+const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
+
+#[derive(Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Untested {
+    /// The workloads that count as ready with any value. `None` if their pods cannot be read.
+    pub(crate) without_probe: Option<Vec<String>>,
+}
+
+impl Untested {
+    pub(super) async fn find(global: &Global, subject: &Subject) -> Self {
+        Self { without_probe: without_probe(global, subject).await }
+    }
+}
+
+/// Whether the next values have to log in. Only its last result shows that for a ClusterGenerator.
+pub(super) fn has_check(object: &ExternalSecret, spec: &Spec, target: &Secret) -> bool {
+    let checks = |kind: &str| {
+        group_of(kind) == OWN_GROUP || kind == "ClusterGenerator" && Checked::of(&target.metadata).is_some()
+    };
+    object.annotations.contains_key(CHECK) || spec.generators().any(|(_, it)| checks(&it.kind))
+}
+
+async fn without_probe(global: &Global, subject: &Subject) -> Option<Vec<String>> {
+    let lacks_probe = |pod: &Object| {
+        pod.spec["containers"].as_array().into_iter().flatten().all(|it| it["readinessProbe"].is_null())
+    };
+    let pods = subject.list(&PODS).await.ok()?.into_iter().filter(lacks_probe);
+    let (pods, key) = (BTreeSet::from_iter(pods.filter_map(|it| it.metadata.name)), subject.object.target());
+    let traces =
+        gather::report(&subject.server.client, &key.namespace, &[key.name], &trace::defaults(global)).await;
+    let workloads = traces.ok()?.items.into_iter().flat_map(|it| it.life.workloads);
+    Some(workloads.filter(|it| it.pods.iter().any(|pod| pods.contains(pod))).map(|it| it.name).collect())
+}

@@ -120,6 +120,7 @@ const GENERATORS: &[Row] = &[
         "only a mock written from the source of ESO 2.9; no other client has used it."),
     ("CloudsmithAccessToken", GENERATE, Witness::Mock,
         "a mock, to which cloudsmith-cli 1.30.0 sends the same request."),
+    ("DatabaseLogin", GENERATE, Witness::RealServer, "PostgreSQL 15 and 18, MariaDB 10.11 and MySQL 8.4."),
     ("ECRAuthorizationToken", GENERATE, Witness::Emulator,
         "moto 5.2.5 with signature checks; a fixed response for ECR Public."),
     ("Fake", GENERATE, Witness::Local, "the operator's own tests."),

@@ -70,6 +70,7 @@ pub fn generators() -> Vec<GeneratorEntry> {
         "acr" => crate::generators::acr::AcrAccessToken,
         "beyondtrust-dynamic-secret" => crate::generators::beyondtrust_dynamic_secret::BeyondTrustDynamicSecret,
         "cloudsmith" => crate::generators::cloudsmith::CloudsmithAccessToken,
+        "database-login" => crate::generators::database_login::DatabaseLogin,
         "ecr" => crate::generators::ecr::EcrAuthorizationToken,
         "fake" => crate::generators::fake::Fake,
         "gcr" => crate::generators::gcr::GcrAccessToken,

@@ -9,15 +9,17 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use coffer_model::annotations::credentials::{Credential, Term};
+use coffer_model::annotations::rotation::REVOKE;
 use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION, group_of};
 use coffer_model::{Object, eso};
-use coffer_providers::contract::Generator;
+use coffer_providers::contract::{Generator, ProviderContext, ProviderError};
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::generator_state::{self, Holder, Note, UNCONFIRMED};
+use crate::generator_state::{self, Holder, Note, State, UNCONFIRMED};
+use crate::shared::Shared;
 use crate::view::View;
 
 pub(crate) use self::entries::{Generators, Issuer, resolve_all};
@@ -48,6 +50,18 @@ impl Resolved {
         &self.resource["spec"]
     }
 
+    async fn release(
+        &self,
+        state: &Json,
+        is_urgent: bool,
+        context: &ProviderContext,
+    ) -> Result<(), ProviderError> {
+        match is_urgent {
+            true => self.generator.cleanup_urgently(self.spec(), state, context).await,
+            false => self.generator.cleanup(self.spec(), state, context).await,
+        }
+    }
+
     /// Whether its controller class lets this operator use it.
     pub(crate) fn is_ours(&self, view: &View) -> bool {
         let class = self.resource["spec"]["controller"].as_str().unwrap_or_default();
@@ -69,6 +83,14 @@ impl Resolved {
         state["metadata"]["annotations"].as_object_mut()?.remove(UNCONFIRMED);
         Some(generator_state::with_term(state, Term::new(credential.term?.expires, None, None)))
     }
+}
+
+/// Whether the ExternalSecret that owns the GeneratorState `key` names it in an emergency.
+fn is_emergency(shared: &Shared, key: &ObjectKey, state: &State) -> bool {
+    let owner = state.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
+    let owner = owner.and_then(|owner| shared.caches.external_secrets.get(&owner));
+    let names = owner.as_ref().and_then(|owner| owner.annotations.get(REVOKE));
+    names.is_some_and(|names| names.split(',').any(|name| name.trim() == key.name))
 }
 
 /// Why a `generatorRef` cannot be used.

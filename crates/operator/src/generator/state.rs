@@ -30,7 +30,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::readers::{self, Lag, Readers};
-use super::{Resolved, implementation};
+use super::{Resolved, implementation, is_emergency};
 use crate::expiry;
 use crate::external_secret::status::set_condition;
 use crate::generator_state::{self, FINALIZER, GENERATOR_STATES, Holder, NOTE, Note, State};
@@ -300,8 +300,9 @@ impl Case<'_> {
 
     async fn revoke(&self, resolved: &Resolved, _: Unused) -> Result<Outcome, ApiError> {
         let (recording, context) = self.shared.resolver.connections.cleanup_context(&self.key.namespace);
-        let state = &self.spec.state;
-        let Err(error) = resolved.generator.cleanup(&resolved.resource["spec"], state, &context).await else {
+        self.shared.caches.external_secrets.wait_synced().await;
+        let is_urgent = is_emergency(self.shared, self.key, &State::of(self.object));
+        let Err(error) = resolved.release(&self.spec.state, is_urgent, &context).await else {
             return self.set_finalizer(false).await;
         };
         if recording.explains(&error) && self.shared.is_terminating(&self.key.namespace).await {

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::{ProviderContext, Result, SecretMap, parse};
+use super::{ProviderContext, Result, SecretMap, config, parse};
 use crate::login::{Outcome, Sessions};
 
 /// A kind of generator. Every backend is also a [`Generator`].
@@ -46,12 +46,8 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     }
 
     /// See [`Generator::prepare`].
-    async fn reserve(
-        _spec: Self::Spec,
-        _claim: &Claim,
-        _context: &ProviderContext,
-    ) -> Result<Option<Generated>> {
-        Ok(None)
+    async fn reserve(_spec: Self::Spec, _claim: &Claim, _context: &ProviderContext) -> Result<Prepared> {
+        Err(config("this generator prepares no values"))
     }
 
     /// See [`Generator::activate`].
@@ -81,6 +77,14 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     async fn release_urgently(spec: Self::Spec, state: &Json, context: &ProviderContext) -> Result<()> {
         Self::release(spec, state, context).await
     }
+}
+
+/// The result of [`Generator::prepare`].
+pub enum Prepared {
+    /// Values that are not valid yet.
+    Ready(Generated),
+    /// The states of the valid credentials, of which one has to be released first.
+    Full(Vec<Json>),
 }
 
 /// Who asks for a credential, within a namespace.
@@ -207,17 +211,12 @@ pub trait Generator: Send + Sync {
         None
     }
 
-    /// Chooses the next values and their state, and changes nothing. `None` if its capacity is used up.
+    /// Chooses the next values and their state, and changes nothing.
     ///
     /// A generator with a [`Self::capacity`] cannot afford to lose a credential. Instead of [`Self::issue`], its caller
     /// uses this, records the result, and then calls [`Self::activate`].
-    async fn prepare(
-        &self,
-        _spec: &Json,
-        _claim: &Claim,
-        _context: &ProviderContext,
-    ) -> Result<Option<Generated>> {
-        Ok(None)
+    async fn prepare(&self, _spec: &Json, _claim: &Claim, _context: &ProviderContext) -> Result<Prepared> {
+        Err(config("this generator prepares no values"))
     }
 
     /// Makes the result of [`Self::prepare`] valid. It may be called more than once.
@@ -283,12 +282,7 @@ impl<B: GeneratorBackend> Generator for B {
         B::CAPACITY
     }
 
-    async fn prepare(
-        &self,
-        spec: &Json,
-        claim: &Claim,
-        context: &ProviderContext,
-    ) -> Result<Option<Generated>> {
+    async fn prepare(&self, spec: &Json, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
         B::reserve(parse_spec(spec)?, claim, context).await
     }
 

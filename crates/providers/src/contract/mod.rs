@@ -30,7 +30,7 @@ pub(crate) use diagnosis::CauseObserver;
 pub use diagnosis::{Cause, Diagnosis, Rejection};
 pub use error::ProviderError;
 pub(crate) use error::{Result, config, parse};
-pub use generator::{Claim, Generated, Generator, GeneratorBackend, Issued, Lifetime};
+pub use generator::{Claim, Generated, Generator, GeneratorBackend, Issued, Lifetime, Prepared};
 pub use ownership::{Address, Destination, Found, Leftover, Receipt};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};
 pub use reader::{

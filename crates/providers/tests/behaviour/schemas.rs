@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use coffer_http::{Answer, HttpsError, Network, Options, Transport};
 use coffer_providers::contract::{
-    Access, Ambient, Context, Find, ProviderContext, ProviderError, SecretMap, ServiceAccount,
+    Access, Ambient, Claim, Context, Find, ProviderContext, ProviderError, SecretMap, ServiceAccount,
     StaticEnvironment,
 };
 use coffer_providers::registry;
@@ -262,7 +262,9 @@ async fn no_reference_of_a_generator_leaves_its_namespace_or_reaches_an_error() 
     for entry in registry::generators() {
         let kind = entry.generator.kind();
         let operation = async |spec: &Json, context: &ProviderContext| {
-            Vec::from_iter(entry.generator.generate(spec, context).await.err())
+            let prepared =
+                entry.generator.prepare(spec, &Claim::new(String::new(), String::new()), context).await;
+            entry.generator.generate(spec, context).await.err().into_iter().chain(prepared.err()).collect()
         };
         if !check(kind, (entry.schema)().as_value(), operation).await {
             unreached.push(kind);

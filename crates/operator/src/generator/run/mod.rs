@@ -6,6 +6,7 @@
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
+mod limited;
 mod retire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -212,6 +213,9 @@ impl Run {
             return Ok(data.clone());
         }
         let _issuing = self.issuing.clone().lock_owned().await;
+        if resolved.generator.capacity().is_some() {
+            return Box::pin(self.generate_limited(resolved, key)).await.map_err(|error| error.to_string());
+        }
         let mut issued = match self.undelivered.issued.remove(key) {
             Some(earlier) if earlier.by.resource == resolved.resource => earlier,
             earlier => {
@@ -318,6 +322,14 @@ impl Run {
 
     /// The states of `key` that the owner has, read past the cache, which may not have the newest one yet.
     pub(crate) async fn states(&self, key: &str) -> Result<Vec<Object>, ApiError> {
+        let mut states = self.list(generator_state::list_path(&self.owner, key)).await?;
+        states.retain(|state| {
+            state.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid)
+        });
+        Ok(states)
+    }
+
+    async fn list(&self, path: String) -> Result<Vec<Object>, ApiError> {
         #[derive(Deserialize)]
         struct List {
             items: Vec<Object>,
@@ -325,19 +337,15 @@ impl Run {
         if !self.shared.settings.generator_state {
             return Ok(Vec::new());
         }
-        let request = http::Request::get(generator_state::list_path(&self.owner, key)).body(Vec::new());
+        let request = http::Request::get(path).body(Vec::new());
         let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
-        let mut states = match self.shared.api.request::<List>(request).await {
+        Ok(match self.shared.api.request::<List>(request).await {
             // The CRD is optional.
             Err(error) if error.is_not_found() && self.shared.caches.generator_states.is_empty() => {
                 Vec::new()
             }
             result => result?.items,
-        };
-        states.retain(|state| {
-            state.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid)
-        });
-        Ok(states)
+        })
     }
 
     /// Patches the states of `key` that are neither this run's, nor left in a store, nor already retired.
@@ -359,9 +367,20 @@ impl Run {
         let at = self.shared.clock.now();
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         let issued = resolved.generator.issue(&resolved.resource["spec"], &context).await;
-        let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } =
-            issued.map_err(|error| error.to_string())?;
+        let issued = issued.map_err(|error| error.to_string())?;
         let logins = recording.secrets().into_iter().map(|secret| secret.name).collect();
+        Ok(self.describe(resolved, key, (issued, at), logins))
+    }
+
+    /// Adds what is recorded about a credential. `logins` are the Secrets that its generator has read.
+    fn describe(
+        &self,
+        resolved: &Resolved,
+        key: &str,
+        (issued, at): (contract::Issued, Timestamp),
+        logins: Vec<String>,
+    ) -> Issued {
+        let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } = issued;
         let note =
             Note { issued: at.to_string(), logins, traced: self.is_traced, ..Note::new(self.holder.clone()) };
         let manifest =
@@ -385,7 +404,7 @@ impl Run {
         }
         credential.fixed = has_fixed_expiry;
         credential.state = state.as_ref().filter(|_| records).map_or(credential.state, name);
-        Ok(Issued {
+        Issued {
             by: resolved.clone(),
             data: generated.data,
             at,
@@ -394,7 +413,7 @@ impl Run {
             recorded: false,
             exposed: false,
             maybe_revoked: false,
-        })
+        }
     }
 
     async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {

@@ -25,7 +25,7 @@ pub(crate) enum Reserved {
 }
 
 impl Reserved {
-    fn contains(&self, name: &str) -> bool {
+    pub(super) fn contains(&self, name: &str) -> bool {
         match self {
             Self::None => false,
             Self::States(names) => names.contains(name),
@@ -96,12 +96,17 @@ impl Run {
         if ids == state.readers { patch } else { Some(with_readers(patch.unwrap_or_default(), &ids)) }
     }
 
-    fn readers(&self, copies: &Copies, secret: Option<&str>, recorded: &BTreeSet<String>) -> Readers {
+    pub(super) fn readers(
+        &self,
+        copies: &Copies,
+        secret: Option<&str>,
+        recorded: &BTreeSet<String>,
+    ) -> Readers {
         let issuer = (self.owner.namespace.as_str(), self.owner.uid.as_str());
         Readers::find(&self.shared, copies, issuer, secret, &self.former_places, recorded)
     }
 
-    fn report_lag(&self, state: &str, reader: &ObjectKey) {
+    pub(super) fn report_lag(&self, state: &str, reader: &ObjectKey) {
         tracing::info!(namespace = self.owner.namespace, state, %reader, "a replaced credential stays valid for a reader");
         let who = readers::describe(reader, &self.owner.namespace);
         let message = format!(
@@ -162,7 +167,7 @@ impl Run {
     }
 }
 
-fn secret_of(holder: &Holder) -> Option<&str> {
+pub(super) fn secret_of(holder: &Holder) -> Option<&str> {
     match holder {
         Holder::Secret(name) => Some(name),
         _ => None,

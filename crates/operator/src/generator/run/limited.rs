@@ -1,0 +1,209 @@
+//! Issues the credentials of a generator that has only a few, and so cannot afford to lose one.
+//!
+//! The values go into the Secret `OWNER.prepared-HASH`, then the GeneratorState is created, and only then does the
+//! service change. Until the destination has that credential, every attempt continues with it, also after a kill.
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::{Credential, Credentials};
+use coffer_model::secret::Secret;
+use coffer_providers::contract::{Claim, Generated, Prepared, ProviderContext, ProviderError, SecretMap};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use serde_json::{Value as Json, json};
+
+use super::retire::secret_of;
+use super::{Issued, Run};
+use crate::generator::readers::Lag;
+use crate::generator::{Resolved, is_emergency};
+use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
+use crate::internal;
+use crate::push_secret::Copies;
+
+/// The value of the Secret's label.
+const PREPARED: &str = "prepared";
+/// On that Secret, the name of the GeneratorState of its values.
+const STATE: &str = "coffer.dev/generator-state";
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Secret(#[from] internal::Error),
+    #[error(transparent)]
+    Generator(#[from] ProviderError),
+    #[error("this generator needs GeneratorStates, which are disabled")]
+    Unrecordable,
+    #[error(
+        "no credential is free until that of GeneratorState {0} is retired. To revoke it now, set its \
+         spec.garbageCollectionDeadline to a past time"
+    )]
+    Held(String),
+    #[error(
+        "no credential is free, and not all of them were issued by this cluster. Disable the one that is no longer \
+         used on its server"
+    )]
+    Foreign,
+}
+
+impl Run {
+    pub(super) async fn generate_limited(
+        &mut self,
+        resolved: &Resolved,
+        key: &str,
+    ) -> Result<SecretMap, Error> {
+        if !self.shared.settings.generator_state {
+            return Err(Error::Unrecordable);
+        }
+        let suffix = format!("{PREPARED}-{:.8}", generator_state::owner_key(&self.owner, key));
+        let place = internal::key(&ObjectKey::new(&self.owner.namespace, &self.owner.name), &suffix);
+        let secret = internal::read(&self.shared.api, &place, PREPARED).await?;
+        let mut secret = secret.unwrap_or_else(|| internal::new(&place, PREPARED));
+        let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
+        let issued = match (self.unfinished(resolved, &secret).await?, self.undelivered.issued.remove(key)) {
+            (Some(stored), Some(known)) if stored.credential.state == known.credential.state => {
+                Issued { exposed: known.exposed, ..stored }
+            }
+            (Some(stored), _) => stored,
+            (None, known) => {
+                if let Some(known) = known {
+                    self.discard(&known).await;
+                }
+                let prepared = self.prepare(resolved, &context).await?;
+                let logins = recording.secrets().into_iter().map(|secret| secret.name).collect();
+                let mut issued =
+                    self.describe(resolved, key, (prepared.into(), self.shared.clock.now()), logins);
+                secret.data = issued.data.clone();
+                secret.metadata.annotations =
+                    Some([(STATE.to_owned(), issued.credential.state.clone())].into());
+                secret.metadata.owner_references = Some(vec![OwnerReference {
+                    api_version: self.owner.api_version.clone(),
+                    kind: self.owner.kind.clone(),
+                    name: self.owner.name.clone(),
+                    uid: self.owner.uid.clone(),
+                    ..OwnerReference::default()
+                }]);
+                internal::write(&self.shared.api, &place, &secret).await?;
+                self.record(&mut issued).await?;
+                issued
+            }
+        };
+        let state = issued.state.as_ref().map(|it| it["spec"]["state"].clone());
+        let prepared = Generated { data: issued.data.clone(), state };
+        self.undelivered.issued.insert(key.to_owned(), issued);
+        self.revocable.insert(key.to_owned());
+        self.supersede(key);
+        resolved.generator().activate(resolved.spec(), &prepared, &context).await?;
+        Ok(prepared.data)
+    }
+
+    /// The credential in `secret`, if it is recorded, is still wanted, and is not in the destination.
+    async fn unfinished(&self, resolved: &Resolved, secret: &Secret) -> Result<Option<Issued>, ApiError> {
+        let Some(name) = secret.annotation(STATE) else { return Ok(None) };
+        let key = ObjectKey::new(&self.owner.namespace, name);
+        let Some(object) = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await? else {
+            return Ok(None);
+        };
+        let state = State::of(&object);
+        let is_same = state.issuer() == self.owner.uid
+            && state.holder.as_ref() == Some(&self.holder)
+            && object.spec["resource"] == resolved.resource;
+        let is_ending =
+            state.deleting || state.deadline.is_some() || is_emergency(&self.shared, &key, &state);
+        if !is_same || is_ending || self.is_in_secret(name, &state).await?.unwrap_or(state.confirmed) {
+            return Ok(None);
+        }
+        let mut credential = Credential::new(self.shared.clock.now(), None);
+        credential.state = name.to_owned();
+        Ok(Some(Issued {
+            by: resolved.clone(),
+            data: secret.data.clone(),
+            at: credential.since,
+            credential,
+            state: Some(json!({"metadata": {"name": name}, "spec": object.spec})),
+            recorded: true,
+            exposed: true,
+            maybe_revoked: false,
+        }))
+    }
+
+    /// Whether its destination has the credential of the GeneratorState `name` now. `None` unless that is a Secret.
+    async fn is_in_secret(&self, name: &str, state: &State) -> Result<Option<bool>, ApiError> {
+        let Some(Holder::Secret(target)) = &state.holder else { return Ok(None) };
+        let target =
+            self.shared.api.get::<Secret>(&SECRETS, &ObjectKey::new(&self.owner.namespace, target)).await?;
+        let writer = state.owner.as_ref().map_or(&self.owner.name, |(name, _)| name);
+        let credentials = target.and_then(|it| Credentials::of(&it.metadata, writer));
+        Ok(Some(credentials.is_some_and(|it| it.states().any(|it| it == name))))
+    }
+
+    async fn prepare(&self, resolved: &Resolved, context: &ProviderContext) -> Result<Generated, Error> {
+        let owner = format!("{}/{}", self.owner.kind, self.owner.name);
+        let target = match &self.holder {
+            Holder::Secret(name) => format!("Secret/{name}"),
+            Holder::Object { kind, name, .. } => format!("{kind}/{name}"),
+            Holder::Stores => owner.clone(),
+        };
+        let claim = Claim::new(owner, target);
+        let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
+            Prepared::Ready(prepared) => return Ok(prepared),
+            Prepared::Full(valid) => self.make_room(resolved, &valid, context).await?,
+        };
+        match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
+            Prepared::Ready(prepared) => Ok(prepared),
+            Prepared::Full(_) => Err(Error::Held(released)),
+        }
+    }
+
+    /// Revokes the oldest of the `valid` credentials before its successor is delivered, instead of afterwards, and
+    /// returns the name of its GeneratorState. What a rotation keeps is taken only in an emergency.
+    async fn make_room(
+        &self,
+        resolved: &Resolved,
+        valid: &[Json],
+        context: &ProviderContext,
+    ) -> Result<String, Error> {
+        let (namespace, now, mut found) = (&self.owner.namespace, self.shared.clock.now(), Vec::new());
+        let is_doomed = |state: &State| state.deadline.is_some_and(|it| it <= now);
+        let objects = self.list(GENERATOR_STATES.path(namespace, "", "")).await?;
+        for credential in valid {
+            let object = objects.iter().find(|it| it.spec["state"] == *credential && !State::of(it).is_copy);
+            let object = object.ok_or(Error::Foreign)?;
+            let (name, state) = (object.metadata.name.clone().unwrap_or_default(), State::of(object));
+            found.push((self.is_in_secret(&name, &state).await? == Some(true), state, name, credential));
+        }
+        found.sort_by_key(|(is_current, state, ..)| {
+            (*is_current, !is_doomed(state), state.confirmed, state.issued)
+        });
+        let (is_current, state, name, credential) = found.into_iter().next().ok_or(Error::Foreign)?;
+        let is_urgent = is_emergency(&self.shared, &ObjectKey::new(namespace, &name), &state);
+        if is_current || !(is_urgent || is_doomed(&state) || self.is_spare(&name, &state).await?) {
+            return Err(Error::Held(name));
+        }
+        // The deadline comes first, because it rules out an undo.
+        self.patch(&name, &generator_state::deadline_patch(Timestamp::UNIX_EPOCH)).await?;
+        resolved.release(credential, is_urgent, context).await?;
+        Ok(name)
+    }
+
+    /// Whether no rotation, store or reader needs a credential that has been replaced.
+    async fn is_spare(&self, name: &str, state: &State) -> Result<bool, ApiError> {
+        if self.is_traced || self.reserved.contains(name) || state.left {
+            return Ok(false);
+        }
+        let copies = Copies::read(&self.shared, &self.owner.namespace).await?;
+        let secret = state.holder.as_ref().and_then(secret_of);
+        if secret.is_some_and(|it| copies.holder(it, name, state).is_some()) {
+            return Ok(false);
+        }
+        match self.readers(&copies, secret, &state.readers).lag(state) {
+            Lag::None => return Ok(true),
+            Lag::Undated => {
+                self.patch(name, &generator_state::withdrawal_patch(self.shared.clock.now())).await?
+            }
+            Lag::Behind(reader) => self.report_lag(name, reader),
+        }
+        Ok(false)
+    }
+}

@@ -1,6 +1,7 @@
 //! One version of a Secret or ConfigMap, reduced to what restarts need. Pure. Times are Unix seconds.
 
 use aws_lc_rs::digest::{Context, SHA256};
+use coffer_model::annotations::login::Checked;
 
 use super::reloader::Marks;
 use crate::copies::credentials;
@@ -47,6 +48,8 @@ pub(crate) struct Content {
     pub(super) written: i64,
     pub(super) is_immutable: bool,
     pub(super) is_all_at_once: bool,
+    /// Whether a server has accepted these values and rejected those before them.
+    pub(super) is_cut_over: bool,
     pub(super) marks: Marks,
 }
 
@@ -87,6 +90,8 @@ impl Content {
             written,
             is_immutable: object.immutable == Some(true),
             is_all_at_once: object.annotation(ALL_AT_ONCE) == Some("true"),
+            is_cut_over: Checked::of(&object.metadata) == Some(Checked::CutOver)
+                && object.is_edited() == Some(false),
             marks: Marks::of(object),
         }
     }
@@ -97,7 +102,7 @@ impl Content {
 
     /// Whether a write from `self` to `other` can change a decision.
     pub(super) fn differs(&self, other: &Self) -> bool {
-        let settings = |it: &Self| (it.created, it.is_immutable, it.is_all_at_once, it.marks);
+        let settings = |it: &Self| (it.created, it.is_immutable, it.is_all_at_once, it.is_cut_over, it.marks);
         let [own, others] = [self, other].map(|it| it.entries.iter().map(|it| (&it.key, &it.digests)));
         settings(self) != settings(other) || own.ne(others)
     }

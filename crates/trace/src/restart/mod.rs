@@ -7,6 +7,7 @@
 //!    A pod that gets such a value otherwise opens one too. A value leaves it when the workload works with that value.
 //! 3. **One at a time.** Other workloads wait for a running attempt of their change, and are halted by a failed one.
 //!    Trouble that no value can have caused holds nobody.
+//!    In a cut-over, the old value is dead and the new one has logged in, so nobody waits.
 //! 4. **Downtime goes last.** A workload that would stop all its pods lets a rolling one try a value first, and never
 //!    gets one that another has abandoned untried.
 //! 5. **Unknown is not success.** Evidence that cannot be read blocks a restart, and names its cause.

@@ -112,6 +112,9 @@ impl Holders for Tracer {
         request.inputs = Some(vec![Input::new(InputKind::Secret, &inquiry.secret.name)]);
         (request.namespace, request.wait) = (inquiry.secret.namespace, true);
         (request.asked_at, request.keeps_windows) = (Some(inquiry.since), !inquiry.is_urgent);
+        if inquiry.is_cut_over {
+            (request.max_parallel, request.keeps_windows) = (0, false);
+        }
         Box::new(Case {
             client: self.client.clone(),
             name: inquiry.secret.name,

@@ -1,13 +1,14 @@
 //! Ordinary troubles that must not keep a good value from its workloads.
 
+use coffer_model::annotations::{HASH_ANNOTATION, login};
 use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
 use super::automatic::{deploy, halt};
 use super::cluster::{items, text};
 use super::command::{self, DB, PERMISSIONS};
-use super::kubelet::{BAD, WRONG_IMAGE};
-use super::namespace::{NEW, Namespace};
+use super::kubelet::{BAD, UNREADY, WRONG_IMAGE};
+use super::namespace::{NEW, Namespace, closed_window, content, next_second};
 use super::programs::auto;
 
 fn only_pod(ns: &Namespace<'_>, workload: &str) -> String {
@@ -89,6 +90,31 @@ pub(super) fn one_annotation_restarts_a_server_with_its_clients(ns: &Namespace<'
     halt_before(ns, "server");
     ns.patch("secrets/db", &json!({"metadata": {"annotations": {"coffer.dev/restart-all-at-once": "true"}}}));
     ns.wait_for(&["server"], NEW);
+}
+
+pub(super) fn a_cut_over_waits_for_nothing_but_a_later_edit_does(ns: &Namespace<'_>) {
+    deploy(ns, &["a"]);
+    for (name, setting, value) in [("b", "wave", "1".into()), ("c", "window", closed_window())] {
+        let mut body = auto();
+        body["metadata"]["annotations"][format!("coffer.dev/restart-{setting}")] = value;
+        ns.workload(&format!("deployments/{name}"), &["secrets/db/b"], body);
+    }
+    ns.settle();
+    let operator = ns.operator("");
+    // The first workload never finishes its restart.
+    let mut change = content("secrets/db", &[("a", UNREADY), ("b", NEW)]);
+    let data = ["a", "b"].map(|key| (key.to_owned(), text(&change["stringData"][key]).to_owned().into()));
+    let hash = coffer_model::hash::data_hash(&data.into());
+    change["metadata"]["annotations"] =
+        json!({HASH_ANNOTATION: hash, login::RESULT: format!("cut-over {hash}")});
+    next_second();
+    ns.patch("secrets/db", &change);
+    ns.wait_for(&["b", "c"], NEW);
+
+    ns.change("secrets/db", &[("a", "edited"), ("b", "edited")]);
+    ns.wait_for(&["a"], "edited");
+    operator.catch_up();
+    assert!(ns.holds("c", NEW));
 }
 
 pub(super) fn a_change_arrives_that_neither_a_controller_nor_the_history_has_seen(ns: &Namespace<'_>) {

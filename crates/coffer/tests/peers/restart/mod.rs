@@ -27,6 +27,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("image", arrivals::a_wrong_image_holds_no_neighbour),
     ("lost", arrivals::a_lost_node_holds_no_neighbour),
     ("at-once", arrivals::one_annotation_restarts_a_server_with_its_clients),
+    ("cut-over", arrivals::a_cut_over_waits_for_nothing_but_a_later_edit_does),
     ("absent", arrivals::a_change_arrives_that_neither_a_controller_nor_the_history_has_seen),
     ("status", arrivals::the_status_names_the_command_that_goes_on),
     ("eight", arrivals::only_the_first_of_eight_workloads_serves_the_probation),

@@ -295,5 +295,8 @@ fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
     let is_unsettled =
         reads.any(|it| it.lacks() && !it.is_kept && snapshot.now < it.present.since + VOLUME_LAG);
     let is_running = round.plan.record.attempts.iter().any(|it| it.is_running());
-    pauses.chain((round.is_unfinished || is_unsettled || is_running).then_some(RETRY)).min()
+    pauses
+        .chain((round.is_unfinished || is_unsettled || is_running).then_some(RETRY))
+        .chain(round.plan.hurry())
+        .min()
 }

@@ -15,7 +15,7 @@ use kube::{Client, Error};
 use serde::Serialize;
 
 use self::tally::{Findings, Tally};
-use super::decide::Policy;
+use super::decide::{Plan, Policy};
 use super::engine::Engine;
 use super::observe::{Observation, Snapshot};
 use super::store::Store;
@@ -260,9 +260,10 @@ impl Command<'_> {
             let left = request
                 .timeout
                 .map_or(Duration::MAX, |limit| limit.saturating_sub(now.saturating_sub(begun)));
+            let pause = engine.plans.values().find_map(Plan::hurry).unwrap_or(PAUSE);
             let next = async {
                 // A round lists pods, so a slow one is followed by a longer pause.
-                clock.sleep(PAUSE.max(now.saturating_sub(round_began))).await;
+                clock.sleep(pause.max(now.saturating_sub(round_began))).await;
                 round_began = clock.monotonic();
                 let all = self
                     .gather(&engine.store, &scope)

@@ -132,8 +132,10 @@ pub(super) fn progress<'a>(
     attempt: &Attempt,
 ) -> Option<Progress<'a>> {
     let is_first = attempt.values.is_empty() || !attempt.values.is_subset(&facts.tried);
-    let probation = (is_first && !is_planted(Mistake::NoProbation)).then_some(facts.policy.probation);
-    Some(progress::of(member, attempt.started, attempt.restart.as_ref()?, probation, facts.policy.evict))
+    let restart = attempt.restart.as_ref()?;
+    let probation = (is_first && !facts.is_cut_over(&restart.inputs) && !is_planted(Mistake::NoProbation))
+        .then_some(facts.policy.probation);
+    Some(progress::of(member, attempt.started, restart, probation, facts.policy.evict))
 }
 
 /// Returns whether the workload has been patched, or may still be.

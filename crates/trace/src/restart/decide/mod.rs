@@ -109,10 +109,28 @@ pub(super) fn decide(
     Plan { namespace: namespace.clone(), record, decisions, working }
 }
 
+impl Plan {
+    /// The pause until the next round, if a cut-over only waits for the next second to begin.
+    pub(super) fn hurry(&self) -> Option<Duration> {
+        let is_due = |it: &Decision| it.is_cut_over && matches!(it.status, Status::Waiting(Wait::Delay(_)));
+        self.decisions.iter().any(is_due).then_some(Duration::from_millis(100))
+    }
+}
+
 impl Facts<'_> {
     fn is_all_at_once(&self, input: &Input) -> bool {
         self.policy.max_parallel == 0
-            || self.snapshot.observed.contents.get(input).is_some_and(|it| it.is_all_at_once)
+            || self
+                .snapshot
+                .observed
+                .contents
+                .get(input)
+                .is_some_and(|it| it.is_all_at_once || it.is_cut_over)
+    }
+
+    /// Whether the earlier values of one of `inputs` no longer work, so that no pause protects anybody.
+    fn is_cut_over(&self, inputs: &BTreeSet<Input>) -> bool {
+        inputs.iter().any(|it| self.snapshot.observed.contents.get(it).is_some_and(|it| it.is_cut_over))
     }
 }
 

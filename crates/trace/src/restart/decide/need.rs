@@ -4,7 +4,7 @@
 //! |---|---|
 //! | none, and a pod is trying a value that it got otherwise | rolling or failed |
 //! | none | due if a pod is stale, and otherwise idle |
-//! | rolling without trouble | rolling, so that no probation is interrupted |
+//! | rolling without trouble | rolling, so that no probation is interrupted, except by a cut-over |
 //! | in trouble, failed or stalled | due if there is a newer value, and otherwise as it is |
 //! | reverted | due for a newer value, a new command or evictions, and otherwise stuck |
 
@@ -93,6 +93,10 @@ impl<'a> Need<'a> {
         }
     }
 
+    fn is_cut_over(&self) -> bool {
+        self.facts.is_cut_over(&self.causes)
+    }
+
     fn has_present_value(&self, attempt: &Attempt) -> bool {
         attempt.values.iter().any(|it| self.facts.record.is_present(it))
     }
@@ -133,6 +137,7 @@ impl<'a> Need<'a> {
             has_failed: attempt.is_some_and(Attempt::halts)
                 && matches!(status, Status::Failed(_) | Status::Stuck(Hindrance::Reverted, _)),
             is_repair,
+            is_cut_over: self.is_cut_over(),
             has_work: (evicts && !self.causes.is_empty())
                 || has_newer
                 || progress::is_obstructed(member, started),
@@ -157,7 +162,8 @@ impl<'a> Need<'a> {
     fn without_restart(&self) -> (Status, Option<&'a Attempt>) {
         let Self { facts, member, .. } = *self;
         let open = self.own.iter().copied().rev().filter(|it| it.is_running() || it.halts());
-        for attempt in open.filter(|it| !self.is_urgent && self.has_present_value(it)) {
+        for attempt in open.filter(|it| !(self.is_urgent || self.is_cut_over()) && self.has_present_value(it))
+        {
             let unproven = |pod| symptoms::unproven(pod, facts.policy.probation, facts.now);
             if let Some(state) = member.trying(attempt).into_iter().find_map(unproven) {
                 return (
@@ -205,7 +211,9 @@ impl<'a> Need<'a> {
                 ),
             },
             Progress::Failed(_) | Progress::Rolling(_, Some(_)) if has_newer => self.due(evictions),
-            Progress::Rolling(..) if has_newer && (self.is_urgent || attempt.state == State::Stalled) => {
+            Progress::Rolling(..)
+                if has_newer && (self.is_urgent || self.is_cut_over() || attempt.state == State::Stalled) =>
+            {
                 self.due(evictions)
             }
             Progress::Failed(why) => Status::Failed(why + advice::hazard(member)),
@@ -272,7 +280,7 @@ impl<'a> Need<'a> {
                 format!("its release is stuck, so repair that first; {why}"),
             );
         }
-        let window = if policy.keeps_windows && !is_urgent {
+        let window = if policy.keeps_windows && !is_urgent && !self.is_cut_over() {
             controller.schedule.closed_until(*now)
         } else {
             Ok(None)
@@ -298,10 +306,11 @@ impl<'a> Need<'a> {
         let suffers = self.lacking().any(|it| symptoms::trouble(it.pod, now).is_some());
         let pause = member.controller.policy.pause().filter(|it| !suffers || *it < policy.cooldown);
         let rested = last + seconds(pause.unwrap_or(policy.cooldown));
-        if now < rested && policy.asked_at.is_none() && !self.is_urgent {
+        if now < rested && policy.asked_at.is_none() && !self.is_urgent && !self.is_cut_over() {
             return Some(Wait::Cooldown(rested));
         }
-        let collected = self.lacking().map(|it| it.first_change(last) + seconds(policy.delay)).min();
+        let delay = if self.is_cut_over() { 0 } else { seconds(policy.delay) };
+        let collected = self.lacking().map(|it| it.first_change(last) + delay).min();
         // Times have whole seconds. A second later, a new pod is provably younger than the change.
         let times = self.lacking().map(|it| it.present.since).chain([last]).map(|time| time + 1);
         times.chain(collected).max().filter(|end| now < *end && !policy.is_dry_run).map(Wait::Delay)

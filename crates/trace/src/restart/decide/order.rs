@@ -5,6 +5,7 @@
 //! | Another workload | Status |
 //! |---|---|
 //! | has failed with a value that this one would get, or with the object that it needs | halted |
+//! | does anything else during a cut-over | goes ahead |
 //! | is in a lower wave of the same change, and has not finished | waits for the wave |
 //! | is trying the same change or is about to, and `max_parallel` is reached | waits for its turn |
 //! | can try a value without downtime, for which this one would stop all its pods | waits for that one |
@@ -88,6 +89,7 @@ impl Candidate<'_> {
         let failure = self.failure().filter(|_| !is_planted(Mistake::NoHalt));
         failure.or_else(|| match self.own.status {
             Status::Evict { .. } | Status::Waiting(Wait::Window(_)) => None,
+            _ if self.own.is_cut_over => None,
             _ if self.facts.policy.is_dry_run => {
                 self.trouble().map(Status::Waiting).or_else(|| self.abandonment())
             }

@@ -1,13 +1,12 @@
 //! Applies edits of labels and annotations while the values of a target have to wait. One of them may end that wait.
 
-use std::collections::BTreeMap;
-
 use coffer_model::annotations::key_changes;
-use coffer_model::secret::Secret;
+use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::managed;
-use coffer_resolver::render::Rendered;
+use coffer_resolver::render::{self, Rendered, TemplateSources};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_template::Engine;
 use serde::de::IgnoredAny;
 
 use super::controller::Controller;
@@ -22,7 +21,9 @@ impl Controller {
         }
         let (api, key) = (&self.shared.api, object.target());
         let Some(existing) = api.get::<Secret>(&SECRETS, &key).await? else { return Ok(()) };
-        let Some(mut wanted) = edited(object, spec, &existing) else { return Ok(()) };
+        let Some(mut wanted) = edited(object, spec, &existing, &self.shared.resolver.engine) else {
+            return Ok(());
+        };
         if self.shared.settings.record_key_changes {
             key_changes::record(&existing, &mut wanted, self.shared.clock.now());
         }
@@ -33,15 +34,24 @@ impl Controller {
 }
 
 /// `None` if nothing changes.
-fn edited(object: &ExternalSecret, spec: &Spec, existing: &Secret) -> Option<Secret> {
-    let [labels, annotations] = match &spec.target.template {
-        None => [object.inherited_labels(), object.inherited_annotations()],
-        Some(template) => [&template.metadata.labels, &template.metadata.annotations].map(|all| {
-            let literal = all.iter().filter(|(name, text)| !name.contains("{{") && !text.contains("{{"));
-            BTreeMap::from_iter(literal.map(|(name, text)| (name.clone(), text.clone())))
-        }),
-    };
-    let content = Rendered { data: existing.data.clone(), labels, annotations };
+fn edited(object: &ExternalSecret, spec: &Spec, existing: &Secret, engine: &Engine) -> Option<Secret> {
+    let mut content = Rendered::default();
+    match &spec.target.template {
+        None => {
+            content =
+                render::content(object, spec, SecretMap::new(), &TemplateSources::default(), engine).ok()?
+        }
+        Some(template) => {
+            let all = [&template.metadata.labels, &template.metadata.annotations];
+            [content.labels, content.annotations] = all.map(|all| {
+                all.clone()
+                    .into_iter()
+                    .filter(|(name, text)| !name.contains("{{") && !text.contains("{{"))
+                    .collect()
+            });
+        }
+    }
+    content.data.clone_from(&existing.data);
     // It knows which entries of others have to stay.
     let built = target::build(object, spec, content.clone(), Some(existing)).ok()?.secret.metadata;
     let mut wanted = existing.clone();

@@ -157,6 +157,8 @@ spec:
                                   - UUID
                                   - VaultDynamicSecret
                                   - Webhook
+                                  - DatabaseLogin
+                                  - HttpCredential
                                   - ClusterGenerator
                                   type: string
                                 name:
@@ -390,6 +392,8 @@ spec:
                                   - UUID
                                   - VaultDynamicSecret
                                   - Webhook
+                                  - DatabaseLogin
+                                  - HttpCredential
                                   - ClusterGenerator
                                   type: string
                                 name:

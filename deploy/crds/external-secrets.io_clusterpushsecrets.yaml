@@ -364,6 +364,8 @@ spec:
                             - UUID
                             - VaultDynamicSecret
                             - Webhook
+                            - DatabaseLogin
+                            - HttpCredential
                             - ClusterGenerator
                             type: string
                           name:

@@ -141,6 +141,8 @@ spec:
                               - UUID
                               - VaultDynamicSecret
                               - Webhook
+                              - DatabaseLogin
+                              - HttpCredential
                               - ClusterGenerator
                               type: string
                             name:
@@ -372,6 +374,8 @@ spec:
                               - UUID
                               - VaultDynamicSecret
                               - Webhook
+                              - DatabaseLogin
+                              - HttpCredential
                               - ClusterGenerator
                               type: string
                             name:

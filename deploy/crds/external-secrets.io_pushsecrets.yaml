@@ -305,6 +305,8 @@ spec:
                         - UUID
                         - VaultDynamicSecret
                         - Webhook
+                        - DatabaseLogin
+                        - HttpCredential
                         - ClusterGenerator
                         type: string
                       name:

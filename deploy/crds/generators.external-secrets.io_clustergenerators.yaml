@@ -311,6 +311,116 @@ spec:
                     - serviceAccountRef
                     - serviceSlug
                     type: object
+                  databaseLoginSpec:
+                    description: Alternates between two logins of a PostgreSQL, MySQL
+                      or MariaDB database.
+                    properties:
+                      adminSecretRef:
+                        description: A Secret with the keys `username` and `password`
+                          of a user that can manage logins.
+                        properties:
+                          name:
+                            description: Name of a Secret in the namespace that uses
+                              the generator.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      database:
+                        description: The application's database.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                      engine:
+                        description: The kind of server. `mysql` includes MariaDB.
+                        enum:
+                        - postgresql
+                        - mysql
+                        type: string
+                      host:
+                        description: DNS name or IP address of the primary server.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      port:
+                        description: Defaults to 5432 for PostgreSQL and to 3306 for
+                          MySQL.
+                        maximum: 65535
+                        minimum: 1
+                        type: integer
+                      privileges:
+                        description: For MySQL, what the logins are granted on the
+                          database, such as `SELECT`. Defaults to `ALL`.
+                        items:
+                          type: string
+                        maxItems: 32
+                        minItems: 1
+                        type: array
+                      role:
+                        description: The logins are `ROLE_a` and `ROLE_b`. On PostgreSQL,
+                          they act as this role, which must exist.
+                        maxLength: 61
+                        minLength: 1
+                        type: string
+                      tls:
+                        description: How the connection is protected.
+                        properties:
+                          caBundle:
+                            description: Base64-encoded PEM CA bundle that verifies
+                              the server. Defaults to the system's roots.
+                            format: byte
+                            type: string
+                          caProvider:
+                            description: A Secret or ConfigMap that holds the CA bundle.
+                            properties:
+                              key:
+                                description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Namespace of the object. Required in
+                                  a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                              type:
+                                description: The kind of the object.
+                                enum:
+                                - Secret
+                                - ConfigMap
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          mode:
+                            description: Defaults to `verify-full`. `require` encrypts
+                              without verifying the server.
+                            enum:
+                            - verify-full
+                            - require
+                            - disable
+                            type: string
+                        type: object
+                    required:
+                    - adminSecretRef
+                    - database
+                    - engine
+                    - host
+                    - role
+                    type: object
                   ecrAuthorizationTokenSpec:
                     description: Requests a login for Amazon Elastic Container Registry.
                     properties:
@@ -840,6 +950,460 @@ spec:
                     - auth
                     - serviceAccount
                     - url
+                    type: object
+                  httpCredentialSpec:
+                    description: Issues, checks and revokes a token with one HTTP
+                      request each.
+                    properties:
+                      check:
+                        description: A request that succeeds only with a valid token.
+                          Its templates have each key as `.credential.KEY`.
+                        properties:
+                          auth:
+                            description: An authentication protocol that a header
+                              cannot express.
+                            maxProperties: 1
+                            minProperties: 1
+                            properties:
+                              ntlm:
+                                description: 'NTLMv2. Both Secrets need the label
+                                  `external-secrets.io/type: webhook`.'
+                                properties:
+                                  passwordSecret:
+                                    description: The password.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  usernameSecret:
+                                    description: The user, as `name`, `DOMAIN\name`
+                                      or `name@domain`.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                required:
+                                - passwordSecret
+                                - usernameSecret
+                                type: object
+                            type: object
+                          body:
+                            description: Template of the request body.
+                            type: string
+                          caBundle:
+                            description: Base64-encoded PEM CA bundle that verifies
+                              the server. Defaults to the system's roots.
+                            format: byte
+                            type: string
+                          caProvider:
+                            description: A Secret or ConfigMap that holds the CA bundle.
+                            properties:
+                              key:
+                                description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Namespace of the object. Required in
+                                  a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                              type:
+                                description: The kind of the object.
+                                enum:
+                                - Secret
+                                - ConfigMap
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          expect:
+                            additionalProperties:
+                              type: string
+                            description: JSONPaths, each with the text that a successful
+                              response has there. Without it, any 2xx is a success.
+                            type: object
+                          headers:
+                            additionalProperties:
+                              type: string
+                            description: Request headers. Each value is a template.
+                            type: object
+                          method:
+                            description: The HTTP method. Defaults to GET.
+                            type: string
+                          timeout:
+                            description: Time limit of one request, such as `10s`.
+                              Defaults to 30 seconds.
+                            type: string
+                          url:
+                            description: Template of the URL.
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      issue:
+                        description: The request that creates a token.
+                        properties:
+                          auth:
+                            description: An authentication protocol that a header
+                              cannot express.
+                            maxProperties: 1
+                            minProperties: 1
+                            properties:
+                              ntlm:
+                                description: 'NTLMv2. Both Secrets need the label
+                                  `external-secrets.io/type: webhook`.'
+                                properties:
+                                  passwordSecret:
+                                    description: The password.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  usernameSecret:
+                                    description: The user, as `name`, `DOMAIN\name`
+                                      or `name@domain`.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                required:
+                                - passwordSecret
+                                - usernameSecret
+                                type: object
+                            type: object
+                          body:
+                            description: Template of the request body.
+                            type: string
+                          caBundle:
+                            description: Base64-encoded PEM CA bundle that verifies
+                              the server. Defaults to the system's roots.
+                            format: byte
+                            type: string
+                          caProvider:
+                            description: A Secret or ConfigMap that holds the CA bundle.
+                            properties:
+                              key:
+                                description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Namespace of the object. Required in
+                                  a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                              type:
+                                description: The kind of the object.
+                                enum:
+                                - Secret
+                                - ConfigMap
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          headers:
+                            additionalProperties:
+                              type: string
+                            description: Request headers. Each value is a template.
+                            type: object
+                          method:
+                            description: The HTTP method. Defaults to POST.
+                            type: string
+                          timeout:
+                            description: Time limit of one request, such as `10s`.
+                              Defaults to 30 seconds.
+                            type: string
+                          url:
+                            description: Template of the URL.
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      result:
+                        description: What to take from its response.
+                        properties:
+                          expiresAt:
+                            description: 'JSONPath of the expiry: an RFC 3339 time,
+                              a date, or Unix time in seconds or milliseconds.'
+                            type: string
+                          expiresIn:
+                            description: JSONPath of the lifetime in seconds, in place
+                              of `expiresAt`.
+                            type: string
+                          id:
+                            description: JSONPath of the token's identifier, which
+                              must not be secret.
+                            type: string
+                          keys:
+                            additionalProperties:
+                              type: string
+                            description: The keys to deliver, each with the JSONPath
+                              of its value.
+                            minProperties: 1
+                            type: object
+                        required:
+                        - id
+                        - keys
+                        type: object
+                      revoke:
+                        description: The request that revokes a token. Its templates
+                          have the identifier as `.credential.id`.
+                        properties:
+                          auth:
+                            description: An authentication protocol that a header
+                              cannot express.
+                            maxProperties: 1
+                            minProperties: 1
+                            properties:
+                              ntlm:
+                                description: 'NTLMv2. Both Secrets need the label
+                                  `external-secrets.io/type: webhook`.'
+                                properties:
+                                  passwordSecret:
+                                    description: The password.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  usernameSecret:
+                                    description: The user, as `name`, `DOMAIN\name`
+                                      or `name@domain`.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                required:
+                                - passwordSecret
+                                - usernameSecret
+                                type: object
+                            type: object
+                          body:
+                            description: Template of the request body.
+                            type: string
+                          caBundle:
+                            description: Base64-encoded PEM CA bundle that verifies
+                              the server. Defaults to the system's roots.
+                            format: byte
+                            type: string
+                          caProvider:
+                            description: A Secret or ConfigMap that holds the CA bundle.
+                            properties:
+                              key:
+                                description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Namespace of the object. Required in
+                                  a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                              type:
+                                description: The kind of the object.
+                                enum:
+                                - Secret
+                                - ConfigMap
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          expect:
+                            additionalProperties:
+                              type: string
+                            description: JSONPaths, each with the text that a successful
+                              response has there. Without it, any 2xx is a success.
+                            type: object
+                          goneStatuses:
+                            default:
+                            - 404
+                            - 410
+                            description: The statuses with which the service says
+                              that a token is already gone.
+                            items:
+                              format: int32
+                              type: integer
+                            type: array
+                          headers:
+                            additionalProperties:
+                              type: string
+                            description: Request headers. Each value is a template.
+                            type: object
+                          method:
+                            description: The HTTP method. Defaults to DELETE.
+                            type: string
+                          timeout:
+                            description: Time limit of one request, such as `10s`.
+                              Defaults to 30 seconds.
+                            type: string
+                          url:
+                            description: Template of the URL.
+                            type: string
+                        required:
+                        - url
+                        type: object
+                      secrets:
+                        description: 'Secrets that templates can use. Each needs the
+                          label `external-secrets.io/type: webhook`.'
+                        items:
+                          properties:
+                            name:
+                              description: The Secret's name in templates, as in `{{
+                                .NAME.KEY }}`.
+                              type: string
+                            secretRef:
+                              description: The Secret. All of its keys are available.
+                              properties:
+                                key:
+                                  description: Has no effect.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[-._a-zA-Z0-9]+$
+                                  type: string
+                                name:
+                                  description: Name of a Secret in the namespace that
+                                    uses the generator.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                  type: string
+                              type: object
+                          required:
+                          - name
+                          - secretRef
+                          type: object
+                        type: array
+                    required:
+                    - check
+                    - issue
+                    - result
+                    - revoke
                     type: object
                   mfaSpec:
                     description: Computes a one-time password under `token`, and the
@@ -2106,6 +2670,8 @@ spec:
                 - UUID
                 - VaultDynamicSecret
                 - Webhook
+                - DatabaseLogin
+                - HttpCredential
                 type: string
             required:
             - generator

@@ -133,6 +133,7 @@ const GENERATORS: &[Row] = &[
         "a mock, to which python-gitlab 9.0.1 sends the same requests."),
     ("Grafana", GENERATE, Witness::Mock,
         "a mock, with ESO 0.16.2 as a second client (except for `secondsToLive`, paging and deletion)."),
+    ("HttpCredential", GENERATE, Witness::Mock, "mocks, and the service of `coffer demo`."),
     ("MFA", GENERATE, Witness::Local, "the vectors of RFC 6238 and of ESO."),
     ("Password", GENERATE, Witness::Local, "checks of composition, distribution and encoding; no external program."),
     ("QuayAccessToken", GENERATE, Witness::Mock,

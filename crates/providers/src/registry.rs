@@ -77,6 +77,7 @@ pub fn generators() -> Vec<GeneratorEntry> {
         "github-token" => crate::generators::github_token::GithubAccessToken,
         "gitlab-deploy-token" => crate::generators::gitlab_deploy_token::GitlabDeployToken,
         "grafana" => crate::generators::grafana::Grafana,
+        "http-credential" => crate::generators::http_credential::HttpCredential,
         "mfa" => crate::generators::mfa::Mfa,
         "password" => crate::generators::password::Password,
         "quay" => crate::generators::quay::QuayAccessToken,

@@ -22,6 +22,8 @@ pub mod github_token;
 pub mod gitlab_deploy_token;
 #[cfg(feature = "grafana")]
 pub mod grafana;
+#[cfg(feature = "http-credential")]
+pub(crate) mod http_credential;
 #[cfg(any(feature = "acr", feature = "cloudsmith", feature = "quay"))]
 mod jwt;
 #[cfg(feature = "mfa")]

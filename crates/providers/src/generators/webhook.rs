@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
-use crate::stores::webhook::endpoint::{Endpoint, Operation};
+use crate::stores::webhook::endpoint::{Dialect, Endpoint, Operation};
 use crate::stores::webhook::select;
 use crate::stores::webhook::spec::{RequestSpec, Selection, TemplateSecret};
 
@@ -27,7 +27,7 @@ pub struct Spec {
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-struct LocalSecret {
+pub(super) struct LocalSecret {
     /// Name of a Secret in the namespace that uses the generator.
     #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     name: String,
@@ -42,12 +42,19 @@ impl GeneratorBackend for Webhook {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let secrets = Vec::from_iter(spec.secrets.into_iter().map(|secret| {
-            let LocalSecret { name, key } = secret.secret_ref;
-            TemplateSecret { name: secret.name, secret_ref: SecretKeySelector { name, key, namespace: None } }
-        }));
-        let endpoint = Endpoint::new(spec.request, secrets, context).await?;
+        let endpoint =
+            Endpoint::new(spec.request, selectors(&spec.secrets), Dialect::Upstream, context).await?;
         let body = endpoint.call(Operation::Generate, SecretMap::new()).await?;
         select::map(&body, &spec.result.json_path).map(Generated::from)
     }
+}
+
+pub(super) fn selectors(secrets: &[TemplateSecret<LocalSecret>]) -> Vec<TemplateSecret<SecretKeySelector>> {
+    Vec::from_iter(secrets.iter().map(|secret| {
+        let (name, key) = (secret.secret_ref.name.clone(), secret.secret_ref.key.clone());
+        TemplateSecret {
+            name: secret.name.clone(),
+            secret_ref: SecretKeySelector { name, key, namespace: None },
+        }
+    }))
 }

@@ -51,6 +51,8 @@ mod gitlab;
 mod gitlab_deploy_token;
 #[cfg(feature = "grafana")]
 mod grafana;
+#[cfg(feature = "http-credential")]
+mod http_credential;
 #[cfg(feature = "ibm")]
 mod ibm;
 #[cfg(feature = "infisical")]

@@ -104,7 +104,7 @@ fn generator_kinds() -> Vec<Json> {
     let crd = |kind: Kind<'_>| kind.crd(generator::group_of(kind.kind), generator::VERSION);
     let schemas = generator_schemas();
     let members = (generator::KINDS.iter().chain(generator::OWN_KINDS))
-        .filter_map(|(kind, field)| Some(((*field).to_owned(), schemas.get(*kind)?.clone())));
+        .map(|(kind, field)| ((*field).to_owned(), schemas[*kind].clone()));
     let cluster = crd(Kind {
         kind: "ClusterGenerator",
         description: "A generator that every namespace can use.",

@@ -58,6 +58,16 @@ pub(crate) enum Operation<'a> {
     Delete,
 }
 
+/// The rules for templates and redirects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Those of ESO.
+    Upstream,
+    /// `.credential` replaces `.remoteRef`, a missing member is an error, and the URL has every value escaped.
+    /// No redirect is followed, because a login page would look like success.
+    Credential,
+}
+
 pub(crate) struct Endpoint {
     pub(super) templates: Arc<Templates>,
     http: HttpClient,
@@ -69,12 +79,14 @@ pub(super) struct Templates {
     spec: RequestSpec,
     secrets: BTreeMap<String, SecretMap>,
     engine: Engine,
+    dialect: Dialect,
 }
 
 impl Endpoint {
     pub(crate) async fn new(
         spec: RequestSpec,
         references: Vec<TemplateSecret<SecretKeySelector>>,
+        dialect: Dialect,
         context: &ProviderContext,
     ) -> Result<Self> {
         let mut secrets = BTreeMap::<String, SecretMap>::new();
@@ -92,10 +104,10 @@ impl Endpoint {
             check_label(&auth.password_secret, context).await?;
             ntlm = Some(Ntlm::new(auth, options.clone(), context).await?);
         }
-        let engine = Engine::new(context.clock().clone(), context.random().clone())
-            .with_missing_key(MissingKey::NoValue);
+        let missing = if dialect == Dialect::Upstream { MissingKey::NoValue } else { MissingKey::Error };
+        let engine = Engine::new(context.clock().clone(), context.random().clone()).with_missing_key(missing);
         Ok(Self {
-            templates: Arc::new(Templates { spec, secrets, engine }),
+            templates: Arc::new(Templates { spec, secrets, engine, dialect }),
             http: context.http(PROVIDER, options)?,
             ntlm,
         })
@@ -112,8 +124,13 @@ impl Endpoint {
         }
     }
 
+    /// Builds a generator's request without sending it.
+    pub(crate) async fn rehearse(&self, remote: SecretMap) -> Result<()> {
+        self.http.build(&self.request(Operation::Generate, remote).await?).map(drop)
+    }
+
     /// The response, whatever its status.
-    pub(super) async fn respond(&self, operation: Operation<'_>, remote: SecretMap) -> Result<Response> {
+    pub(crate) async fn respond(&self, operation: Operation<'_>, remote: SecretMap) -> Result<Response> {
         let response = self.send(operation, self.http.build(&self.request(operation, remote).await?)?).await;
         response.map_err(|error| error.context("failed to call endpoint"))
     }
@@ -200,6 +217,9 @@ impl Endpoint {
                 Some(ntlm) => ntlm.send(attempt).await?,
                 None => self.http.send(CALL, attempt).await?,
             };
+            if self.templates.dialect == Dialect::Credential {
+                return Ok(response);
+            }
             let head = Answer {
                 status: response.status,
                 headers: response.headers.clone(),
@@ -237,7 +257,13 @@ impl Templates {
         meter.copy(self.secrets.values().chain([remote]).map(budget::size).sum())?;
         let mut data = self.secrets.clone();
         if !remote.is_empty() {
-            data.entry("remoteRef".to_owned()).or_default().extend(remote.clone());
+            let name = if self.dialect == Dialect::Upstream { "remoteRef" } else { "credential" };
+            data.entry(name.to_owned()).or_default().extend(remote.clone());
+        }
+        if (self.dialect, part) == (Dialect::Credential, "url") {
+            for value in data.values_mut().flat_map(SecretMap::values_mut) {
+                *value = crate::https::escape(&String::from_utf8_lossy(value.expose())).into();
+            }
         }
         let rendered =
             self.engine.with_meter(meter).render("webhooktemplate", template.as_bytes(), Data::Nested(&data));
@@ -269,7 +295,12 @@ impl Templates {
                 body
             }
         };
-        let escaped = remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect();
+        let escaped: SecretMap = match self.dialect {
+            Dialect::Upstream => {
+                remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect()
+            }
+            Dialect::Credential => remote.clone(),
+        };
         let url = render("url", &self.spec.url, &escaped)?;
         // A deletion goes where an earlier push went.
         if method != Method::DELETE && lacks_member(url.expose()) {

@@ -41,7 +41,13 @@ impl StoreBackend for Webhook {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         Ok(Clients::read_write(client::Client {
-            endpoint: endpoint::Endpoint::new(spec.request, spec.secrets, context).await?,
+            endpoint: endpoint::Endpoint::new(
+                spec.request,
+                spec.secrets,
+                endpoint::Dialect::Upstream,
+                context,
+            )
+            .await?,
             json_path: spec.result.json_path,
             namespace: context.namespace(None)?.to_owned(),
         }))

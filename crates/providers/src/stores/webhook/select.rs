@@ -7,7 +7,7 @@ use crate::contract::{ProviderError, Result, SecretMap};
 use crate::json::{self, Numbers};
 
 /// The value at `path`, or the whole body for "". A list stands for its first element.
-pub(super) fn value(body: &SecretBytes, path: &str) -> Result<SecretBytes> {
+pub(crate) fn value(body: &SecretBytes, path: &str) -> Result<SecretBytes> {
     if path.is_empty() {
         return Ok(body.clone());
     }
@@ -30,6 +30,28 @@ pub(crate) fn map(body: &SecretBytes, path: &str) -> Result<SecretMap> {
     let members = json::members(&object)
         .ok_or_else(|| failure("failed to get response (wrong type: not an object)"))?;
     members.into_iter().map(|(name, value)| Ok((name, bytes(value.get())?))).collect()
+}
+
+/// The string or the exact number at `path`, or "" for null. A list with one element stands for that.
+pub(crate) fn scalar(body: &SecretBytes, path: &str) -> Result<String> {
+    let selected = select(body, path)?;
+    let value = match json::items(&selected).as_deref() {
+        Some([only]) => only.get(),
+        _ => &selected,
+    };
+    match value {
+        "null" => Ok(String::new()),
+        _ if value.parse::<f64>().is_ok() => Ok(value.to_owned()),
+        _ => json::string(value).ok_or_else(|| failure("the response has no single string or number there")),
+    }
+}
+
+/// Checks the syntax of `path`.
+pub(crate) fn validate(path: &str) -> Result<()> {
+    match jsonpath::get(path, "{}") {
+        Ok(_) | Err(jsonpath::Error::Missing) => Ok(()),
+        Err(error) => Err(ProviderError::Config(error.to_string())),
+    }
 }
 
 /// Errors omit the path, because its template can use secrets.

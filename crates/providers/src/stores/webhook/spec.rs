@@ -43,6 +43,16 @@ pub(crate) struct RequestSpec {
 }
 
 impl RequestSpec {
+    /// Sets the method unless it has one.
+    pub(crate) fn or_method(self, method: &http::Method) -> Self {
+        if self.method.is_empty() { Self { method: method.to_string(), ..self } } else { self }
+    }
+
+    /// Whether one of its templates contains `text`.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        self.headers.values().chain([&self.url, &self.body]).any(|template| template.contains(text))
+    }
+
     pub(super) fn ntlm(&self) -> Option<&NtlmSpec> {
         self.auth.as_ref()?.ntlm.as_ref()
     }

@@ -1,0 +1,228 @@
+//! The HttpCredential generator against a mock that gives prepared responses.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use coffer_providers::contract::{Generator, Issued, ProviderError, SecretMap};
+use coffer_providers::login::Outcome;
+use coffer_providers::registry;
+use coffer_sim::mocks::{Mock, MockServer, Request, Response};
+use coffer_types::codec;
+use coffer_types::time::Clock as _;
+use serde_json::{Value as Json, json};
+
+use crate::world::{World, scope, shown, strings};
+
+const ADMIN: &str = "canary admin&x=/";
+const TOKEN: &str = "canary-token-0123456789";
+
+#[derive(Default)]
+struct Script(VecDeque<Response>);
+
+impl Mock for Script {
+    fn respond(&mut self, _: &Request) -> Option<Response> {
+        Some(self.0.pop_front().unwrap_or(Response::json(200, &json!({"error_count": 0}))))
+    }
+}
+
+struct Service {
+    world: World,
+    server: MockServer<Script>,
+    generator: Arc<dyn Generator>,
+    spec: Json,
+}
+
+impl Service {
+    fn new() -> Self {
+        let (world, server) = (World::default(), MockServer::http(Script::default()));
+        world.secret("token-admin", "token", ADMIN);
+        let labels = strings(&[("external-secrets.io/type", "webhook")]);
+        world.cluster.secret_labels.lock().insert("token-admin".to_owned(), labels);
+        let url = |path: &str| format!("{}{path}", server.url());
+        let spec = json!({
+            "secrets": [{"name": "admin", "secretRef": {"name": "token-admin"}}],
+            "issue": {"url": url("/tokens?key={{ .admin.token }}")},
+            "result": {"keys": {"token": "$.token"}, "id": "$.id"},
+            "check": {"url": url("/me"), "headers": {"Authorization": "Bearer {{ .credential.token }}"}},
+            "revoke": {"url": url("/tokens/{{ .credential.id }}")},
+        });
+        Self { world, server, generator: registry::generator("HttpCredential").unwrap(), spec }
+    }
+
+    fn responds(&self, response: Response) -> &Self {
+        self.server.mock().0.push_back(response);
+        self
+    }
+
+    async fn issue(&self, response: Json) -> Result<Issued, ProviderError> {
+        self.responds(Response::json(201, &response));
+        self.generator.issue(&self.spec, &self.world.context()).await
+    }
+
+    async fn check(&self, token: &str) -> Result<Option<Outcome>, ProviderError> {
+        let values = SecretMap::from([("token".to_owned(), token.to_owned().into())]);
+        self.generator.check(&self.spec, &values, &self.world.context()).await
+    }
+
+    async fn revoke(&self, state: &Json) -> Result<(), ProviderError> {
+        self.generator.cleanup(&self.spec, state, &self.world.context()).await
+    }
+
+    fn requests(&self) -> Vec<String> {
+        self.server.requests().iter().map(|it| format!("{} {}", it.request.method, it.request.path)).collect()
+    }
+}
+
+#[tokio::test]
+async fn the_examples_of_the_guide_issue_check_and_revoke() {
+    let guide = std::fs::read_to_string(coffer_sim::pages::path("docs/rotation/tokens.md")).unwrap();
+    let manifests = guide.split("```").filter_map(|it| it.strip_prefix("yaml\n")?.split("---").next());
+    let cases = [
+        (
+            json!({"id": 42, "token": TOKEN, "expires_at": "2099-01-01"}),
+            "DELETE /api/v4/projects/7/access_tokens/42",
+            Json::Null,
+        ),
+        (
+            json!({"id": "a\"b", "encoded": TOKEN, "expiration": 4_070_908_800_000_u64}),
+            "DELETE /_security/api_key",
+            json!({"ids": ["a\"b"]}),
+        ),
+    ];
+    assert_eq!(manifests.clone().count(), cases.len());
+    for (manifest, (response, revocation, body)) in manifests.zip(cases) {
+        let mut service = Service::new();
+        let manifest = manifest.replace("https://service.example.com", service.server.url());
+        let mut text = Vec::new();
+        codec::json::encode_untyped(
+            &codec::yaml::decode_untyped(manifest.as_bytes()).unwrap().object,
+            &mut text,
+        );
+        service.spec = serde_json::from_slice::<Json>(&text).unwrap()["spec"].take();
+        let Issued { generated, lifetime, .. } = service.issue(response).await.unwrap();
+        assert_eq!(shown(&generated.data), json!({"token": TOKEN}));
+        assert_eq!(lifetime.unwrap().expires.to_string(), "2099-01-01T00:00:00Z");
+        assert_eq!(service.check(TOKEN).await, Ok(Some(Outcome::Accepted)));
+        service.revoke(&generated.state.unwrap()).await.unwrap();
+        let sent = service.server.requests();
+        assert!(sent[0].request.method == "POST" && sent[0].request.json()["name"] == "shop");
+        assert!(sent[1].request.header("authorization").ends_with(TOKEN));
+        assert_eq!((service.requests()[2].as_str(), sent[2].request.json()), (revocation, body));
+    }
+}
+
+#[tokio::test]
+async fn values_stay_text_in_urls_and_headers() {
+    for (id, text) in
+        [(json!("../a b?c#ü%2F{{.}}"), "../a b?c#ü%2F{{.}}"), (json!(u64::MAX), "18446744073709551615")]
+    {
+        let service = Service::new();
+        let state = service.issue(json!({"id": id, "token": TOKEN})).await.unwrap().generated.state.unwrap();
+        assert_eq!(state, json!({"id": text}));
+        service.revoke(&state).await.unwrap();
+        let error = service.check("canary\r\nX-Role: admin").await.unwrap_err().to_string();
+        assert!(!error.contains("canary"), "{error}");
+        let sent = service.server.requests();
+        assert_eq!((sent.len(), sent[0].request.parameter("key").as_deref()), (2, Some(ADMIN)));
+        assert_eq!(sent[1].request.segments(), ["tokens", text]);
+    }
+}
+
+#[tokio::test]
+async fn only_a_clear_response_is_a_login_a_rejection_or_a_revocation() {
+    let (mut service, state) = (Service::new(), json!({"id": "1"}));
+    for (status, body, outcome, is_revoked) in [
+        (200, TOKEN, "Accepted", true),
+        (302, TOKEN, "Unreachable", false),
+        (401, TOKEN, "Rejected", false),
+        (404, TOKEN, "Unreachable", true),
+        (404, "<html>", "Unreachable", false),
+        (500, TOKEN, "Unreachable", false),
+    ] {
+        let response = || Response::new(status, body).header("location", "/sign-in");
+        let checked = service.responds(response()).check(TOKEN).await.unwrap().unwrap();
+        let revoked = service.responds(response()).revoke(&state).await;
+        let text = format!("{checked:?} {revoked:?}");
+        assert!(
+            text.starts_with(outcome) && revoked.is_ok() == is_revoked && !text.contains("canary"),
+            "{text}"
+        );
+    }
+    service.spec["revoke"]["goneStatuses"] = json!([400]);
+    assert!(service.responds(Response::new(400, "")).revoke(&state).await.is_ok());
+    assert!(service.responds(Response::new(404, "")).revoke(&state).await.is_err());
+    for request in ["check", "revoke"] {
+        service.spec[request]["expect"] = json!({"$.ok": "true"});
+    }
+    for (body, outcome) in
+        [(json!({"ok": true}), "Accepted"), (json!({"ok": false}), "Rejected"), (json!({}), "Unreachable")]
+    {
+        let checked = service.responds(Response::json(200, &body)).check(TOKEN).await.unwrap().unwrap();
+        assert!(format!("{checked:?}").starts_with(outcome), "{checked:?}");
+        let revoked = service.responds(Response::json(200, &body)).revoke(&state).await;
+        assert_eq!(revoked.is_ok(), outcome == "Accepted");
+    }
+}
+
+#[tokio::test]
+async fn a_token_from_an_unusable_response_is_revoked_or_reported() {
+    for (response, cause, is_revoked) in [
+        (json!({"id": 1, "value": TOKEN}), "result.keys.token", true),
+        (json!({"id": 1, "token": null}), "is empty", true),
+        (json!({"id": 1, "token": TOKEN, "end": TOKEN}), "no valid time", true),
+        (json!({"id": format!("keys/{TOKEN}"), "token": TOKEN}), "outside a Secret", true),
+        (json!({"id": "x".repeat(1024)}), "result.keys.token", true),
+        (json!({"id": "x".repeat(1025)}), "1024 bytes", false),
+        (json!({"id": "..", "token": TOKEN}), "result.id", false),
+        (json!({"id": null, "token": TOKEN}), "result.id", false),
+        (json!({"id": {"token": TOKEN}}), "no single string", false),
+    ] {
+        let mut service = Service::new();
+        service.spec["result"]["expiresAt"] = "$.end".into();
+        let error = service.issue(response).await.err().unwrap().to_string();
+        assert!(error.contains(cause) && !error.contains("canary"), "{error}");
+        assert_eq!(
+            (service.requests().len() == 2, !error.contains("may be valid")),
+            (is_revoked, is_revoked)
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_expiry_is_a_time_or_a_lifetime() {
+    let now = World::default().clock.now();
+    let end = now.as_second() + 86_400;
+    for (field, value, days) in [
+        ("expiresAt", json!(end), Some(1)),
+        ("expiresAt", json!(now.to_string()), Some(0)),
+        ("expiresAt", Json::Null, None),
+        ("expiresIn", json!(86_400), Some(1)),
+    ] {
+        let mut service = Service::new();
+        service.spec["result"][field] = "$.end".into();
+        let issued = service.issue(json!({"id": 1, "token": TOKEN, "end": value})).await.unwrap();
+        assert_eq!(issued.lifetime.map(|it| (it.expires.as_second() - now.as_second()) / 86_400), days);
+    }
+}
+
+#[tokio::test]
+async fn a_faulty_spec_or_a_foreign_secret_requests_no_token() {
+    for (pointer, value, cause) in [
+        ("/revoke/url", "http://127.0.0.1/tokens", "revoke has to use .credential"),
+        ("/revoke/url", "http://127.0.0.1/{{ .credential.token }}", "revoke: failed to parse url"),
+        ("/check/headers/Authorization", "{{ .admin.token }}", "check has to use .credential"),
+        ("/issue/url", "http://127.0.0.1/{{ .admin.typo }}", "issue: failed to parse url"),
+        ("/result/id", "$[", "syntax error"),
+        ("/secrets/0/secretRef/name", "unlabelled", "external-secrets.io/type"),
+    ] {
+        let mut service = Service::new();
+        service.world.secret("unlabelled", "token", ADMIN);
+        *service.spec.pointer_mut(pointer).unwrap() =
+            value.replace("http://127.0.0.1", service.server.url()).into();
+        let error = service.issue(Json::Null).await.err().unwrap().to_string();
+        assert!(error.contains(cause) && service.requests().is_empty(), "{error}");
+    }
+    let Service { world, server, generator, spec } = Service::new();
+    assert!(generator.issue(&spec, &world.context_for(scope(false, "other"))).await.is_err());
+    assert!(server.requests().is_empty());
+}

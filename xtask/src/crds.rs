@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 use serde_json::Value as Json;
 
+/// The group of the generators that upstream lacks.
+const OWN_GROUP: &str = "generators.coffer.dev";
+
 /// Schema keywords that must be equal.
 const KEYWORDS: [&str; 14] = [
     "type",
@@ -36,8 +39,13 @@ pub(crate) fn compare(path: &str) -> anyhow::Result<()> {
     let upstream = upstream["items"].as_array().with_context(|| format!("{path} has no items"))?;
     let ours = std::fs::read_to_string(crate::peers::root().join("crates/operator/src/crd/generated.jsonl"))?;
     let mut comparison = Comparison::default();
-    for line in ours.lines() {
-        let crd: Json = serde_json::from_str(line)?;
+    let ours = ours.lines().map(serde_json::from_str).collect::<Result<Vec<Json>, _>>()?;
+    let (own, mut shared): (Vec<_>, Vec<_>) =
+        ours.into_iter().partition(|crd| crd["spec"]["group"] == OWN_GROUP);
+    for crd in &mut shared {
+        for kind in own.iter().filter_map(|own| own["spec"]["names"]["kind"].as_str()) {
+            remove_kind(crd, kind);
+        }
         let name = &crd["metadata"]["name"];
         let theirs = upstream.iter().find(|theirs| theirs["metadata"]["name"] == *name);
         comparison.crd(&crd["spec"], &theirs.with_context(|| format!("{path} lacks {name}"))?["spec"]);
@@ -46,9 +54,26 @@ pub(crate) fn compare(path: &str) -> anyhow::Result<()> {
     for difference in &differences {
         println!("{difference}");
     }
-    println!("{} CRDs, {fields} fields, {} differences", ours.lines().count(), differences.len());
+    println!("{} CRDs, {fields} fields, {} differences", shared.len(), differences.len());
+    println!("not compared: the {} kinds of {OWN_GROUP}, and the references to them", own.len());
     anyhow::ensure!(0 < fields && differences.is_empty(), "the CRDs differ from {path}");
     Ok(())
+}
+
+/// Removes a generator's kind from every enum, and its field from a ClusterGenerator.
+fn remove_kind(schema: &mut Json, kind: &str) {
+    match schema {
+        Json::Array(items) => {
+            items.retain(|item| item != kind);
+            items.iter_mut().for_each(|item| remove_kind(item, kind));
+        }
+        Json::Object(fields) => {
+            fields
+                .retain(|name, _| !name.strip_suffix("Spec").is_some_and(|it| it.eq_ignore_ascii_case(kind)));
+            fields.values_mut().for_each(|field| remove_kind(field, kind));
+        }
+        _ => {}
+    }
 }
 
 impl Comparison {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
+use coffer_model::eso::generator::{OWN_GROUP, group_of};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -23,6 +24,7 @@ use crate::caches::keep_secret;
 use crate::external_secret::target;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
+use crate::generator::CLUSTER_GENERATORS;
 use crate::internal::{self, GENERATED, REPLACED};
 use crate::metrics::Metrics;
 use crate::object::{Meta, kept};
@@ -190,6 +192,11 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
         return risk(DELETING);
     }
     let (Ok(spec), "True") = (&object.spec, object.status.ready()) else { return risk(NOT_READY) };
+    for (_, reference) in spec.generators() {
+        if let Some(why) = generator_risk(api, &reference.kind, &reference.name).await {
+            return risk(&why);
+        }
+    }
     if spec.target.creation == CreationPolicy::None {
         return Ok(Finding::InOrder);
     }
@@ -228,6 +235,20 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
     })
 }
 
+/// Why ESO may be unable to run a generator.
+async fn generator_risk(api: &Api, kind: &str, name: &str) -> Option<String> {
+    let mut kind = kind.to_owned();
+    if kind == CLUSTER_GENERATORS.kind {
+        kind = match api.get::<Object>(&CLUSTER_GENERATORS, &ObjectKey::new("", name)).await {
+            Ok(found) => found?.spec["kind"].as_str()?.to_owned(),
+            Err(error) => return Some(format!("its ClusterGenerator cannot be read: {error}")),
+        };
+    }
+    (group_of(&kind) == OWN_GROUP).then(|| {
+        format!("ESO has no generator {kind}, so it would neither replace nor revoke the credential")
+    })
+}
+
 async fn renew(
     api: &Api,
     key: &ObjectKey,
@@ -256,12 +277,23 @@ fn failed(error: &ApiError) -> String {
 /// One item for each PushSecret, which is `None` unless that is at risk.
 async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Option<Entry>>, ApiError> {
     let risks = Informer::default();
-    match list(view, &PUSH_SECRETS, namespace, &risks, |it: Object| kept(&it.into_json(), push_risk)).await {
+    let summary = |meta: Meta, object: &Json| {
+        let generator = &object["spec"]["selector"]["generatorRef"];
+        let generator =
+            ["kind", "name"].map(|field| generator[field].as_str().unwrap_or_default().to_owned());
+        (push_risk(meta, object), generator)
+    };
+    match list(view, &PUSH_SECRETS, namespace, &risks, |it: Object| kept(&it.into_json(), summary)).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => {}
         result => result?,
     }
-    Ok(risks.select("", |key, risk| Some(risk.map(|why| Entry::new(&PUSH_SECRETS, key, at_risk(why))))))
+    let mut entries = Vec::new();
+    for (key, risk, [kind, name]) in risks.select("", |key, it| Some((key.clone(), it.0, it.1.clone()))) {
+        let risk = generator_risk(&view.api, &kind, &name).await.or(risk.map(str::to_owned));
+        entries.push(risk.map(|why| Entry::new(&PUSH_SECRETS, &key, at_risk(why))));
+    }
+    Ok(entries)
 }
 
 fn push_risk(meta: Meta, object: &Json) -> Option<&'static str> {

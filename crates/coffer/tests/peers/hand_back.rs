@@ -3,7 +3,9 @@
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash::data_hash;
 use coffer_model::secret::Secret;
+use coffer_sim::mocks::{MockServer, Request, Response};
 use coffer_sim::peers::Coffer;
+use serde_json::json;
 
 const GUIDE: &str = include_str!("../../../../docs/start/migration.md");
 const HOLD: &str = r#"[{"op": "add", "path": "/metadata/finalizers", "value": ["example.com/hold"]}]"#;
@@ -112,4 +114,39 @@ fn a_new_hash_does_not_hide_the_damage_of_a_neighbour() {
     for output in [hand_back(), hand_back()] {
         assert_eq!((output.code, output.stdout.matches("at risk").count()), (1, 2), "{}", output.stdout);
     }
+}
+
+#[test]
+fn objects_with_a_generator_that_eso_lacks_are_at_risk() {
+    let token = json!({"id": 1, "token": "canary"});
+    let service = MockServer::http(move |_: &Request| Some(Response::json(200, &token)));
+    let request = |path: &str| json!({"url": format!("{}/{path}", service.url())});
+    let spec = json!({
+        "issue": request(""), "result": {"keys": {"token": "$.token"}, "id": "$.id"},
+        "check": request("{{ .credential.token }}"), "revoke": request("{{ .credential.id }}"),
+    });
+    let coffer = Coffer::up(crate::loud, &[]);
+    let kubectl = coffer.kubectl();
+    let apply = |group: &str, kind: &str, spec: serde_json::Value| {
+        let version = format!("{group}/v1alpha1");
+        let object =
+            json!({"apiVersion": version, "kind": kind, "metadata": {"name": "password"}, "spec": spec});
+        kubectl.apply(&object.to_string());
+    };
+    let wrapped = json!({"kind": "HttpCredential", "generator": {"httpCredentialSpec": spec}});
+    apply("generators.external-secrets.io", "ClusterGenerator", wrapped);
+    apply("generators.coffer.dev", "HttpCredential", spec);
+    let selector = json!({"generatorRef": {"kind": "HttpCredential", "name": "password"}});
+    apply(
+        "external-secrets.io",
+        "PushSecret",
+        json!({"secretStoreRefs": [{"name": "none"}], "selector": selector}),
+    );
+    for (name, kind) in [("direct", "HttpCredential"), ("wrapped", "ClusterGenerator")] {
+        kubectl.apply(&external_secret(name, "{}").replace("Password", kind));
+    }
+    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    let output = coffer.ask(&["operator", "hand-back"]);
+    let listed = output.stdout.matches("ESO has no generator HttpCredential").count();
+    assert_eq!((output.code, listed), (1, 3), "{}", output.stdout);
 }

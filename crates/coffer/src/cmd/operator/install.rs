@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::eso::generator::OWN_GROUP;
 use coffer_operator::crd;
 use coffer_types::time::Clock;
 use kube::{Client, Error};
@@ -39,8 +40,14 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
     let mut written = Vec::new();
     for crd in crd::each(old == Old::Served) {
         let names = Names::of(&crd);
-        write(client, &crd).await.map_err(|error| failed(&names.crd, error))?;
-        written.push(names);
+        match write(client, &crd).await {
+            Ok(()) => written.push(names),
+            // A role may name only ESO's CRDs, and the operator works with those alone.
+            Err(Error::Api(status)) if status.code == 403 && crd["spec"]["group"] == OWN_GROUP => {
+                crate::say(&format!("Warning: cannot install the CRD {}: {}", names.crd, status.message));
+            }
+            Err(error) => return Err(failed(&names.crd, error)),
+        }
     }
     let deadline = clock.monotonic() + SERVING_TIMEOUT;
     // Polling for all at once would slow the server that is preparing them.

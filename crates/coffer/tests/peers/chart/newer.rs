@@ -4,7 +4,9 @@ use std::process::Command;
 
 use coffer_operator::crd;
 use coffer_sim::pages;
-use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, Kubectl, Process, program, run, until};
+use coffer_sim::peers::{
+    ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Process, program, run, until,
+};
 use serde_json::{Value, json};
 
 use super::{CHART, documents, find, succeeds, template};
@@ -349,4 +351,30 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
     let flags = "--set=installCRDs=true --api-versions=generators.external-secrets.io/v1alpha1/Later";
     assert!(template(flags).stderr.contains("lacks the CRDs of Later"));
     succeeds(template(&format!("{flags} --set=crds.checkOnUpgrade=false")));
+}
+
+#[test]
+fn an_operator_that_may_only_update_esos_crds_starts_with_a_warning() {
+    let (coffer, directory) = (Coffer::up(quiet, &[]), tempfile::tempdir().expect("a directory"));
+    let kubectl = coffer.kubectl();
+    let names = Vec::from_iter(
+        crd::each(false).map(|crd| crd["metadata"]["name"].as_str().expect("a name").to_owned()),
+    );
+    let names = names.iter().filter(|name| name.ends_with("external-secrets.io"));
+    let names = String::from_iter(names.map(|name| format!(" --resource-name={name}")));
+    for command in [
+        &format!("create clusterrole crds --verb=get,patch --resource=customresourcedefinitions{names}"),
+        "create clusterrolebinding crds --clusterrole=crds --user=limited",
+        "create clusterrolebinding limited --clusterrole=coffer:operator --user=limited",
+    ] {
+        kubectl.ok(&Vec::from_iter(command.split(' ')));
+    }
+    until("the role", || (kubectl.run(&["get", "secrets", "--as=limited"]).code == 0).then_some(()));
+    let mut command = quiet();
+    command.env("KUBECONFIG", coffer.kubeconfig());
+    command.args(["operator", "--as=limited", "--install-crds", "--metrics-addr=0", "--live-addr=0"]);
+    let (mut operator, log) =
+        (Process::start("operator", &mut command, directory.path()), directory.path().join("operator.log"));
+    operator.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains(" serves ")));
+    assert_eq!(operator.log().matches("Warning: cannot install the CRD").count(), 2, "{}", operator.log());
 }

@@ -191,7 +191,7 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         expect(page.locator("#rotation .badge", has_text="retired")).to_be_visible()
         stage.shot("demo")
         other = Path(demo.printed(r"(?<=KUBECONFIG=)\S+"))
-        stage.shell("kubectl get secretstore demo -o json | sed s/horse-2/horse-3/ | kubectl replace -f -", other)
+        stage.shell("kubectl annotate externalsecret db coffer.dev/rotate=", other)
         expect(stage.badge("pod web")).to_have_text("stale")
         expect(page.locator("#rotation tr", has_text="kept")).to_contain_text("Pod/web")
         stage.shows("no controller would replace this pod")

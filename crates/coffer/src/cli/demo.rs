@@ -19,7 +19,7 @@ pub(crate) struct Demo {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Read the credential from this OpenBao or Vault instead of the built-in store
+    /// Rotate a password in this OpenBao or Vault instead of a built-in token
     #[arg(long, value_name = "URL", requires = "vault_token_file")]
     pub(crate) vault_addr: Option<String>,
 

@@ -271,10 +271,18 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     assert!(demo.log().contains(&format!("export KUBECONFIG={}\n", kubeconfig.display())), "{}", demo.log());
     let kubectl = Kubectl::new(&kubeconfig);
     let listed = kubectl.ok(&["get", "secret,externalsecret,pod", "-o", "name"]);
-    assert_eq!(listed, "secret/db\nsecret/db.previous\nexternalsecret.external-secrets.io/db\npod/web\n");
+    assert_eq!(
+        listed,
+        "secret/db\nsecret/db.generated\nsecret/db.previous\nexternalsecret.external-secrets.io/db\npod/web\n"
+    );
     let password =
         kubectl.ok(&["get", "secret", "db", "-o", "go-template={{.data.password | base64decode}}"]);
-    assert_eq!(password, "correct-horse-2");
+    assert_eq!(password, "correct-horse-3");
+    let states = kubectl.ok(&["get", "generatorstates,events", "-o", "json"]);
+    assert!(states.contains("HttpCredential") && !states.contains("correct-horse"));
+    let printed = demo.log();
+    assert!(printed.contains("the old token gets status 401; 0 of the client's"), "{printed}");
+    assert!(printed.lines().count() <= 24, "{printed}");
     for command in [["trace", "secret/db"].as_slice(), &["rotate", "es/db", "--status"]] {
         let ran = run(quiet().args(command).arg("--kubeconfig").arg(&kubeconfig));
         assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);

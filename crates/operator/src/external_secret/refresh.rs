@@ -96,7 +96,13 @@ impl Controller {
             end.ending == Ending::LoginFailed || end.ending == Ending::Held && standing.hold.is_some();
         let outcome = self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?;
         if let Some(spec) = object.spec.as_deref().ok().filter(|_| values_wait) {
-            self.apply_metadata(object, spec).boxed().await?;
+            match self.apply_metadata(object, spec).boxed().await {
+                // A back-off for a write that is denied would delay the values too.
+                Err(error) if matches!(error.code, 400 | 403 | 413 | 422) => {
+                    self.failed(object, &error.message)
+                }
+                result => result?,
+            }
         }
         Ok((outcome, true))
     }

@@ -30,7 +30,8 @@ pub(super) fn note(
     let time = failing.filter(|it| it.version == version).and_then(|it| it.since.checked_add(TOLERANCE).ok());
     let keeps_failing = time.is_some_and(|time| time <= now)
         || before.stuck_refresh == version && before.stage <= Stage::Delivering;
-    if keeps_failing && matches!(record.stage, Stage::Finished | Stage::Delivering) {
+    // It must not hide a rotation that is under way.
+    if keeps_failing && !record.stuck && (record.is_verified() || record.stage == Stage::Delivering) {
         (record.stage, record.stuck, record.obstacle) = (Stage::Issuing, true, ready.message.clone());
     }
     if keeps_failing || is_held && record.stuck {

@@ -172,7 +172,7 @@ pub(super) fn fallback(record: &Rotation) -> Option<u64> {
 
 /// Notes what the search has found.
 fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
-    let has_failed = record.previous().iter().any(|it| it.failed && record.verified <= it.number);
+    let has_failed = record.generations.iter().any(|it| it.failed && record.verified <= it.number);
     let fallback = fallback(record);
     let Some(current) = record.generations.last_mut() else { return Verdict::Open };
     let report = match facts.report {
@@ -186,7 +186,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
         // The first generation has replaced nothing, so it is not the cause.
         (record.halt, current.failed) = (halt.clone(), 1 < current.number);
     } else if report.has_resumed {
-        (record.halt, current.failed) = Default::default();
+        record.halt.clear();
     }
     record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
     record.obstacle.clone_from(&report.obstacle);
@@ -205,7 +205,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
         }
         Some(proof)
             if let Some(fallback) = fallback
-                && !current.logged_in
+                && (current.failed || !current.logged_in)
                 && (proof.is_untried || has_failed && !proof.is_in_use) =>
         {
             record.obstacle =

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use data_encoding::HEXUPPER;
+use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, OptsBuilder, SslOpts};
 
@@ -17,7 +18,8 @@ const NO_SUCH_THREAD: u16 = 1094;
 const NO_SUCH_TABLE: u16 = 1146;
 
 struct Mysql {
-    client: Conn,
+    /// `None` only while it is dropped.
+    client: Option<Conn>,
     database: String,
 }
 
@@ -48,7 +50,7 @@ pub(super) async fn connect(
         // A server can ignore the character set of the handshake, and quoting depends on it.
         .init(vec!["SET NAMES utf8mb4, autocommit = 1, wait_timeout = 15"]);
     let client = Conn::new(options).await.map_err(login_error)?;
-    Ok(Box::new(Mysql { client, database: database.name.clone() }))
+    Ok(Box::new(Mysql { client: Some(client), database: database.name.clone() }))
 }
 
 /// The server's own text has the user name, which comes from a Secret.
@@ -78,14 +80,27 @@ fn literal(text: &str) -> String {
     format!("CAST(X'{}' AS BINARY)", HEXUPPER.encode(text.as_bytes()))
 }
 
+impl Drop for Mysql {
+    /// Sends `COM_QUIT` if that takes no waiting. By itself, the client would leave a task that has no deadline.
+    fn drop(&mut self) {
+        if let Some(client) = self.client.take().filter(|_| !std::thread::panicking()) {
+            drop(client.disconnect().now_or_never());
+        }
+    }
+}
+
 impl Mysql {
+    fn client(&mut self) -> Result<&mut Conn> {
+        self.client.as_mut().ok_or_else(|| failure(&"the connection is closed"))
+    }
+
     async fn run(&mut self, statement: &str) -> Result<()> {
-        self.client.query_drop(statement).await.map_err(|error| failure(&error))
+        self.client()?.query_drop(statement).await.map_err(|error| failure(&error))
     }
 
     /// The only column of the first row.
     async fn number(&mut self, query: &str) -> Result<Option<u64>> {
-        let row = self.client.query_first::<Option<u64>, _>(query).await;
+        let row = self.client()?.query_first::<Option<u64>, _>(query).await;
         row.map(Option::flatten).map_err(|error| failure(&error))
     }
 
@@ -136,7 +151,7 @@ impl Connection for Mysql {
             return Ok(None);
         };
         let query = format!("SELECT mark FROM coffer.logins WHERE name = {name}");
-        let mark = match self.client.query_first::<String, _>(query).await {
+        let mark = match self.client()?.query_first::<String, _>(query).await {
             Err(error) if matches!(code(&error), Some(NO_SUCH_DATABASE | NO_SUCH_TABLE)) => None,
             result => result.map_err(|error| failure(&error))?,
         };
@@ -165,7 +180,7 @@ impl Connection for Mysql {
         self.run("SET sql_mode = 'NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES'").await?;
         self.run("CREATE DATABASE IF NOT EXISTS coffer").await?;
         self.run(
-            "CREATE TABLE IF NOT EXISTS coffer.logins (name VARBINARY(128) PRIMARY KEY, mark TEXT NOT NULL)",
+            "CREATE TABLE IF NOT EXISTS coffer.logins (name VARBINARY(128) PRIMARY KEY, mark BLOB NOT NULL)",
         )
         .await?;
         // No transaction covers accounts, so the mark comes first and the unlocking last.
@@ -177,14 +192,14 @@ impl Connection for Mysql {
         .await?;
         let verb = if grant.exists { "ALTER" } else { "CREATE" };
         // The server's text may quote the statement.
-        self.client
+        self.client()?
             .query_drop(format!("{verb} USER {login} IDENTIFIED BY {secret} ACCOUNT LOCK"))
             .await
             .map_err(|error| match code(&error) {
-                Some(1227) => failure(&"the administrator needs the privilege CREATE USER"),
-                Some(code) => failure(&format!("{verb} USER failed with error {code}")),
-                None => failure(&error),
-            })?;
+            Some(1227) => failure(&"the administrator needs the privilege CREATE USER"),
+            Some(code) => failure(&format!("{verb} USER failed with error {code}")),
+            None => failure(&error),
+        })?;
         // On MariaDB, a view fails if its definer has its rights only through a role.
         self.run(&format!("GRANT {privileges} ON {}.* TO {login}", identifier(&database))).await?;
         self.run(&format!("ALTER USER {login} ACCOUNT UNLOCK")).await
@@ -197,7 +212,7 @@ impl Connection for Mysql {
     async fn end_sessions(&mut self, username: &str) -> Result<()> {
         let (rows, mut last) = (self.session_rows(Some(username)).await?, 0);
         while let Some(id) = self.number(&format!("SELECT MIN(ID) {rows} AND ID > {last}")).await? {
-            match self.client.query_drop(format!("KILL {id}")).await {
+            match self.client()?.query_drop(format!("KILL {id}")).await {
                 Err(error) if code(&error) != Some(NO_SUCH_THREAD) => return Err(failure(&error)),
                 _ => last = id,
             }

@@ -50,3 +50,40 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
 fn decode(text: &str) -> Result<String> {
     percent_decode_str(text).decode_utf8().map(String::from).map_err(|_| config("the URL is not valid UTF-8"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_uri_gives_back_what_it_was_made_of() {
+        let text = "a b'\"@:/?#%+店";
+        for engine in [Engine::Postgresql, Engine::Mysql] {
+            for tls in [TlsMode::VerifyFull, TlsMode::Require, TlsMode::Disable] {
+                let made = Database { tls, ..Database::new(engine, "::1", None, text.to_owned()).unwrap() };
+                let Ok((Service::Sql(read), credential)) = parse(&made.uri(text, text)) else {
+                    panic!("{made}")
+                };
+                assert_eq!(read.to_string(), made.to_string());
+                assert!(read.tls == tls && credential == Some(Credential::new(text, text.to_owned().into())));
+            }
+        }
+    }
+
+    #[test]
+    fn a_bad_url_is_not_quoted() {
+        for url in [
+            "hunter2",
+            "http://db/hunter2",
+            "https://ann:hunter2@db",
+            "postgresql://ann:hunter2",
+            "postgresql://ann:1/hunter2@db",
+            "postgresql://ann:hunter2@/shop",
+            "postgresql://ann:hunter2@one,two/shop",
+            "mysql://ann:hunter2%ff@db",
+            "mysql://db?sslmode=hunter2",
+        ] {
+            assert!(!parse(url).err().expect(url).to_string().contains("hunter2"), "{url}");
+        }
+    }
+}

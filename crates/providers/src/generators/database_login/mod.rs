@@ -29,7 +29,7 @@ use crate::login::{Credential, Outcome, Sessions};
 pub struct DatabaseLogin;
 
 /// One issue of a login.
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct State {
     username: String,
     /// Random, so that a late release leaves a later issue alone.
@@ -110,7 +110,7 @@ async fn disable(spec: &Spec, state: &Json, ends_sessions: bool, context: &Provi
         let account = server.account(&state.username).await?;
         // A login whose mark was removed may still accept the password.
         match account.map(|it| (it.is_enabled, last_issue(&it, namespace))) {
-            Some((_, Some(last))) if last == state => server.disable(&state.username).await?,
+            Some((_, Some(last))) if last.id == state.id => server.disable(&state.username).await?,
             Some((true, None)) => {
                 return Err(config(format!(
                     "the login {:?} lacks the mark of this namespace",
@@ -187,7 +187,7 @@ impl GeneratorBackend for DatabaseLogin {
             let exists = match logins.iter().find(|(name, _)| name == username) {
                 Some((_, Login::Absent)) => false,
                 Some((_, Login::Disabled)) => true,
-                Some((_, Login::Enabled(state))) if *state == mark.state => return Ok(()),
+                Some((_, Login::Enabled(state))) if state.id == mark.state.id => return Ok(()),
                 _ => return Err(config(format!("the login {username:?} is not free"))),
             };
             let (mark, Spec { role, privileges, .. }) = (&json!(mark).to_string(), spec);

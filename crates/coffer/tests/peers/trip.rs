@@ -281,13 +281,12 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     let states = kubectl.ok(&["get", "generatorstates,events", "-o", "json"]);
     assert!(states.contains("HttpCredential") && !states.contains("correct-horse"));
     let printed = demo.log();
-    assert!(printed.contains("the old token gets status 401; 0 of the client's"), "{printed}");
-    assert!(printed.lines().count() <= 24, "{printed}");
+    assert!(printed.lines().filter(|line| !line.contains(" WARN ")).count() <= 22, "{printed}");
     for command in [["trace", "secret/db"].as_slice(), &["rotate", "es/db", "--status"]] {
         let ran = run(quiet().args(command).arg("--kubeconfig").arg(&kubeconfig));
         assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);
     }
-    for seen in ["pod web (environment app) holds an older value", "Nobody holds an earlier value"] {
+    for seen in ["the old variable of Pod/web", "the old token gets status 401; 0 of the client's"] {
         assert!(demo.log().contains(seen), "{}", demo.log());
     }
     demo.signal(rustix::process::Signal::INT);

@@ -365,7 +365,8 @@ fn an_operator_that_may_only_update_esos_crds_starts_with_a_warning() {
     for command in [
         &format!("create clusterrole crds --verb=get,patch --resource=customresourcedefinitions{names}"),
         "create clusterrolebinding crds --clusterrole=crds --user=limited",
-        "create clusterrolebinding limited --clusterrole=coffer:operator --user=limited",
+        "create clusterrole lister --verb=list,watch --resource=*.*",
+        "create clusterrolebinding lister --clusterrole=lister --user=limited",
     ] {
         kubectl.ok(&Vec::from_iter(command.split(' ')));
     }

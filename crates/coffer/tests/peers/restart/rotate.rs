@@ -244,6 +244,9 @@ fn a_password_is_delivered_when_the_server_has_it() {
     });
     assert!(ns.get("secrets/db")["data"] == before["data"]);
 
+    // Its spec has the old password, which would hold the rotation.
+    let store = "/apis/external-secrets.io/v1/namespaces/shop/secretstores/old";
+    cluster.send(Method::DELETE, store, &Value::Null);
     sql(&format!("ALTER ROLE app PASSWORD $${new}$$"));
     until("the restart", || {
         matches!(&shop.credentials()[..], [(_, values)] if values[0] == new).then_some(())

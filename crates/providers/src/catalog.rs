@@ -1,4 +1,4 @@
-//! Every store and generator of the External Secrets Operator: whether this build has it, and how it was verified.
+//! Every store and generator: whether this build has it, and how it was verified.
 //!
 //! `coffer providers` and the "Tested against" text of the pages in `docs/providers` come from here.
 
@@ -120,6 +120,7 @@ const GENERATORS: &[Row] = &[
         "only a mock written from the source of ESO 2.9; no other client has used it."),
     ("CloudsmithAccessToken", GENERATE, Witness::Mock,
         "a mock, to which cloudsmith-cli 1.30.0 sends the same request."),
+    ("DatabaseLogin", GENERATE, Witness::RealServer, "PostgreSQL 15 and 18, MariaDB 10.11 and MySQL 8.4."),
     ("ECRAuthorizationToken", GENERATE, Witness::Emulator,
         "moto 5.2.5 with signature checks; a fixed response for ECR Public."),
     ("Fake", GENERATE, Witness::Local, "the operator's own tests."),
@@ -132,6 +133,7 @@ const GENERATORS: &[Row] = &[
         "a mock, to which python-gitlab 9.0.1 sends the same requests."),
     ("Grafana", GENERATE, Witness::Mock,
         "a mock, with ESO 0.16.2 as a second client (except for `secondsToLive`, paging and deletion)."),
+    ("HttpCredential", GENERATE, Witness::Mock, "mocks, and the service of `coffer demo`."),
     ("MFA", GENERATE, Witness::Local, "the vectors of RFC 6238 and of ESO."),
     ("Password", GENERATE, Witness::Local, "checks of composition, distribution and encoding; no external program."),
     ("QuayAccessToken", GENERATE, Witness::Mock,

@@ -9,15 +9,17 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use coffer_model::annotations::credentials::{Credential, Term};
-use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION};
+use coffer_model::annotations::rotation::REVOKE;
+use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION, group_of};
 use coffer_model::{Object, eso};
-use coffer_providers::contract::Generator;
+use coffer_providers::contract::{Generator, ProviderContext, ProviderError};
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::generator_state::{self, Holder, Note, UNCONFIRMED};
+use crate::generator_state::{self, Holder, Note, State, UNCONFIRMED};
+use crate::shared::Shared;
 use crate::view::View;
 
 pub(crate) use self::entries::{Generators, Issuer, resolve_all};
@@ -40,8 +42,24 @@ impl Resolved {
         self.generator.kind()
     }
 
+    pub(crate) fn generator(&self) -> &dyn Generator {
+        &*self.generator
+    }
+
     pub(crate) fn spec(&self) -> &Json {
         &self.resource["spec"]
+    }
+
+    async fn release(
+        &self,
+        state: &Json,
+        is_urgent: bool,
+        context: &ProviderContext,
+    ) -> Result<(), ProviderError> {
+        match is_urgent {
+            true => self.generator.cleanup_urgently(self.spec(), state, context).await,
+            false => self.generator.cleanup(self.spec(), state, context).await,
+        }
     }
 
     /// Whether its controller class lets this operator use it.
@@ -65,6 +83,14 @@ impl Resolved {
         state["metadata"]["annotations"].as_object_mut()?.remove(UNCONFIRMED);
         Some(generator_state::with_term(state, Term::new(credential.term?.expires, None, None)))
     }
+}
+
+/// Whether the ExternalSecret that owns the GeneratorState `key` names it in an emergency.
+fn is_emergency(shared: &Shared, key: &ObjectKey, state: &State) -> bool {
+    let owner = state.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
+    let owner = owner.and_then(|owner| shared.caches.external_secrets.get(&owner));
+    let names = owner.as_ref().and_then(|owner| owner.annotations.get(REVOKE));
+    names.is_some_and(|names| names.split(',').any(|name| name.trim() == key.name))
 }
 
 /// Why a `generatorRef` cannot be used.
@@ -106,8 +132,8 @@ pub(crate) async fn resolve(
         let spec = read_spec(view, &resource(generator.kind()), &key).await?;
         (generator, spec)
     };
-    let resource =
-        json!({"apiVersion": CLUSTER_GENERATORS.api_version(), "kind": generator.kind(), "spec": spec});
+    let kind = generator.kind();
+    let resource = json!({"apiVersion": resource(kind).api_version(), "kind": kind, "spec": spec});
     Ok(Resolved { generator, resource })
 }
 
@@ -119,7 +145,7 @@ fn implementation(view: &View, kind: &str) -> Option<Arc<dyn Generator>> {
 fn resource(kind: &'static str) -> Resource {
     static PLURALS: LazyLock<Mutex<HashMap<&str, &str>>> = LazyLock::new(Mutex::default);
     let plural = *PLURALS.lock().entry(kind).or_insert_with(|| format!("{}s", kind.to_lowercase()).leak());
-    Resource::namespaced(GROUP, VERSION, plural, kind)
+    Resource::namespaced(group_of(kind), VERSION, plural, kind)
 }
 
 async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
@@ -131,7 +157,9 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
             view.note_unknown_fields(resource, &object);
             Ok(object.spec)
         }
-        Ok(_) => Err(Unresolved::Failed(format!("{}.{GROUP} {:?} not found", resource.kind, key.name))),
+        Ok(_) => {
+            Err(Unresolved::Failed(format!("{}.{} {:?} not found", resource.kind, resource.group, key.name)))
+        }
         Err(error) => Err(Unresolved::Api(error)),
     }
 }

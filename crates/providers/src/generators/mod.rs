@@ -6,6 +6,8 @@ pub mod acr;
 pub mod beyondtrust_dynamic_secret;
 #[cfg(feature = "cloudsmith")]
 pub mod cloudsmith;
+#[cfg(feature = "database-login")]
+pub mod database_login;
 #[cfg(feature = "ecr")]
 pub mod ecr;
 #[cfg(feature = "fake")]
@@ -20,6 +22,8 @@ pub mod github_token;
 pub mod gitlab_deploy_token;
 #[cfg(feature = "grafana")]
 pub mod grafana;
+#[cfg(feature = "http-credential")]
+pub(crate) mod http_credential;
 #[cfg(any(feature = "acr", feature = "cloudsmith", feature = "quay"))]
 mod jwt;
 #[cfg(feature = "mfa")]

@@ -233,7 +233,8 @@ fn until_phase(site: &Site, phase: Phase) {
         let begun = match phase {
             Phase::Preparing => status["rotation"]["target"]["key"].is_object(),
             Phase::Migrating => migration["revision"] == 2 && migration["checkpoint"].is_object(),
-            Phase::AwaitingApproval | Phase::Pruning => true,
+            Phase::AwaitingApproval => true,
+            Phase::Pruning => status["revision"] == 2,
         };
         (status["phase"] == name && begun).then_some(())
     });

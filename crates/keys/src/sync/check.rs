@@ -1,6 +1,7 @@
 //! Compares the stores without writing to either.
 
 mod left_out;
+mod orphans;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,6 +35,15 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// A heading, and at most `most` keys.
+    fn lines(&self, kind: &str, most: usize) -> Vec<String> {
+        let mut lines = vec![format!("LOCAL ETCD {kind} keys: {}", self.count)];
+        lines.extend(self.keys.iter().take(most).map(|key| format!("  {key}")));
+        let more = self.count.saturating_sub(self.keys.len().min(most));
+        lines.extend((0 < more).then(|| format!("  and {more} more")));
+        lines
+    }
+
     fn add(&mut self, item: &KeyValue) {
         self.count += 1;
         if self.count <= MAX_LISTED {
@@ -69,6 +79,8 @@ pub struct Differences {
     pub different: Finding,
     /// Values in the target that the Standby is not proven to decrypt.
     pub undecryptable: Finding,
+    /// The Standby's own objects whose owners no longer exist.
+    pub orphaned: Finding,
     /// The number of keys in which the Standby's own controllers caused the only difference.
     pub left_to_controllers: usize,
     /// What a failover would lack although no rule ignores it, as sentences.
@@ -133,12 +145,13 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
     if found.problem.is_none() {
         found.problem = left_out::nothing_selected(link, rules).await?;
     }
+    found.orphaned = orphans::find(link, rules, &gate, target_revision).await?;
     found.conclude();
     Ok(found)
 }
 
 impl Differences {
-    /// Each kind of difference with its name.
+    /// Each kind of difference in replicated keys, with its name.
     pub fn findings(&self) -> [(&'static str, &Finding); 4] {
         [
             ("missed", &self.missed),
@@ -148,8 +161,33 @@ impl Differences {
         ]
     }
 
+    /// The same, and the orphaned objects.
+    pub fn all_findings(&self) -> impl Iterator<Item = (&'static str, &Finding)> {
+        self.findings().into_iter().chain([("orphaned", &self.orphaned)])
+    }
+
     pub(super) fn conclude(&mut self) {
-        self.consistent = self.problem.is_none() && self.findings().iter().all(|(_, keys)| keys.count == 0);
+        self.consistent = self.problem.is_none() && self.all_findings().all(|(_, keys)| keys.count == 0);
+    }
+
+    fn advice(&self) -> Vec<String> {
+        let advice = [
+            (
+                self.lacks_keys,
+                "Some different values are encrypted. To compare their content, add --encryption-provider-config.",
+            ),
+            (
+                0 < self.orphaned.count,
+                "Orphaned objects have no owner left. Delete them on the Standby, or restart its kube-controller-manager.",
+            ),
+            (
+                self.problem.is_none() && 0 < self.different.count + self.surplus.count,
+                "`coffer sync plan` shows how to overwrite different keys and, with --prune, delete surplus keys.\n\
+                 To keep the Standby's version of a key, add the key to ignore-equal.txt.",
+            ),
+        ];
+        let advice = advice.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
+        advice.chain(self.problem.as_ref().map(Problem::to_string)).collect()
     }
 
     /// Returns the source's side of the entry.
@@ -200,15 +238,11 @@ impl Differences {
 /// The first two headings are those of Alauda's monitor, which runbooks match.
 impl fmt::Display for Differences {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (kind, finding) in self.findings() {
+        for (kind, finding) in self.all_findings() {
             if kind == "undecryptable" && !self.keys_verified {
                 writeln!(out, "LOCAL ETCD {kind} keys: not checked")?;
-                continue;
-            }
-            writeln!(out, "LOCAL ETCD {kind} keys: {}", finding.count)?;
-            finding.keys.iter().try_for_each(|key| writeln!(out, "  {key}"))?;
-            if finding.count > finding.keys.len() {
-                writeln!(out, "  and {} more", finding.count - finding.keys.len())?;
+            } else if kind != "orphaned" || 0 < finding.count {
+                writeln!(out, "{}", finding.lines(kind, MAX_LISTED).join("\n"))?;
             }
         }
         writeln!(out, "Namespaces that are not replicated: {}", self.local_namespaces.join(", "))?;
@@ -224,22 +258,7 @@ impl fmt::Display for Differences {
         if self.left_to_controllers > 0 {
             writeln!(out, "Keys that only the Standby's controllers changed: {}", self.left_to_controllers)?;
         }
-        self.left_out.iter().try_for_each(|message| writeln!(out, "{message}"))?;
-        if self.lacks_keys {
-            writeln!(
-                out,
-                "Some different values are encrypted. To compare their content, add --encryption-provider-config."
-            )?;
-        }
-        if let Some(problem) = &self.problem {
-            writeln!(out, "{problem}")?;
-        } else if self.different.count + self.surplus.count > 0 {
-            writeln!(
-                out,
-                "`coffer sync plan` shows how to overwrite different keys and, with --prune, delete surplus keys.\n\
-                 To keep the Standby's version of a key, add the key to ignore-equal.txt."
-            )?;
-        }
+        self.left_out.iter().chain(&self.advice()).try_for_each(|message| writeln!(out, "{message}"))?;
         let verdict = if self.consistent { "Consistent" } else { "Not consistent" };
         writeln!(
             out,

@@ -12,7 +12,7 @@ use super::{Error, Link, Rules, Side};
 /// etcd limits pages by keys only, so their number adapts towards this size.
 const PAGE_BYTES: usize = 2 << 20;
 const FIRST_PAGE: usize = 16;
-const LARGEST_PAGE: usize = 2032;
+const LARGEST_PAGE: usize = 2000;
 
 /// One replicated key in both stores.
 pub(super) enum Entry {
@@ -29,7 +29,7 @@ impl Entry {
 }
 
 /// The rest of a span in one store.
-struct Cursor {
+pub(super) struct Cursor {
     side: Side,
     revision: Revision,
     unread: Option<Span>,
@@ -38,6 +38,15 @@ struct Cursor {
 }
 
 impl Cursor {
+    pub(super) fn new(side: Side, span: Span, revision: Revision) -> Self {
+        Self { side, revision, unread: Some(span), limit: FIRST_PAGE, items: VecDeque::new() }
+    }
+
+    pub(super) async fn next(&mut self, link: &Link) -> Result<Option<KeyValue>, Error> {
+        self.fill(link).await?;
+        Ok(self.items.pop_front())
+    }
+
     async fn fill(&mut self, link: &Link) -> Result<(), Error> {
         let Some(Span { start, end }) = self.unread.take_if(|_| self.items.is_empty()) else { return Ok(()) };
         let (revision, limit) = (self.revision, self.limit as i64);
@@ -67,16 +76,9 @@ pub(super) struct Diff {
 impl Diff {
     /// Compares the stores at these revisions; 0 means the latest.
     pub(super) fn new(span: Span, source: Revision, target: Revision) -> Self {
-        let cursor = |side, revision| Cursor {
-            side,
-            revision,
-            unread: Some(span.clone()),
-            limit: FIRST_PAGE,
-            items: VecDeque::new(),
-        };
         Self {
-            source: cursor(Side::Source, source),
-            target: cursor(Side::Target, target),
+            source: Cursor::new(Side::Source, span.clone(), source),
+            target: Cursor::new(Side::Target, span, target),
             skips_missed: false,
         }
     }

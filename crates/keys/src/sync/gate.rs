@@ -11,6 +11,7 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 
 use super::batch::Change;
+use super::owners::Lineage;
 use super::pair::{self, Keyring, Problem, Reason, key_label};
 use super::rules::{BUNDLES, CONFIG};
 use super::{Error, Link, Side};
@@ -117,6 +118,11 @@ impl Gate {
         // With a wrong AES-CBC key, one value in 255 has valid padding.
         let unauthenticated = value.starts_with(coffer_crypto::Provider::AesCbc.prefix().as_bytes());
         (!unauthenticated || coffer_types::codec::identity::identity(plain.expose()).is_ok()).then_some(plain)
+    }
+
+    /// The UIDs in a value that is not encrypted, or can be decrypted.
+    pub(super) fn lineage(&self, link: &Link, key: &[u8], value: &[u8]) -> Option<Lineage> {
+        Lineage::of(value).or_else(|| Lineage::of(self.decrypt(link, key, value)?.expose()))
     }
 
     /// The revision of the Active's write key.

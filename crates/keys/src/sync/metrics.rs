@@ -108,7 +108,7 @@ impl Metrics {
     }
 
     pub(super) fn checked(&self, differences: &Differences, second: i64) {
-        for (kind, finding) in differences.findings() {
+        for (kind, finding) in differences.all_findings() {
             self.differences.set(&[kind], finding.count as f64);
         }
         let mut series = Counted::default();

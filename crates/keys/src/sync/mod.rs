@@ -15,6 +15,7 @@ mod gate;
 mod history;
 mod metrics;
 mod monitor;
+mod namesakes;
 mod object;
 mod owners;
 pub mod pair;

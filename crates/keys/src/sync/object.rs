@@ -59,6 +59,13 @@ pub(super) struct Owner {
     pub(super) controller: bool,
 }
 
+impl Owner {
+    /// Whether each site has its own objects of this kind.
+    pub(super) fn is_local(&self) -> bool {
+        self.api_version == "v1" && matches!(&*self.kind, "Pod" | "Node")
+    }
+}
+
 #[derive(PartialEq, prost::Message, Deserialize)]
 #[serde(default)]
 pub(super) struct Manager {

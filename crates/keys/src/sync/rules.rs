@@ -26,7 +26,7 @@ pub(super) const CONFIG: &str = "cluster.alauda.io/etcdencryptionconfigs/default
 pub(super) const MARKER: &str = "configmaps/kube-public/etcd-sync";
 /// Its UID identifies a cluster.
 pub(super) const IDENTITY: &str = "namespaces/kube-system";
-const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
+pub(super) const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
 
 /// Prefixes that hold a site's role, keys and fence. No rule replicates them.
 const PROTECTED: &[&str] = &[
@@ -310,7 +310,7 @@ impl Rules {
         }
     }
 
-    fn local_namespace(&self, key: &[u8]) -> Option<&str> {
+    pub(super) fn local_namespace(&self, key: &[u8]) -> Option<&str> {
         let (resource, rest) = stored_resource(&self.root, std::str::from_utf8(key).ok()?)?;
         let namespace = if resource.is("namespaces") { rest } else { rest.split_once('/')?.0 };
         self.local_namespaces.iter().map(String::as_str).find(|local| *local == namespace)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use coffer_store::kv::{Compare, KvError, Revision, Txn};
 use parking_lot::Mutex;
 
@@ -10,10 +11,16 @@ use super::batch::{self, Change};
 use super::checkpoint::{Checkpoint, lost_claim, owner_key, scope_key};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
+use super::namesakes::Namesakes;
 use super::pair::Problem;
 use super::rules::BUNDLES;
 use super::volumes::Volumes;
 use super::{Error, Link, Replicator, Rules, Side, printable};
+
+/// The comparisons of a transaction besides those of its keys. etcd limits their number as it does operations.
+const GUARDS: usize = 3;
+/// A controller that always recreates its object first must not stop replication. A check reports what that leaves.
+const MAX_RACES: usize = 32;
 
 /// Writes under one claim and one set of rules.
 pub(super) struct Writer<'a> {
@@ -51,7 +58,7 @@ impl<'a> Writer<'a> {
 
     /// How many of the first changes fit into a transaction next to the checkpoint.
     pub(super) fn fitting(&self, changes: &[Change]) -> usize {
-        batch::fitting(changes, self.replicator.options.max_txn_ops.saturating_sub(1))
+        batch::fitting(changes, self.replicator.options.max_txn_ops.saturating_sub(GUARDS))
     }
 
     /// A recent gate. A configuration file has no revision to compare, so the gate expires.
@@ -74,7 +81,7 @@ impl<'a> Writer<'a> {
         let value = Some(serde_json::json!(self.rules.scope()).to_string().into());
         let scope = [Change { key: scope_key(self.link), value, revision: 0 }];
         loop {
-            match self.write(&*self.gate().await?, &scope, Some(checkpoint)).await {
+            match self.write(&*self.gate().await?, &scope, &[], Some(checkpoint)).await {
                 Ok(false) => {}
                 Ok(true) => return Ok(()),
                 Err(Error::Target(KvError::TooLarge)) => {
@@ -120,21 +127,33 @@ impl<'a> Writer<'a> {
     }
 
     async fn transact(&self, mut changes: Vec<Change>, checkpoint: Option<&Checkpoint>) -> Result<(), Error> {
+        let mut races = 0;
         loop {
             let gate = self.gate().await?;
             if gate.first_held(self.link, &changes).is_some() {
                 self.hold(&mut changes).await?;
-            } else if self.write(&gate, &changes, checkpoint).await? {
+                continue;
+            }
+            let Namesakes { deletions, mut absent } = Namesakes::find(self.link, &gate, &changes).await?;
+            if !deletions.is_empty() && !self.write(&gate, &deletions, &[], None).await? {
+                continue;
+            }
+            if races == MAX_RACES {
+                absent.clear();
+            }
+            if self.write(&gate, &changes, &absent, checkpoint).await? {
                 return Ok(());
             }
+            races = MAX_RACES.min(races + 1);
         }
     }
 
-    /// Returns false if the gate was out of date.
+    /// Returns false if the gate was out of date, or a key of `absent` exists.
     async fn write(
         &self,
         gate: &Gate,
         changes: &[Change],
+        absent: &[Bytes],
         checkpoint: Option<&Checkpoint>,
     ) -> Result<bool, Error> {
         let link = self.link;
@@ -153,6 +172,7 @@ impl<'a> Writer<'a> {
             resolved
         };
         let mut compare = vec![Compare::ModRevision(owner_key(link), self.claim), gate.unchanged(link)];
+        compare.extend(absent.iter().map(|key| Compare::ModRevision(key.clone(), 0)));
         // A restored target can keep the claim. Only a full copy has concurrent transactions.
         let follows = checkpoint.filter(|checkpoint| checkpoint.complete).map(|_| *self.stored_at.lock());
         compare.extend(follows.map(|stored_at| Compare::ModRevision(Checkpoint::key(link), stored_at)));
@@ -216,7 +236,7 @@ impl<'a> Writer<'a> {
                     _ => continue,
                 };
                 if gate.first_held(self.link, &change).is_none() {
-                    self.write(gate, &change, None).await?;
+                    self.write(gate, &change, &[], None).await?;
                     self.replicator.metrics.written(&change);
                 }
             }

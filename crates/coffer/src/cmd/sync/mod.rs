@@ -137,7 +137,7 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     };
     put(&match global.output {
         Output::Table => found.to_string(),
-        Output::Name => lines(found.findings().iter().flat_map(|(_, finding)| &finding.keys)),
+        Output::Name => lines(found.all_findings().flat_map(|(_, finding)| &finding.keys)),
         format => document(&found, format)?,
     })?;
     Ok(if found.consistent { Exit::Done } else { Exit::Problem })

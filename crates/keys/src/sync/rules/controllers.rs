@@ -134,8 +134,8 @@ fn are_ephemeral(path: &str, source: &Object<'_>, target: &Object<'_>) -> bool {
 
 /// Whether controllers delete a copy at once: its owners exist on one site only, or its deletion waits only for them.
 fn is_collected(metadata: &Metadata) -> bool {
-    let is_local = |owner: &Owner| owner.api_version == "v1" && matches!(&*owner.kind, "Pod" | "Node");
-    let is_orphan = !metadata.owner_references.is_empty() && metadata.owner_references.iter().all(is_local);
+    let is_orphan =
+        !metadata.owner_references.is_empty() && metadata.owner_references.iter().all(Owner::is_local);
     let is_released = metadata.finalizers.iter().all(|name| FINALIZERS.contains(&&**name));
     is_orphan || (metadata.deletion_timestamp.is_some() && is_released)
 }

@@ -44,6 +44,7 @@ impl Data {
             let (key, value) = match op {
                 Op::Put { key, value, .. } => (key.clone(), Some(value.0.clone())),
                 Op::Delete { key } => (key.clone(), None),
+                Op::Range(_) => continue,
                 _ => unreachable!("the replicator writes single keys"),
             };
             let (previous, deleted) = (self.get(&key, self.revision).cloned(), value.is_none());
@@ -164,6 +165,13 @@ impl Kv for Memory {
     async fn txn(&self, txn: Txn) -> Result<kv::TxnResponse, KvError> {
         self.travel().await?;
         let State { data, max_request, .. } = &mut *self.0.lock();
+        let read = |op: &Op| {
+            let Op::Range(request) = op else { return None };
+            let items = Vec::from_iter(data.get(&request.start, Revision::MAX).cloned());
+            let (revision, count) = (data.revision, items.len() as i64);
+            Some(kv::OpResponse::Range(kv::RangeResponse { revision, items, count, more: false }))
+        };
+        let responses = txn.success.iter().filter_map(read).collect();
         let size = |op: &Op| if let Op::Put { value, .. } = op { value.0.len() } else { 0 };
         if max_request.is_some_and(|most| most < txn.success.iter().map(size).sum()) {
             return Err(KvError::TooLarge);
@@ -173,7 +181,7 @@ impl Kv for Memory {
             data.get(key, Revision::MAX).map_or(0, |item| item.mod_revision) == *revision
         });
         data.apply(if succeeded { &txn.success } else { &txn.failure });
-        Ok(kv::TxnResponse { revision: data.revision, succeeded, responses: Vec::new() })
+        Ok(kv::TxnResponse { revision: data.revision, succeeded, responses })
     }
 
     async fn watch(&self, request: kv::WatchRequest) -> Result<kv::WatchStream, KvError> {

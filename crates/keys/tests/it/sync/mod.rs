@@ -6,6 +6,7 @@ mod inheritance;
 mod keys;
 mod log;
 mod memory;
+mod namesakes;
 mod procedure;
 mod replication;
 mod rules;

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 
-/// Whether a check passes when the sites have these values.
+/// Whether a check finds no difference when the sites have these values.
 async fn is_consistent(path: &str, source: Option<&[u8]>, target: Option<&[u8]>) -> bool {
     let pair = Pair::new().await;
     for (store, value) in [(&pair.source, source), (&pair.target, target)] {
@@ -14,8 +14,10 @@ async fn is_consistent(path: &str, source: Option<&[u8]>, target: Option<&[u8]>)
         }
     }
     let found = coffer_keys::sync::check(&pair.link(), &pair.rules, Duration::ZERO).await.expect("compared");
-    assert_eq!(found.left_to_controllers, usize::from(found.consistent), "{path}");
-    found.consistent
+    // The stores lack the owners, so a generated object is also an orphan.
+    let agree = found.findings().iter().all(|(_, finding)| finding.count == 0);
+    assert_eq!(found.left_to_controllers, usize::from(agree), "{path}");
+    agree
 }
 
 /// Each line of `stored.txt` has a verdict, a key, and the values of the source and the target in base64 or `-`.

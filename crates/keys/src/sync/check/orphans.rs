@@ -1,0 +1,80 @@
+//! Finds the Standby's own objects that have outlived all their owners, such as the Pods of a replaced ReplicaSet.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use coffer_store::kv::{KeyValue, Revision};
+use coffer_store::stored_resource::stored_resource;
+
+use super::super::diff::Cursor;
+use super::super::gate::Gate;
+use super::super::object::{Object, Owner};
+use super::super::{Error, Link, Rules, Side};
+use super::{CATCH_UP, Finding};
+
+/// The possible owners in the target.
+#[derive(Default)]
+struct Present {
+    uids: HashSet<String>,
+    /// The names of the objects whose UID is encrypted.
+    unreadable: HashSet<String>,
+    groups: HashSet<String>,
+}
+
+impl Present {
+    fn lacks(&self, owner: &Owner) -> bool {
+        let group = owner.api_version.split_once('/').unwrap_or_default().0;
+        // An aggregated API stores its objects elsewhere.
+        let is_stored = !group.contains('.') || self.groups.contains(group);
+        is_stored
+            && !owner.is_local()
+            && !self.uids.contains(&owner.uid)
+            && !self.unreadable.contains(&owner.name)
+    }
+}
+
+pub(super) async fn find(
+    link: &Link,
+    rules: &Rules,
+    gate: &Gate,
+    revision: Revision,
+) -> Result<Finding, Error> {
+    let metadata = |item: &KeyValue| {
+        let parse = |value: &[u8]| Object::parse(value).map(|object| object.metadata);
+        parse(&item.value).or_else(|| parse(gate.decrypt(link, &item.key, &item.value)?.expose()))
+    };
+    let (mut present, mut dependents) = (Present::default(), Vec::new());
+    let (all, events) = (rules.span(""), rules.span("events/"));
+    for span in [all.start..events.start, events.end..all.end] {
+        let mut cursor = Cursor::new(Side::Target, span, revision);
+        while let Some(item) = cursor.next(link).await? {
+            let key = String::from_utf8_lossy(&item.key);
+            present.groups.extend(stored_resource(&link.root, &key).map(|(it, _)| it.group.to_owned()));
+            let Some(found) = metadata(&item) else {
+                present.unreadable.extend(key.rsplit('/').next().map(str::to_owned));
+                continue;
+            };
+            if !found.owner_references.is_empty() && rules.local_namespace(&item.key).is_none() {
+                // A clone would keep the whole page in memory.
+                dependents.push((Bytes::copy_from_slice(&item.key), found.owner_references));
+            }
+            present.uids.insert(found.uid);
+        }
+    }
+    dependents.retain(|(_, owners)| owners.iter().all(|owner| present.lacks(owner)));
+    if !dependents.is_empty() {
+        // The garbage collector may be at work.
+        link.clock.sleep(CATCH_UP).await;
+    }
+    let mut orphans = Finding::default();
+    for (key, owners) in dependents {
+        let Some(item) = link.get(Side::Target, key.clone()).await? else { continue };
+        let stays = metadata(&item)
+            .is_some_and(|it| it.deletion_timestamp.is_none() && it.owner_references == owners);
+        let is_copy = rules.copies(&key) && link.get(Side::Source, key).await?.is_some();
+        if stays && !is_copy {
+            orphans.add(&item);
+        }
+    }
+    Ok(orphans)
+}

@@ -1,0 +1,70 @@
+//! Finds the target's objects that have the name of an arriving one, but another UID.
+//!
+//! The Standby's controllers create them from replicated owners. Kubernetes' garbage collector takes a write
+//! over one for an addition, and keeps its dependents. The writer therefore deletes it first.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use coffer_store::kv::{Op, OpResponse, RangeRequest, Txn};
+
+use super::batch::Change;
+use super::gate::Gate;
+use super::rules::{BUNDLES, CRDS};
+use super::{Error, Link};
+
+/// Even a brief absence of one of these would take away keys, an API, permissions or storage.
+const REPLACED_IN_PLACE: [&str; 10] = [
+    BUNDLES,
+    CRDS,
+    "clusterrolebindings/",
+    "clusterroles/",
+    "namespaces/",
+    "persistentvolumeclaims/",
+    "persistentvolumes/",
+    "rolebindings/",
+    "roles/",
+    "serviceaccounts/",
+];
+
+/// What a transaction needs so that it changes no object's UID.
+#[derive(Default)]
+pub(super) struct Namesakes {
+    /// To be written before it.
+    pub(super) deletions: Vec<Change>,
+    /// The keys that must then still be absent.
+    pub(super) absent: Vec<Bytes>,
+}
+
+impl Namesakes {
+    /// Sends one request, unless no change has a readable UID.
+    pub(super) async fn find(link: &Link, gate: &Gate, changes: &[Change]) -> Result<Self, Error> {
+        let uid = |key: &[u8], value: &[u8]| {
+            let path = key.strip_prefix(link.root.as_bytes())?;
+            if REPLACED_IN_PLACE.iter().any(|kind| path.starts_with(kind.as_bytes())) {
+                return None;
+            }
+            gate.lineage(link, key, value).map(|it| it.uid).filter(|uid| !uid.is_empty())
+        };
+        let mut arriving: BTreeMap<Bytes, String> = changes
+            .iter()
+            .filter_map(|it| Some((it.key.clone(), uid(&it.key, it.value.as_ref()?)?)))
+            .collect();
+        if arriving.is_empty() {
+            return Ok(Self::default());
+        }
+        let read = |key: &Bytes| Op::Range(RangeRequest { start: key.clone(), ..RangeRequest::default() });
+        let reads = Txn { success: arriving.keys().map(read).collect(), ..Txn::default() };
+        let mut deletions = Vec::new();
+        for response in link.target.txn(reads).await.map_err(Error::Target)?.responses {
+            let OpResponse::Range(mut found) = response else { continue };
+            let Some(item) = found.items.pop() else { continue };
+            if uid(&item.key, &item.value).is_some_and(|own| arriving.get(&item.key) != Some(&own)) {
+                deletions.push(Change::delete(item));
+            } else {
+                arriving.remove(&item.key);
+            }
+        }
+        Ok(Self { deletions, absent: arriving.into_keys().collect() })
+    }
+}

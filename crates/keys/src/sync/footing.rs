@@ -1,11 +1,12 @@
 //! What the checkpoints of both sites prove about the direction of a pair and about its rules.
 
-use coffer_store::kv::Revision;
+use coffer_store::kv::{KeyValue, Revision};
 
 use super::checkpoint::{self, Checkpoint, Record, cluster_id, uid};
 use super::history::History;
 use super::rules::Scope;
-use super::{Error, Link, Rules, Side, restored};
+use super::volumes::is_volume;
+use super::{Error, Link, Rules, Side, printable, restored};
 
 /// A checkpoint that applies to both stores as they are now.
 pub(super) struct Established {
@@ -26,6 +27,8 @@ pub(super) struct Footing {
     pub(super) rules: Rules,
     /// What the source received as a Standby.
     before: Option<Scope>,
+    /// Before a failback: the source's checkpoint of the target, if the target's history confirms it.
+    received: Option<Checkpoint>,
     pub(super) source: String,
     pub(super) target: String,
     pub(super) target_revision: Revision,
@@ -87,8 +90,13 @@ impl Footing {
             Some(scope) => rules.clone().inheriting(scope, &source, &target),
             None => rules.clone(),
         };
+        let received = match peer.filter(|peer| reversed && peer.complete && established.is_none()) {
+            Some(peer) => confirm(link, peer).await?,
+            None => None,
+        };
         Ok(Self {
             before,
+            received,
             rules: effective,
             rules_unknown,
             dropped: Vec::new(),
@@ -134,9 +142,32 @@ impl Footing {
         }
     }
 
+    /// Whether a failback is expected to replace this key of the target: it has no work that the source missed.
+    pub(super) fn is_outdated(&self, link: &Link, item: &KeyValue) -> bool {
+        let (Some(received), Some(scope)) = (&self.received, &self.before) else { return false };
+        // A former Active goes on writing the status of its Jobs.
+        let written =
+            if item.key.starts_with(&link.key("jobs/")) { item.create_revision } else { item.mod_revision };
+        let may_lag = is_volume(link, &item.key)
+            || received.record.as_ref().is_some_and(|it| it.oversized.contains(&printable(&item.key)));
+        (written <= received.revision && scope.copies(&item.key) && !may_lag)
+            || self.rules.is_scheduled_job(item)
+    }
+
     /// Describes what the source received as a Standby, but the rules leave out.
     pub(super) fn lost(&self) -> Vec<String> {
         self.before.iter().flat_map(|scope| self.rules.lost_since(scope, &self.target)).collect()
+    }
+}
+
+/// Verifies a checkpoint of the opposite direction.
+async fn confirm(link: &Link, peer: Checkpoint) -> Result<Option<Checkpoint>, Error> {
+    let opposite = Link { source: link.target.clone(), target: link.source.clone(), ..link.clone() };
+    match peer.verify(&opposite).await {
+        Ok(_) => Ok(Some(peer)),
+        Err(Error::Source(error)) => Err(Error::Target(error)),
+        Err(Error::Target(error)) => Err(Error::Source(error)),
+        Err(_) => Ok(None),
     }
 }
 

@@ -67,6 +67,10 @@ pub enum Harm {
     Prune,
     /// A namespace, key or prefix goes out of date, because a flag of the last start is omitted.
     Abandon,
+    /// A failback overwrites a key that has not changed since it was replicated, or a run of a CronJob.
+    Update,
+    /// A failback deletes such a key.
+    Expire,
 }
 
 impl Harm {
@@ -77,8 +81,8 @@ impl Harm {
 
     pub(super) fn action(self) -> &'static str {
         match self {
-            Self::Overwrite | Self::RollBack | Self::Revert => "overwrite",
-            Self::Delete | Self::Prune => "delete",
+            Self::Overwrite | Self::RollBack | Self::Revert | Self::Update => "overwrite",
+            Self::Delete | Self::Prune | Self::Expire => "delete",
             Self::Demote => "keep",
             Self::Abandon => "abandon",
         }
@@ -91,6 +95,10 @@ impl Harm {
             Self::Delete | Self::Prune => "Would delete keys that only the target has",
             Self::Demote => "Would make a Standby of a cluster that has keys of its own",
             Self::Abandon => "Would stop replicating what the last start's flags selected",
+            Self::Update => "Would update runs of CronJobs, and keys from before the failover",
+            Self::Expire => {
+                "Would delete runs of CronJobs, and keys from before the failover that the source no longer has"
+            }
             Self::Revert => "Would overwrite keys that were edited on the target",
         }
     }

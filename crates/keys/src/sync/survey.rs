@@ -323,6 +323,9 @@ impl Judge {
 
     fn overwrite(&self, link: &Link, source: &KeyValue, target: &KeyValue) -> Verdict {
         let Some((checkpoint, history)) = self.tracking(&target.key) else {
+            if self.footing.is_outdated(link, target) {
+                return Verdict::Unproven(Harm::Update);
+            }
             // Jobs come and go with the fence. An earlier copy of one casts no doubt on the rules.
             let is_job = ["cronjobs/", "jobs/"].iter().any(|path| target.key.starts_with(&link.key(path)));
             let uid =
@@ -365,6 +368,7 @@ impl Judge {
                 Verdict::Harmless
             }
             _ if footing.established.is_some() => Verdict::Unproven(Harm::Prune),
+            _ if footing.is_outdated(link, item) => Verdict::Unproven(Harm::Expire),
             _ => Verdict::Unproven(Harm::Delete),
         }
     }

@@ -98,6 +98,15 @@ impl Rules {
         })
     }
 
+    /// Whether this is a Job that a CronJob controls.
+    pub(in crate::sync) fn is_scheduled_job(&self, item: &KeyValue) -> bool {
+        let schedules =
+            |owner: &Owner| owner.controller && owner.api_version == "batch/v1" && owner.kind == "CronJob";
+        self.object(&item.key, &item.value).is_some_and(|(path, it)| {
+            path.starts_with("jobs/") && it.metadata.owner_references.iter().any(schedules)
+        })
+    }
+
     /// Whether this is a PersistentVolume that is unbound, or whose claim is deleted or not replicated.
     pub(in crate::sync) fn lacks_claim(&self, item: &KeyValue) -> bool {
         let volume =

@@ -478,3 +478,34 @@ fn an_outage_of_either_store_is_a_problem_until_the_target_has_caught_up() {
         assert_eq!((process.problem(), sites.target.value(DB)), (String::new(), sites.source.value(DB)));
     }
 }
+
+#[test]
+fn the_plan_of_a_failback_sets_unreplicated_work_apart_from_jobs_and_outdated_keys() {
+    let owner = json!({"apiVersion": "batch/v1", "kind": "CronJob", "uid": "c", "controller": true});
+    let run = |uid| json!({"metadata": {"uid": uid, "ownerReferences": [owner]}}).to_string();
+    let mut sites = paired();
+    sites.rule("sync-prefix-file.txt", "/registry/jobs/");
+    let backup = sites.source.snapshot();
+    ["jobs/shop/old", "roles/shop/edited"].iter().for_each(|path| sites.source.put(path, "one"));
+    sites.synced();
+    let back = fail_over(&sites);
+    back.source.put(DB, "two");
+    back.source.delete("jobs/shop/old");
+    back.source.put("jobs/shop/run-1", run("1"));
+    ["jobs/shop/run-1", "jobs/shop/run-2"].iter().for_each(|path| back.target.put(path, run("2")));
+    for path in ["jobs/shop/old", "jobs/shop/by-hand", "roles/shop/edited"] {
+        back.target.put(path, "after the failover");
+    }
+    let expected = json!({
+        "overwrite": ["/registry/roles/shop/edited"],
+        "delete": ["/registry/jobs/shop/by-hand"],
+        "update": ["/registry/jobs/shop/run-1", "/registry/secrets/shop/db"],
+        "expire": ["/registry/jobs/shop/old", "/registry/jobs/shop/run-2"],
+    });
+    assert_eq!(json!(back.plan().endangered), expected);
+
+    // A restored site uses its revisions again.
+    back.target.restore(backup, false);
+    back.target.put(OWN, "never replicated");
+    assert_eq!(back.plan().endangered[&Harm::Delete], ["/registry/secrets/shop/own"]);
+}

@@ -89,7 +89,7 @@ impl RuleKind {
 pub struct Rule {
     /// Its effect.
     pub kind: RuleKind,
-    /// The key or prefix.
+    /// The key or prefix, in which `*` stands for any characters.
     pub pattern: String,
     /// The provider, file and line.
     pub origin: String,
@@ -103,11 +103,25 @@ impl Rule {
         Self { kind, pattern, origin: origin.to_owned(), mapped: false }
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
-        match self.kind {
-            RuleKind::IgnoreEqual | RuleKind::SyncEqual => key == self.pattern.as_bytes(),
-            RuleKind::IgnorePrefix | RuleKind::SyncPrefix => key.starts_with(self.pattern.as_bytes()),
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        let is_prefix = matches!(self.kind, RuleKind::IgnorePrefix | RuleKind::SyncPrefix);
+        let Some(mut rest) = key.strip_prefix(self.literal().as_bytes()) else { return false };
+        let mut parts = self.pattern.split('*').skip(1).map(str::as_bytes).peekable();
+        while let Some(part) = parts.next() {
+            if !is_prefix && parts.peek().is_none() {
+                return rest.ends_with(part);
+            }
+            let Some(after) = (0..=rest.len()).find_map(|at| rest[at..].strip_prefix(part)) else {
+                return false;
+            };
+            rest = after;
         }
+        is_prefix || rest.is_empty()
+    }
+
+    /// The pattern up to its first wildcard.
+    pub(super) fn literal(&self) -> &str {
+        self.pattern.split_once('*').map_or(&self.pattern, |(start, _)| start)
     }
 
     fn decision(&self) -> Decision<'_> {
@@ -215,12 +229,12 @@ impl Rules {
         {
             let origin = format!("{provider}/{file}:{number}");
             let invalid = |c: char| {
-                c.is_whitespace() || c.is_control() || matches!(c, '*' | ',' | char::REPLACEMENT_CHARACTER)
+                c.is_whitespace() || c.is_control() || matches!(c, ',' | char::REPLACEMENT_CHARACTER)
             };
             let Some(path) = line.strip_prefix(&self.root).filter(|path| !path.contains(invalid)) else {
                 let root = &self.root;
                 return Err(Error::Rules(format!(
-                    "{origin}: a rule starts with {root}, is in UTF-8, and contains no space, comma or wildcard"
+                    "{origin}: a rule starts with {root}, is in UTF-8, and contains no space or comma"
                 )));
             };
             let stored = stored_spelling(path).map(|path| format!("{}{path}", self.root));
@@ -283,8 +297,8 @@ impl Rules {
         if let Some(pattern) = whole.or(below(PROTECTED)) {
             return built_in(false, "protected", pattern);
         }
-        let matching = self.rules.iter().filter(|rule| rule.matches(key));
-        let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.pattern.len())));
+        let matching = self.rules.iter().filter(|rule| rule.matches(key) && !self.overreaches(rule, key));
+        let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.literal().len())));
         if let Some(rule) = rule.filter(|rule| rule.kind != RuleKind::SyncPrefix) {
             return rule.decision();
         }
@@ -299,7 +313,7 @@ impl Rules {
         {
             return built_in(false, reason, kind.path);
         }
-        if path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt") {
+        if is_root_ca(path) {
             return built_in(false, "site-specific", ROOT_CA);
         }
         match rule {
@@ -308,6 +322,20 @@ impl Rules {
             None if self.has_allow_list() => built_in(false, "not in sync-prefix-file.txt", ""),
             None => built_in(true, "no rule excludes it", ""),
         }
+    }
+
+    /// Whether only a wildcard takes a line of `sync-equal.txt` into something excluded, such as `kube-system`.
+    fn overreaches(&self, rule: &Rule, key: &[u8]) -> bool {
+        if rule.kind != RuleKind::SyncEqual {
+            return false;
+        }
+        let (line, root) = (rule.pattern.as_bytes(), self.root.len());
+        let kind = Kind::of(&key[root..]).filter(|kind| self.defaults.excludes(kind).is_some());
+        let mut ignored = self.rules.iter().filter(|it| it.kind == RuleKind::IgnorePrefix);
+        kind.is_some_and(|kind| !kind.is_named_by(&rule.pattern[root..]))
+            || (self.local_namespace(key).is_some() && self.local_namespace(line).is_none())
+            || (is_root_ca(&key[root..]) && !is_root_ca(&line[root..]))
+            || ignored.any(|it| it.matches(key) && !it.matches(line))
     }
 
     pub(super) fn local_namespace(&self, key: &[u8]) -> Option<&str> {
@@ -348,7 +376,8 @@ impl Rules {
     /// ConfigMaps and Secrets come last: they are usually encrypted, so their owners are unknown.
     pub(super) fn stages(&self) -> [Vec<Span>; 2] {
         let synced = self.rules.iter().filter(|rule| rule.kind.copies());
-        let mut listed: Vec<&str> = synced.map(|rule| &rule.pattern[self.root.len()..]).collect();
+        let mut listed: Vec<&str> =
+            synced.map(|rule| rule.literal().get(self.root.len()..).unwrap_or_default()).collect();
         let wanted = |large: &&str| listed.iter().any(|path| path.starts_with(large.trim_end_matches('/')));
         let unread: Vec<&str> = ["events/", "pods/"].into_iter().filter(|large| !wanted(large)).collect();
         listed.extend((!self.has_allow_list()).then_some(""));
@@ -365,6 +394,10 @@ impl Rules {
         let (first, last) = (take(&[BUNDLES, CRDS, "namespaces/"]), take(&["configmaps/", "secrets/"]));
         [[first, take(&listed)].concat(), last]
     }
+}
+
+fn is_root_ca(path: &[u8]) -> bool {
+    path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt")
 }
 
 /// Whether a sync prefix selects only seed bundles or a kind that can be left out, and so starts no allow list.

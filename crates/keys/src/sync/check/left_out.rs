@@ -1,11 +1,12 @@
 //! Describes what a failover would lack although no rule ignores it.
 
-use coffer_store::kv::{KeyValue, RangeRequest};
+use coffer_store::kv::KeyValue;
 
 use super::super::diff::{Diff, Entry};
 use super::super::owners::Lineage;
 use super::super::pair::{Problem, Reason};
-use super::super::{Error, Link, Rules, Side, printable};
+use super::super::{Error, Link, Rules, printable};
+use crate::pages::Pages;
 
 const JOBS: &[&str] = &["cronjobs/", "jobs/"];
 /// The other kinds that people create and the first release copied.
@@ -94,10 +95,11 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
 pub(super) async fn nothing_selected(link: &Link, rules: &Rules) -> Result<Option<Problem>, Error> {
     let Some(first) = rules.allow_list() else { return Ok(None) };
     for rule in rules.restricting() {
-        let span = rules.span(&rule.pattern[link.root.len()..]);
-        let request = RangeRequest { start: span.start, end: span.end, limit: 1, ..RangeRequest::default() };
-        if !link.range(Side::Source, request).await?.items.is_empty() {
-            return Ok(None);
+        let mut pages = Pages::new(rule.literal(), true);
+        while let Some((page, _)) = pages.next(&*link.source).await.map_err(Error::Source)? {
+            if page.iter().any(|item| rule.matches(&item.key)) {
+                return Ok(None);
+            }
         }
     }
     let all = rules.without_allow_list();

@@ -60,6 +60,8 @@ fn settings() -> Vec<Rules> {
         rule("sync-prefix-file.txt", "secrets/shop/"),
         rule("ignore-equal.txt", KEYS[2]),
         with(rule("ignore-prefix-file.txt", "secrets/shop/"), "sync-equal.txt", KEYS[2]),
+        rule("ignore-equal.txt", "secrets/*/b"),
+        rule("sync-equal.txt", "secrets/default/*"),
         local("site"),
         local(""),
     ]

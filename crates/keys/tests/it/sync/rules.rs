@@ -129,7 +129,7 @@ async fn the_protocols_own_rules_replicate_more_than_bundles() {
 fn invalid_rules_name_their_line() {
     for (file, text, expected) in [
         (IGNORE, "\nsecrets/", "ignore-prefix-file.txt:2: a rule starts with /registry/"),
-        (IGNORE, "/registry/secrets/*", "wildcard"),
+        (IGNORE, "/registry/secrets/a,b", "comma"),
         (IGNORE, "/registry/secrets/ # all", "no space"),
         (
             IGNORE,
@@ -165,6 +165,8 @@ fn the_service_of_the_api_server_is_always_local() {
 fn an_allow_list_that_matches_nothing_is_a_problem_if_it_leaves_keys_out() {
     for (lines, path, consistent) in [
         ("/registry/secret/", "secrets/shop/db", false),
+        ("/registry/*/shops/", "secrets/shop/db", false),
+        ("/registry/*/shop/", "secrets/shop/db", true),
         ("/registry/secret/", "secrets/default/db", true),
         ("/registry/roles/\n/registry/secrets/", "secrets/shop/db", true),
     ] {
@@ -184,4 +186,29 @@ fn a_prefix_that_only_adds_starts_no_allow_list_in_its_stored_spelling() {
         let rules = Rules::builtin(ROOT).with("test", SYNC, &format!("{ROOT}{path}")).expect("valid");
         assert!(rules.copies(&key("secrets/shop/db")), "{path}");
     }
+}
+
+#[tokio::test]
+async fn a_wildcard_stands_for_any_characters() {
+    let previews = ["secrets/pr-1/a", "services/specs/pr-/a", "x.io/things/pr-2/a"];
+    check(&[(IGNORE, "/registry/*/pr-*/")], &["secrets/shop/pr-1"], &previews).await;
+    check(&[(SYNC, "/registry/*/pr-*/")], &previews, &["secrets/shop/pr-1", "leases/pr-1/a"]).await;
+    check(&[(IGNORE, "/registry/*.x.io/")], &["y.io/things/a"], &["x.io/things/a"]).await;
+    let equal = [("ignore-equal.txt", "/registry/secrets/*/a**a")];
+    check(&equal, &["secrets/shop/a", "secrets/shop/aab"], &["secrets/shop/aa", "secrets/shop/abaca"]).await;
+}
+
+#[tokio::test]
+async fn a_wildcard_overrides_only_the_exclusions_that_its_line_names() {
+    let lines = "/registry/*\n/registry/secrets/kube-system/*\n/registry/pods/*/a\n/registry/roles/*/a";
+    let ignored = [
+        "configmaps/kube-system/a",
+        "configmaps/shop/kube-root-ca.crt",
+        "minions/a",
+        "pods/kube-system/a",
+        "roles/shop/b",
+        "secrets/kube-system/etcd-derivation-root",
+    ];
+    let copied = ["pods/shop/a", "roles/shop/a", "secrets/kube-system/a"];
+    check(&[("sync-equal.txt", lines), (IGNORE, "/registry/roles/")], &copied, &ignored).await;
 }

@@ -32,7 +32,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Stored data", "audit inspect", "etcd-* snapshot data-dir api-server file skip-hash-check"),
     ("Source site", "sync", "source-*"),
     ("Target site", "sync", "target-*"),
-    ("Replicated keys", "sync", "etcd-prefix local-namespaces rules-dir"),
+    ("Replicated keys", "sync", "etcd-prefix preset local-namespaces rules-dir"),
     ("Vault or OpenBao", "kms-plugin", "transit-*"),
     ("PKCS#11", "kms-plugin", "pkcs11-*"),
     ("etcd", "up keys", "etcd-*"),

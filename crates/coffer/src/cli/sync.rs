@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use coffer_keys::sync::{LOCAL_NAMESPACES, PlanId};
+use coffer_keys::sync::PlanId;
 
 use super::go_duration;
 use super::go_flags::ListenAddress;
@@ -231,9 +231,13 @@ pub(crate) struct RuleFlags {
     #[arg(long, value_name = "PREFIX", default_value = "/registry")]
     pub(crate) etcd_prefix: String,
 
-    /// Namespaces that are not replicated, besides kube-system, kube-public and kube-node-lease
-    #[arg(long, value_name = "NAME,…", default_value = LOCAL_NAMESPACES)]
-    pub(crate) local_namespaces: String,
+    /// Default rules; a pair keeps the preset that it has recorded, and a new one gets standard
+    #[arg(long, value_name = "NAME", value_parser = ["standard", "legacy"])]
+    pub(crate) preset: Option<String>,
+
+    /// Namespaces that are not replicated, besides those of Kubernetes and of the standard preset; replaces the legacy preset's
+    #[arg(long, value_name = "NAME,…")]
+    pub(crate) local_namespaces: Option<String>,
 
     /// Directory of rule files, such as ignore-prefix-file.txt, in addition to the rule ConfigMaps
     #[arg(long, value_name = "DIR")]

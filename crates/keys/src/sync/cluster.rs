@@ -111,10 +111,10 @@ impl Standby<'_> {
         let observed = self.replicator.observed.lock().clone();
         let status = observed.gate.map(|gate| MarkerStatus {
             source: gate.active.clone(),
-            local_namespaces: self.replicator.rules().local_namespaces().to_vec(),
             problem: observed.problem,
+            ..MarkerStatus::default()
         });
-        publish(&self.api, pair::MARKER, status.map(|status| json!(status))).await
+        publish(&self.api, pair::MARKER, status.map(|status| self.replicator.rules().published(status))).await
     }
 
     async fn keep_report(&self) -> Infallible {

@@ -49,7 +49,7 @@ pub use plan::{Harm, Plan, PlanId, plan};
 pub use replicator::{Options, Replicator};
 pub use report::check;
 pub use rule_maps::load_rules;
-pub use rules::{Decision, LOCAL_NAMESPACES, Rule, RuleKind, Rules};
+pub use rules::{Decision, LOCAL_NAMESPACES, Preset, Rule, RuleKind, Rules};
 
 /// The stores of both sites.
 #[derive(Clone)]

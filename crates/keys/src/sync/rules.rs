@@ -4,6 +4,7 @@ mod controllers;
 mod fence;
 mod inherit;
 mod kinds;
+mod preset;
 mod scope;
 
 use bytes::Bytes;
@@ -14,9 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use inherit::{Heritage, INHERITED};
 use kinds::{KINDS, Kind, Treatment};
+pub use preset::Preset;
 pub(super) use scope::Scope;
 
-/// The namespaces that each site keeps to itself by default.
+/// The namespaces that each site keeps to itself by default under [`Preset::Legacy`].
 pub const LOCAL_NAMESPACES: &str = "cert-manager,cpaas-solution,cpaas-system,cpaas-system-global-credentials,\
     default,global-credentials,kube-ovn,kubevirt,nativestor-system,nsx-system,operators";
 const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
@@ -149,6 +151,7 @@ pub struct Decision<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     root: String,
+    preset: Preset,
     defaults: Defaults,
     local_namespaces: Vec<String>,
     /// The local namespaces that this site was given.
@@ -189,17 +192,18 @@ impl Defaults {
 pub(super) type Span = std::ops::Range<Bytes>;
 
 impl Rules {
-    /// The default rules for the prefix `root`, which ends with a slash.
+    /// The rules of [`Preset::Legacy`] for the prefix `root`, which ends with a slash.
     pub fn builtin(root: &str) -> Self {
         Self::new(root, LOCAL_NAMESPACES.split(','))
     }
 
-    /// The default rules with other local namespaces. Kubernetes' system namespaces are always local.
+    /// The same with other local namespaces. Kubernetes' system namespaces are always local.
     pub fn new<'a>(root: &str, local_namespaces: impl Iterator<Item = &'a str>) -> Self {
         let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
         let names: Vec<String> = names.map(str::to_owned).collect();
         Self {
             root: root.to_owned(),
+            preset: Preset::Legacy,
             defaults: Defaults::Unfenced,
             local_namespaces: names.clone(),
             own_namespaces: names,
@@ -315,6 +319,9 @@ impl Rules {
         }
         if is_root_ca(path) {
             return built_in(false, "site-specific", ROOT_CA);
+        }
+        if let Some(pattern) = self.preset.excludes(path).filter(|_| named.is_empty()) {
+            return built_in(false, "site-specific", pattern);
         }
         match rule {
             Some(rule) => rule.decision(),

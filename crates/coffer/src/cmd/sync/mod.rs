@@ -53,14 +53,14 @@ async fn run_until_signal(global: &Global, flags: &Run) -> Result<Exit, Failure>
 }
 
 async fn replicate(global: &Global, flags: &Run, stop: CancellationToken) -> Result<(), Failure> {
-    let (options, rules) = (options(flags)?, setup::local_rules(&flags.link.rules)?);
+    let options = options(flags)?;
     let api = setup::api(global, &flags.link.rules).await?;
     let mut active = None;
     if flags.source_kubeconfig.is_some() {
         let global = Global { kubeconfig: flags.source_kubeconfig.clone(), context: None, ..global.clone() };
         active = Some(Api::new(client::connect(&global).await?.client));
     }
-    let (link, registry) = (setup::link(&flags.link).await?, Arc::new(Registry::default()));
+    let ((link, rules), registry) = (setup::stores(&flags.link).await?, Arc::new(Registry::default()));
     say(&format!(
         "coffer: connected to both etcds; these namespaces stay local: {}",
         rules.local_namespaces().join(", ")

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coffer_keys::sync::LOCAL_NAMESPACES;
 use coffer_keys::sync::procedure::{Entry, Failover, PairSettings, Pairing, Run, Site, Stopped, quote};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
@@ -32,7 +31,7 @@ pub(super) async fn pair(global: &Global, flags: &cli::Pair) -> Result<Exit, Fai
     settings.group.clone_from(&flags.group);
     settings.demote.clone_from(&flags.demote);
     settings.replicator_command = format!("coffer sync run {} {}", sites[1].flags, replicator_flags(shared));
-    let stores = (setup::link(&shared.link).await?, setup::local_rules(&shared.link.rules)?);
+    let stores = setup::stores(&shared.link).await?;
     let pairing = Pairing::new(sites, stores, settings, &random);
     follow(global, shared, "The sites are paired.\n", async |run| pairing.run(run).await).await
 }
@@ -42,11 +41,11 @@ pub(super) async fn failover(global: &Global, flags: &cli::Failover) -> Result<E
     let failover = if flags.active_lost {
         Failover::unplanned(sites, Arc::new(SystemClock::new()), flags.force).await
     } else {
-        let link = setup::link(&shared.link).await.map_err(|failure| match failure.exit {
+        let (link, rules) = setup::stores(&shared.link).await.map_err(|failure| match failure.exit {
             Exit::Unreachable => Failure { next: format!("{}; {IF_LOST}", failure.next), ..failure },
             _ => failure,
         })?;
-        Failover::planned(sites, link, setup::local_rules(&shared.link.rules)?)
+        Failover::planned(sites, link, rules)
     };
     let done = "The Standby is promoted. Point clients to it.\n";
     follow(global, shared, done, async |run| failover.run(run).await).await
@@ -119,7 +118,8 @@ fn replicator_flags(flags: &ProcedureFlags) -> String {
     let others = [
         ("source-kubeconfig", Some(flags.source_kubeconfig.display().to_string())),
         ("encryption-provider-config", path(&link.encryption_provider_config)),
-        ("local-namespaces", Some(link.rules.local_namespaces.clone()).filter(|it| it != LOCAL_NAMESPACES)),
+        ("local-namespaces", link.rules.local_namespaces.clone()),
+        ("preset", link.rules.preset.clone()),
         ("rules-dir", path(&link.rules.rules_dir)),
         prefix(link),
     ];

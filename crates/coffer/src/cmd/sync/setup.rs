@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coffer_config::encryption::{Reload, Transformers, parse};
-use coffer_keys::sync::{Error, KeyProof, Link, Rules, load_rules, verify_target};
+use coffer_keys::sync::{Error, KeyProof, Link, Preset, Rules, load_rules, verify_target};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -32,15 +32,22 @@ impl From<Error> for Failure {
 /// Both etcds and all rules, for a command that only reads.
 pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
     let api = api(global, &flags.rules).await?;
-    let rules = all_rules(api.as_ref(), &flags.rules).await?;
+    let (link, rules) = stores(flags).await?;
+    let Some(api) = &api else { return Ok((link, rules)) };
+    verify_target(&link, api).await?;
+    Ok((link, load_rules(api, rules).await?))
+}
+
+/// Both etcds, and the rules of the flags under the pair's preset.
+pub(super) async fn stores(flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
+    // An invalid rule is reported even if a site is down.
+    local_rules(&flags.rules, Preset::Standard)?;
     let link = link(flags).await?;
-    if let Some(api) = &api {
-        verify_target(&link, api).await?;
-    }
+    let rules = local_rules(&flags.rules, Preset::of_pair(&link).await?)?;
     Ok((link, rules))
 }
 
-pub(super) async fn link(flags: &LinkFlags) -> Result<Link, Failure> {
+async fn link(flags: &LinkFlags) -> Result<Link, Failure> {
     if let Some(url) = flags.source_etcd_servers.iter().find(|url| flags.target_etcd_servers.contains(url)) {
         return Err(Failure::usage(format!(
             "{} is both a source and a target",
@@ -111,8 +118,13 @@ pub(super) async fn api(global: &Global, flags: &RuleFlags) -> Result<Option<Api
 }
 
 /// The built-in rules and those of `--rules-dir`.
-pub(super) fn local_rules(flags: &RuleFlags) -> Result<Rules, Failure> {
-    let mut rules = Rules::new(&root(flags)?, flags.local_namespaces.split(','));
+fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
+    let preset = match flags.preset.as_deref() {
+        None => recorded,
+        Some("legacy") => Preset::Legacy,
+        Some(_) => Preset::Standard,
+    };
+    let mut rules = preset.rules(&root(flags)?, flags.local_namespaces.as_deref());
     let Some(directory) = &flags.rules_dir else { return Ok(rules) };
     let names: std::io::Result<Vec<_>> = std::fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
@@ -129,11 +141,10 @@ pub(super) fn local_rules(flags: &RuleFlags) -> Result<Rules, Failure> {
     Ok(rules)
 }
 
-/// The local rules and those of the ConfigMaps.
+/// The local rules and those of the ConfigMaps, for a command without etcd.
 pub(super) async fn all_rules(api: Option<&Api>, flags: &RuleFlags) -> Result<Rules, Failure> {
-    let rules = local_rules(flags)?;
     match api {
-        Some(api) => Ok(load_rules(api, rules).await?),
-        None => Ok(rules),
+        Some(api) => Ok(load_rules(api, local_rules(flags, Preset::of_standby(api).await?)?).await?),
+        None => local_rules(flags, Preset::Standard),
     }
 }

@@ -6,7 +6,7 @@ use super::runbook::{Runbook, section};
 
 const SWAPPED: &str = "--kubeconfig $ACTIVE --source-kubeconfig $STANDBY \
                        --source-etcd-servers $STANDBY_ETCD --target-etcd-servers $ACTIVE_ETCD";
-const REPLICATORS_SCOPE: &str = "Namespaces that are not replicated: cert-manager, ";
+const REPLICATORS_SCOPE: &str = "Namespaces that are not replicated: calico-apiserver, ";
 const PAUSE: &str = "coffer.dev/pause=failover";
 
 fn command(heading: &str) -> String {

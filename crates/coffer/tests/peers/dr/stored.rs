@@ -1,4 +1,6 @@
-//! Data that the binary of commit df2d590 stored. If a test fails, fix the code and keep the data.
+//! Data that released binaries stored. If a test fails, fix the code and keep the data.
+
+use std::process::Command;
 
 use coffer_keys::rotation::machine::State;
 use coffer_sim::pages;
@@ -23,15 +25,47 @@ fn the_replicator_resumes_from_a_released_checkpoint() {
     source.put(changed, b"new");
     source.ctl(&["del", deleted]);
 
-    let sync = |verb| {
-        let mut command = quiet();
-        command.args(["sync", verb, "--no-api-server"]);
-        command.args(["--source-etcd-servers", source.url(), "--target-etcd-servers", target.url()]);
-        command
-    };
+    let sync = |verb| sync(verb, &source, &target);
     let replicator = Process::start("sync", &mut sync("run"), target.directory());
     assert_eq!(run(sync("check").arg("--wait=2m")).code, 0, "{}", replicator.log());
     assert_eq!([target.value(changed), target.value(deleted)], [&b"new"[..], b""]);
+}
+
+/// The file has the checkpoint and the scope that 9a918bd9 stored. The other checkpoint is that of df2d590.
+#[test]
+fn a_released_pair_keeps_its_default_rules_through_a_failover_and_a_failback() {
+    const MARKER: &str = "/registry/configmaps/kube-public/etcd-sync";
+    for stored in [CHECKPOINT, include_str!("released/pair.jsonl")] {
+        let sites = [Etcd::start(), Etcd::start()];
+        let [mut source, mut target] = sites.each_ref();
+        (0..3).for_each(|_| {
+            source.put("/registry/namespaces/kube-system", br#"{"metadata":{"uid":"active"}}"#)
+        });
+        target.put("/registry/namespaces/kube-system", br#"{"metadata":{"uid":"standby"}}"#);
+        for (name, value) in ["checkpoint", "scope"].iter().zip(stored.lines()) {
+            target.put(&format!("coffer-sync/registry/{name}"), value.as_bytes());
+        }
+        // The first failover precedes any run of this version.
+        for round in 0..2 {
+            (source, target) = (target, source);
+            source.ctl(&["del", MARKER]);
+            target.put(MARKER, b"{}");
+            let keys =
+                ["roles/default", "cilium.io/ciliumidentities"].map(|it| format!("/registry/{it}/{round}"));
+            keys.iter().for_each(|key| source.put(key, b"new"));
+            let mut command = sync("run", source, target);
+            let replicator = Process::start("sync", command.arg("--accept-new-source"), target.directory());
+            assert_eq!(run(sync("check", source, target).arg("--wait=2m")).code, 0, "{}", replicator.log());
+            assert_eq!(keys.map(|key| target.value(&key)), [&b""[..], b"new"]);
+        }
+    }
+}
+
+fn sync(verb: &str, source: &Etcd, target: &Etcd) -> Command {
+    let mut command = quiet();
+    command.args(["sync", verb, "--no-api-server"]);
+    command.args(["--source-etcd-servers", source.url(), "--target-etcd-servers", target.url()]);
+    command
 }
 
 /// The file has `status.rotation` of each phase. A field that is no longer known would silently become its default.

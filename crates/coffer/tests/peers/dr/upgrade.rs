@@ -178,6 +178,9 @@ fn continue_pair(reversed: bool) {
     writer.finish();
 
     assert_equal_sites(book);
+    assert!(
+        book.ok("coffer sync explain /registry/secrets/default/a --kubeconfig $STANDBY").contains("is not")
+    );
     book.ok("coffer keys status --kubeconfig $STANDBY --wait");
     assert_eq!(
         book.ok("kubectl --kubeconfig $STANDBY -nshop get secrets -lchanged -oname"),

@@ -10,9 +10,9 @@ use super::runbook::Runbook;
 use super::site::Site;
 use super::{CHECK, fill};
 
-/// `default` is local to each site, and `shop` is replicated. Each has a claim, whose volume has its name.
-const NAMESPACES: [&str; 2] = ["default", "shop"];
-pub(super) const ALL_BOUND: &str = "default=Bound shop=Bound data=Bound data=Bound ";
+/// `kube-public` is local to each site, and `shop` is replicated. Each has a claim, whose volume has its name.
+const NAMESPACES: [&str; 2] = ["kube-public", "shop"];
+pub(super) const ALL_BOUND: &str = "kube-public=Bound shop=Bound data=Bound data=Bound ";
 
 pub(super) struct Volumes(TempDir);
 

@@ -168,9 +168,7 @@ impl Planned {
             Step::Pause => pause::set(&self.active.api, true).await?,
             Step::Compare => return self.compare(standby).await,
             Step::HandOver(revision) => {
-                // The fence spares the namespaces that the marker lists.
-                let local_namespaces = self.coverage(standby).await?.rules.local_namespaces().to_vec();
-                let status = json!(MarkerStatus { local_namespaces, ..MarkerStatus::default() });
+                let status = self.coverage(standby).await?.rules.published(MarkerStatus::default());
                 let content = json!({
                     "metadata": {"annotations": {HANDOVER: format!("{}@{revision}", facts.uid)}},
                     "data": {DATA_KEY: status.to_string()},

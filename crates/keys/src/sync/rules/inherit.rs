@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rule, RuleKind, Rules, SYSTEM_NAMESPACES, Scope, only_adds};
+use super::{Rule, RuleKind, Rules, Scope, only_adds};
 use crate::sync::shell::quote;
 
 /// The origin of a rule that was written on another site.
@@ -29,7 +29,7 @@ impl Rules {
 
     fn own_settings(&self) -> Settings {
         let names = BTreeSet::from_iter(self.own_namespaces.iter().cloned());
-        let is_default = names == BTreeSet::from_iter(Self::builtin(&self.root).own_namespaces);
+        let is_default = names == BTreeSet::from_iter(self.preset.rules(&self.root, None).own_namespaces);
         Settings {
             local_namespaces: (!is_default).then_some(names),
             rules: self.own_rules().map(|rule| (rule.kind, rule.pattern.clone())).collect(),
@@ -92,7 +92,7 @@ impl Rules {
         self.local_namespaces = if lists.is_empty() || self.own_settings().local_namespaces.is_some() {
             self.own_namespaces.clone()
         } else {
-            SYSTEM_NAMESPACES.map(str::to_owned).into()
+            self.preset.rules(&self.root, Some("")).own_namespaces
         };
         for name in lists.into_iter().flatten() {
             if !self.local_namespaces.contains(name) {
@@ -138,15 +138,13 @@ impl Rules {
     /// The namespaces that are local only because no list was given.
     pub(in crate::sync) fn local_by_default(&self) -> impl Iterator<Item = &String> {
         let omitted = self.own_settings().local_namespaces.is_none();
-        self.local_namespaces
-            .iter()
-            .filter(move |name| omitted && !SYSTEM_NAMESPACES.contains(&name.as_str()))
+        self.local_namespaces.iter().filter(move |name| omitted && !self.preset.reserves(name))
     }
 
     /// Names the flags that a replicator needs for these rules.
     pub(in crate::sync) fn describe_flags(&self) -> String {
         let names = self.own_settings().local_namespaces.map(|mut names| {
-            names.retain(|name| !SYSTEM_NAMESPACES.contains(&name.as_str()));
+            names.retain(|name| !self.preset.reserves(name));
             format!("--local-namespaces {}", quote(&Vec::from_iter(names).join(",")))
         });
         let mut given = self.own_rules().filter(|rule| !rule.mapped).map(Rule::describe);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::inherit::Heritage;
-use super::{Defaults, Rule, RuleKind, Rules};
+use super::{Defaults, Preset, Rule, RuleKind, Rules};
 
 /// The origin of a recorded rule.
 const RECORDED: &str = "a recorded rule";
@@ -21,6 +21,7 @@ pub(in crate::sync) struct Scope(Rules);
 #[serde(rename_all = "camelCase")]
 struct Record {
     root: String,
+    preset: Option<Preset>,
     defaults: Defaults,
     local_namespaces: BTreeSet<String>,
     protected: BTreeSet<String>,
@@ -72,6 +73,7 @@ impl From<Scope> for Record {
             rules: &given | &mapped,
             mapped: &mapped - &given,
             root: rules.root,
+            preset: Some(rules.preset),
             defaults: rules.defaults,
             local_namespaces: rules.own_namespaces.into_iter().collect(),
             protected: rules.protected.into_iter().collect(),
@@ -82,7 +84,7 @@ impl From<Scope> for Record {
 
 impl From<Record> for Scope {
     fn from(
-        Record { root, defaults, local_namespaces, protected, rules, mapped, inherited }: Record,
+        Record { root, preset, defaults, local_namespaces, protected, rules, mapped, inherited }: Record,
     ) -> Self {
         let rules = rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&root));
         let rule =
@@ -93,6 +95,7 @@ impl From<Record> for Scope {
             own_namespaces: local_namespaces.into_iter().collect(),
             heritage: Heritage::new(),
             protected: protected.into_iter().collect(),
+            preset: preset.unwrap_or(Preset::Legacy),
             defaults,
             root,
         };

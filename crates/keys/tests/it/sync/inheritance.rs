@@ -1,6 +1,6 @@
 //! What is replicated stays the same when the direction is reversed, unless the new Standby decides otherwise.
 
-use coffer_keys::sync::Rules;
+use coffer_keys::sync::{Preset, Rules};
 
 use super::ROOT;
 use super::memory::{MARKER, Memory, Sites};
@@ -212,5 +212,20 @@ fn a_restore_to_before_the_claim_is_not_called_a_takeover() {
         sites.source.put(KEYS[2], "new");
         let error = (0..10_000).find_map(|_| process.step().err()).expect("an exit").to_string();
         assert!(error.contains("restored"), "{error}");
+    }
+}
+
+#[test]
+fn a_pair_has_the_preset_that_was_recorded_last_in_either_direction() {
+    let mut sites = paired(Rules::builtin(ROOT));
+    assert_eq!(sites.preset(), Preset::Standard);
+    for preset in [Preset::Legacy, Preset::Standard, Preset::Legacy, Preset::Standard] {
+        sites.rules = preset.rules(ROOT, None);
+        assert_eq!(replicated(&mut sites).contains(&KEYS[0]), preset == Preset::Standard);
+        assert_eq!(sites.preset(), preset);
+        sites = reverse(&sites, Rules::builtin(ROOT));
+        let mut rebuilt = sites.clone();
+        rebuilt.target = Memory::cluster("c");
+        assert_eq!([sites.preset(), rebuilt.preset()], [preset; 2]);
     }
 }

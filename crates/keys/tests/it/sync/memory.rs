@@ -304,6 +304,10 @@ impl Sites {
         }
     }
 
+    pub(super) fn preset(&self) -> sync::Preset {
+        self.finish(sync::Preset::of_pair(&self.link()).boxed())
+    }
+
     pub(super) fn plan(&self) -> Plan {
         self.finish(sync::plan(&self.link(), &self.rules, &self.options).boxed())
     }

@@ -3,6 +3,8 @@
 mod controllers;
 mod fence;
 
+use coffer_keys::sync::Preset;
+
 use super::*;
 
 const SYNC: &str = "sync-prefix-file.txt";
@@ -211,4 +213,28 @@ async fn a_wildcard_overrides_only_the_exclusions_that_its_line_names() {
     ];
     let copied = ["pods/shop/a", "roles/shop/a", "secrets/kube-system/a"];
     check(&[("sync-equal.txt", lines), (IGNORE, "/registry/roles/")], &copied, &ignored).await;
+}
+
+#[test]
+fn the_standard_preset_copies_the_teams_namespaces_and_no_plugins_state() {
+    let [standard, legacy] = [Preset::Standard, Preset::Legacy].map(|preset| preset.rules(ROOT, None));
+    let listed = Preset::Standard.rules(ROOT, Some("site"));
+    for (path, copied) in [
+        ("secrets/cert-manager/root-ca", true),
+        ("deployments/operators/db-operator", true),
+        ("secrets/default/app", true),
+        ("crd.projectcalico.org/ipamblocks/192-168-0-0-26", false),
+        ("cilium.io/ciliumidentities/1234", false),
+        ("secrets/calico-system/node-certs", false),
+        ("configmaps/shop/istio-ca-root-cert", false),
+    ] {
+        assert_eq!(
+            [&standard, &listed, &legacy].map(|it| it.copies(&key(path))),
+            [copied, copied, !copied],
+            "{path}"
+        );
+    }
+    assert!(standard.copies(&key("cilium.io/ciliumnetworkpolicies/shop/a")));
+    let asked = standard.with("test", SYNC, "/registry/cilium.io/").expect("valid");
+    assert!(asked.copies(&key("cilium.io/ciliumidentities/1234")));
 }

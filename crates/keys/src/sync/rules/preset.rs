@@ -1,0 +1,143 @@
+//! The default rules of a pair, which it keeps for life. A released preset never changes.
+
+use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::super::checkpoint::{Checkpoint, scope_key};
+use super::super::pair::{self, MarkerStatus};
+use super::super::{Error, Link, Side};
+use super::{LOCAL_NAMESPACES, Rules, SYSTEM_NAMESPACES};
+
+/// The namespaces of network and storage plugins.
+const PLUGIN_NAMESPACES: &[&str] = &[
+    "calico-apiserver",
+    "calico-system",
+    "kube-flannel",
+    "kube-ovn",
+    "longhorn-system",
+    "metallb-system",
+    "nsx-system",
+    "rook-ceph",
+    "tigera-operator",
+];
+
+/// Prefixes of the addresses, nodes and settings of a site's network. Its policies are the team's.
+const PLUGIN_STATE: &[&str] = &[
+    "cilium.io/ciliumendpoint",
+    "cilium.io/ciliumidentities/",
+    "cilium.io/ciliumnodes/",
+    "crd.projectcalico.org/bgp",
+    "crd.projectcalico.org/blockaffinities/",
+    "crd.projectcalico.org/caliconodestatuses/",
+    "crd.projectcalico.org/clusterinformations/",
+    "crd.projectcalico.org/felixconfigurations/",
+    "crd.projectcalico.org/hostendpoints/",
+    "crd.projectcalico.org/ip",
+    "crd.projectcalico.org/kubecontrollersconfigurations/",
+    "kubeovn.io/ips/",
+    "operator.tigera.io/",
+];
+
+/// Istio publishes its site's CA under this name in every namespace.
+const MESH_CA: &str = "istio-ca-root-cert";
+/// The field of the marker's status and of the scope.
+const FIELD: &str = "preset";
+
+/// What stays local without a rule, besides Kubernetes' own state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Preset {
+    /// The state of network and storage plugins.
+    Standard,
+    /// [`LOCAL_NAMESPACES`], unless another list is given. A record that names no preset has this one.
+    Legacy,
+}
+
+impl Preset {
+    /// The preset that either site recorded last, or the standard one for a new pair.
+    ///
+    /// # Errors
+    /// A store cannot be read.
+    pub async fn of_pair(link: &Link) -> Result<Self, Error> {
+        let own = Checkpoint::intact(link, Side::Target).await?;
+        let known = own.and_then(|own| own.record).map_or(0, |record| record.peer_at);
+        let peer = link.get(Side::Source, Checkpoint::key(link)).await?;
+        let side = if peer.is_some_and(|it| known < it.mod_revision) { Side::Source } else { Side::Target };
+        if link.get(side, Checkpoint::key(link)).await?.is_none() {
+            return Ok(Self::Standard);
+        }
+        let scope = link.get(side, scope_key(link)).await?;
+        Ok(Self::named_in(&scope.map(|item| item.value).unwrap_or_default()))
+    }
+
+    /// The same without etcd: the preset that a replicator has published in the Standby's marker.
+    ///
+    /// # Errors
+    /// The request failed.
+    pub async fn of_standby(api: &Api) -> Result<Self, Error> {
+        let key = ObjectKey::new(pair::NAMESPACE, pair::MARKER);
+        let marker: Json = api.get(&CONFIG_MAPS, &key).await?.unwrap_or_default();
+        Ok(marker["data"][pair::DATA_KEY].as_str().map_or(Self::Standard, |it| Self::named_in(it.as_bytes())))
+    }
+
+    fn named_in(record: &[u8]) -> Self {
+        let record: Json = serde_json::from_slice(record).unwrap_or_default();
+        Self::deserialize(&record[FIELD]).unwrap_or(Self::Legacy)
+    }
+
+    /// Its rules for the prefix `root`, with the comma-separated list of local namespaces if one was given.
+    pub fn rules(self, root: &str, local_namespaces: Option<&str>) -> Rules {
+        let default = if self == Self::Legacy { LOCAL_NAMESPACES } else { "" };
+        let given = local_namespaces.unwrap_or(default).split(',').filter(|it| !self.plugins().contains(it));
+        Rules { preset: self, ..Rules::new(root, given.chain(self.plugins().iter().copied())) }
+    }
+
+    fn plugins(self) -> &'static [&'static str] {
+        if self == Self::Standard { PLUGIN_NAMESPACES } else { &[] }
+    }
+
+    /// Whether the namespace is local with any list.
+    pub(super) fn reserves(self, namespace: &str) -> bool {
+        SYSTEM_NAMESPACES.contains(&namespace) || self.plugins().contains(&namespace)
+    }
+
+    /// The prefix or name for which a key below the root stays local.
+    pub(super) fn excludes(self, path: &[u8]) -> Option<&'static str> {
+        let name = path.rsplit(|byte| *byte == b'/').next();
+        match self {
+            Self::Legacy => None,
+            Self::Standard if path.starts_with(b"configmaps/") && name == Some(MESH_CA.as_bytes()) => {
+                Some(MESH_CA)
+            }
+            Self::Standard => PLUGIN_STATE.iter().copied().find(|it| path.starts_with(it.as_bytes())),
+        }
+    }
+}
+
+impl Rules {
+    /// The content of the marker: `status` with the local namespaces, which the fence spares, and the preset.
+    pub(in crate::sync) fn published(&self, status: MarkerStatus) -> Json {
+        let mut status = json!(MarkerStatus { local_namespaces: self.local_namespaces.clone(), ..status });
+        status[FIELD] = json!(self.preset);
+        status
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reference_lists_all_that_a_preset_leaves_out() {
+        let page = include_str!("../../../../../docs/reference/sync.md");
+        for name in [PLUGIN_NAMESPACES, PLUGIN_STATE, &[MESH_CA]]
+            .concat()
+            .into_iter()
+            .chain(LOCAL_NAMESPACES.split(','))
+        {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+}

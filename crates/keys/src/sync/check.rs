@@ -20,6 +20,8 @@ use super::{Error, KeyProof, Link, Rules, Side, printable, volumes};
 pub(super) use left_out::{jobs_left_out, left_out};
 
 const MAX_LISTED: usize = 1000;
+/// The keys of each kind that a waiting procedure prints.
+const MAX_NAMED: usize = 10;
 /// How long a running replicator gets to reach the revision at which the check began.
 const CATCH_UP: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
@@ -168,6 +170,14 @@ impl Differences {
 
     pub(super) fn conclude(&mut self) {
         self.consistent = self.problem.is_none() && self.all_findings().all(|(_, keys)| keys.count == 0);
+    }
+
+    /// Why the sites are not consistent, in a few lines that stay the same while the cause does.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let found = self.all_findings().filter(|(_, finding)| 0 < finding.count);
+        let mut lines = Vec::from_iter(found.flat_map(|(kind, finding)| finding.lines(kind, MAX_NAMED)));
+        lines.extend(self.advice());
+        (!self.consistent).then(|| lines.join("\n") + "\n`coffer sync check` prints the whole report.")
     }
 
     fn advice(&self) -> Vec<String> {

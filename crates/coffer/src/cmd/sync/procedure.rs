@@ -58,17 +58,23 @@ async fn follow(
     done: &str,
     procedure: impl AsyncFnOnce(Run<'_>) -> Result<(), Stopped>,
 ) -> Result<Exit, Failure> {
-    let (clock, mut steps) = (SystemClock::new(), Vec::new());
+    let (clock, mut steps) = (SystemClock::new(), Vec::<Entry>::new());
     let mut show = |entry: &Entry| {
         if !flags.dry_run {
             say(lines(entry).trim_end());
         }
-        steps.push(entry.clone());
+        match steps.last_mut().filter(|_| entry.obstacle.is_some()) {
+            Some(begun) => begun.obstacle.clone_from(&entry.obstacle),
+            None => steps.push(entry.clone()),
+        }
     };
     let mut run = Run::new(&clock, flags.timeout, &mut show);
     run.dry_run = flags.dry_run;
     let result = Box::pin(procedure(run)).await;
-    if result.is_ok() || matches!(global.output, Output::Json | Output::Yaml) {
+    if result.is_ok()
+        || (flags.dry_run && !steps.is_empty())
+        || matches!(global.output, Output::Json | Output::Yaml)
+    {
         let text = match flags.dry_run {
             true => String::from_iter(steps.iter().map(lines)) + "This was a dry run; nothing has changed.\n",
             false => done.to_owned(),
@@ -87,6 +93,9 @@ async fn follow(
 }
 
 fn lines(entry: &Entry) -> String {
+    if let Some(obstacle) = &entry.obstacle {
+        return format!("  waiting: {}\n", obstacle.replace('\n', "\n  "));
+    }
     let notes = entry.notes.iter().map(|note| format!("  {note}\n"));
     let commands = entry.commands.iter().map(|command| format!("  start: {command}\n"));
     format!("{}\n{}", entry.step, String::from_iter(notes.chain(commands)))

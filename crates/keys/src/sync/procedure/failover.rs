@@ -148,12 +148,20 @@ impl Planned {
         ]
     }
 
-    async fn compare(&mut self, standby: &Site) -> Result<Option<String>, Stopped> {
+    /// The Active's revision that the Standby has, or the obstacle.
+    async fn compare(&self, standby: &Site) -> Result<Result<Revision, String>, Stopped> {
         let coverage = self.coverage(standby).await?;
         let found = Secrets::new(&self.link, &coverage.rules, [&self.active, standby]).check().await?;
-        let is_complete = found.consistent && !coverage.lacks_jobs(&self.link).await?;
-        self.compared = is_complete.then_some(found.source_revision);
-        Ok((!is_complete).then(|| format!("{found}The Active's rotation stays paused.")))
+        Ok(match found.obstacle() {
+            Some(obstacle) => Err(obstacle),
+            None if coverage.lacks_jobs(&self.link).await? => Err(found.left_out.join("\n")),
+            None => Ok(found.source_revision),
+        })
+    }
+
+    async fn late_change(&self, standby: &Site, revision: Revision) -> Result<Option<String>, Stopped> {
+        let rules = self.coverage(standby).await?.rules;
+        Ok(stores::late_change(&self.link, &rules, [&self.active, standby], revision).await?)
     }
 
     async fn perform(
@@ -166,7 +174,10 @@ impl Planned {
             Step::Fence(_) => fence::apply(&self.active.api).await?,
             Step::Withdraw => standby.delete(&Promotion::key(), "").await?,
             Step::Pause => pause::set(&self.active.api, true).await?,
-            Step::Compare => return self.compare(standby).await,
+            Step::Compare => match self.compare(standby).await? {
+                Ok(revision) => self.compared = Some(revision),
+                Err(obstacle) => return Ok(Some(format!("{obstacle}\nThe Active's rotation stays paused."))),
+            },
             Step::HandOver(revision) => {
                 let status = self.coverage(standby).await?.rules.published(MarkerStatus::default());
                 let content = json!({
@@ -190,14 +201,12 @@ impl Planned {
         standby: &Site,
         facts: &Facts,
     ) -> Result<Option<String>, Stopped> {
-        let rules = self.coverage(standby).await?.rules;
-        let Some(key) = stores::late_change(&self.link, &rules, [&self.active, standby], revision).await?
-        else {
+        let Some(key) = self.late_change(standby, revision).await? else {
             self.confirmed = true;
             return Ok(None);
         };
         if facts.replicating {
-            return Ok(Some(format!("The Standby lacks the last change of {key}.")));
+            return Ok(Some(lacks(&key)));
         }
         standby.delete(&Promotion::key(), "").await?;
         self.active.delete(&marker(), "").await?;
@@ -207,6 +216,10 @@ impl Planned {
             "stop what writes that key, restart the replicator, and repeat the command",
         ))
     }
+}
+
+fn lacks(key: &str) -> String {
+    format!("The Standby lacks the last change of {key}.")
 }
 
 impl Procedure for Failover {
@@ -276,6 +289,17 @@ impl Procedure for Failover {
             (_, Mode::Lost { .. }) => {}
         }
         Ok(None)
+    }
+
+    async fn foresee(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
+        let Mode::Planned(planned) = &self.mode else { return Ok(None) };
+        Ok(match steps.iter().find(|step| matches!(step, Step::Compare | Step::CompareAgain(_))) {
+            Some(Step::CompareAgain(at)) => {
+                planned.late_change(&self.standby, *at).await?.as_deref().map(lacks)
+            }
+            Some(_) => planned.compare(&self.standby).await?.err(),
+            None => None,
+        })
     }
 
     fn warning(&self) -> Option<Entry> {

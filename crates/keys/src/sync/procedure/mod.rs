@@ -31,6 +31,8 @@ pub use super::shell::quote;
 use crate::rotation;
 
 const POLL: Duration = Duration::from_millis(500);
+/// An obstacle that keeps changing, as during a first copy, is reported this often.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A step that is performed, or would be.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -42,6 +44,9 @@ pub struct Entry {
     pub notes: Vec<String>,
     /// The services that the user must start.
     pub commands: Vec<String>,
+    /// What the step waits for. An entry that has it follows the one that began the step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
 }
 
 /// The limits of a run, and the receiver of its steps.
@@ -114,6 +119,11 @@ trait Procedure {
     /// Returns the reason for waiting, if the step has found one.
     async fn perform(&mut self, step: &Step) -> Result<Option<String>, Stopped>;
 
+    /// What one of `steps` would wait for, and no earlier one removes. Changes nothing.
+    async fn foresee(&self, _steps: &[Step]) -> Result<Option<String>, Stopped> {
+        Ok(None)
+    }
+
     /// What the user must know if the procedure stops now.
     fn warning(&self) -> Option<Entry> {
         None
@@ -125,6 +135,8 @@ trait Procedure {
 struct Position {
     step: Option<Step>,
     obstacle: Option<String>,
+    /// The obstacle of this step that was last reported, and when.
+    reported: Option<(String, Duration)>,
     /// The steps of this run that the sites do not show as done.
     performed: Vec<Step>,
 }
@@ -156,10 +168,13 @@ impl<'a> Run<'a> {
 
     async fn rounds(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<(), Stopped> {
         if self.dry_run {
-            for step in procedure.steps().await? {
-                (self.show)(&procedure.describe(&step).await?);
+            let steps = procedure.steps().await?;
+            for step in &steps {
+                (self.show)(&procedure.describe(step).await?);
             }
-            return Ok(());
+            let Some(obstacle) = procedure.foresee(&steps).await? else { return Ok(()) };
+            let cause = format!("the command would wait:\n{obstacle}");
+            return Err(Stopped::refused(cause, "remove the cause, and repeat the dry run"));
         }
         loop {
             let previous = at.step.clone();
@@ -171,9 +186,20 @@ impl<'a> Run<'a> {
                 }
                 Err(error) => return Err(error),
             }
+            self.report(at);
             if at.step == previous {
                 self.clock.sleep(POLL).await;
             }
+        }
+    }
+
+    fn report(&mut self, at: &mut Position) {
+        let (Some(step), Some(obstacle)) = (&at.step, &at.obstacle) else { return };
+        let now = self.clock.monotonic();
+        if at.reported.as_ref().is_none_or(|(last, then)| last != obstacle && *then + REPORT_INTERVAL <= now)
+        {
+            (self.show)(&Entry { obstacle: Some(obstacle.clone()), ..step.entry() });
+            at.reported = Some((obstacle.clone(), now));
         }
     }
 
@@ -183,7 +209,7 @@ impl<'a> Run<'a> {
         let Some(step) = steps.into_iter().find(|step| !at.performed.contains(step)) else { return Ok(true) };
         if at.step.as_ref() != Some(&step) {
             (self.show)(&procedure.describe(&step).await?);
-            (at.step, at.obstacle) = (Some(step.clone()), None);
+            (at.step, at.obstacle, at.reported) = (Some(step.clone()), None, None);
         }
         at.obstacle = procedure.perform(&step).await?;
         at.performed.extend(step.is_once_per_run().then_some(step));

@@ -196,7 +196,7 @@ impl<'a> Pairing<'a> {
         if self.standby.facts(&*self.link.clock).await?.replicating {
             entry.notes.push("First stop the running replicator, whose copy does not apply.".to_owned());
         }
-        if !flags.is_empty() || plan.stops {
+        if !flags.is_empty() || plan.needs_approval() {
             entry.notes.extend(plan.to_string().lines().map(str::to_owned));
         }
         entry.commands.push(format!("{}{flags}", self.settings.replicator_command));
@@ -207,14 +207,16 @@ impl<'a> Pairing<'a> {
         Coverage::read(&self.link, &self.rules, &self.standby).await
     }
 
-    async fn obstacle(&self) -> Result<Option<String>, Stopped> {
+    async fn difference(&self) -> Result<Option<String>, Stopped> {
         let coverage = self.coverage().await?;
         let found = Secrets::new(&self.link, &coverage.rules, [&self.active, &self.standby]).check().await?;
-        if !found.consistent {
-            return Ok(Some(found.to_string()));
-        }
-        if !coverage.established {
-            return Ok(Some("The replicator has not begun to copy.".to_owned()));
+        let unstarted = (!coverage.established).then(|| "The replicator has not begun to copy.".to_owned());
+        Ok(found.obstacle().or(unstarted))
+    }
+
+    async fn obstacle(&self) -> Result<Option<String>, Stopped> {
+        if let Some(difference) = self.difference().await? {
+            return Ok(Some(difference));
         }
         let clock = &*self.link.clock;
         let (active, standby) = tokio::join!(
@@ -304,6 +306,15 @@ impl Procedure for Pairing<'_> {
             _ => {}
         }
         Ok(entry)
+    }
+
+    async fn foresee(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
+        match steps.first() {
+            Some(Step::Verify) => Box::pin(self.obstacle()).await,
+            Some(Step::AwaitDerivedKey) => self.active.activity().await,
+            _ if steps.iter().any(|it| matches!(it, Step::Configure(_) | Step::AwaitReplicator)) => Ok(None),
+            _ => Box::pin(self.difference()).await,
+        }
     }
 
     async fn perform(&mut self, step: &Step) -> Result<Option<String>, Stopped> {

@@ -232,3 +232,24 @@ async fn the_marker_names_an_earlier_write_key_only_of_the_source_that_was_copie
         () = events => {}
     }
 }
+
+#[tokio::test]
+async fn a_failover_its_dry_run_and_the_advised_plan_name_an_edited_object() {
+    const EDITED: &str = "/registry/secrets/shop/token";
+    let (pair, apis) = established().await;
+    pair.target.put("secrets/shop/token", "edited").await;
+    let failover = || Failover::planned(apis.each_ref().map(Objects::site), pair.link(), pair.rules.clone());
+    let (clock, named) = (SystemClock::new(), Mutex::new(Vec::new()));
+    let mut show = |entry: &Entry| named.lock().extend(entry.obstacle.clone());
+    let mut run = Run::new(&clock, TIMEOUT, &mut show);
+    run.dry_run = true;
+    let error = Box::pin(failover().run(run)).await.expect_err("an obstacle").to_string();
+    assert!(error.contains(EDITED) && error.contains("coffer sync plan"), "{error}");
+    tokio::select! {
+        result = Box::pin(failover().run(Run::new(&clock, TIMEOUT, &mut show))) => panic!("{result:?}"),
+        () = until("a third comparison of this run", async || 3 < *apis[1].1.lock()) => {}
+    }
+    assert!(matches!(&named.lock()[..], [once] if once.contains(EDITED)));
+    let plan = coffer_keys::sync::plan(&pair.link(), &pair.rules, &pair.options).await.expect("a plan");
+    assert!(plan.to_string().contains(EDITED), "{plan}");
+}

@@ -18,6 +18,7 @@ pub(crate) const PACKAGED: &str = "1.34";
 
 const MIGRATION: &str = "rotation::a_migration_survives_a_kill";
 const VOLUMES: &str = "dr::volumes::";
+const ROLLOUTS: &str = "dr::rollouts::";
 const MEMBERS: &str = "dr::members::";
 const UPGRADE: &str = "dr::upgrade::";
 
@@ -52,7 +53,7 @@ pub(crate) fn dr(choice: &Choice<DrPart>) -> anyhow::Result<()> {
         suite.env("COFFER_SEEDS", choice.seeds).env("COFFER_SYNC_OPERATIONS", 100_000).run()?;
     }
     if choice.has(DrPart::Coffer) {
-        suite("coffer")?.skip(&[VOLUMES]).run()?;
+        suite("coffer")?.skip(&[VOLUMES, ROLLOUTS]).run()?;
     }
     for version in choice.versions(&[PACKAGED]).into_iter().filter(|_| choice.has(DrPart::KubeApiserver)) {
         // The two long tests mostly wait, and a third thread runs the short ones meanwhile.

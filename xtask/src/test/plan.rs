@@ -75,6 +75,7 @@ const LONG: Selection = &[
 /// Tests that only `cargo xtask conformance dr` and `upgrade` run. Most need peers that only those install.
 const OWN_TASK: Selection = &[
     ("coffer/peers", "dr::members::"),
+    ("coffer/peers", "dr::rollouts::"),
     ("coffer/peers", "dr::upgrade::"),
     ("coffer/peers", "dr::volumes::"),
 ];

@@ -33,9 +33,9 @@ pub(crate) struct Pair {
     #[command(flatten)]
     pub(crate) shared: ProcedureFlags,
 
-    /// File with the root; if it does not exist, it receives the sites' root or a new one
-    #[arg(long, value_name = "FILE")]
-    pub(crate) root_file: PathBuf,
+    /// File with the root; if it does not exist, it receives the sites' root or a new one. Sites that share a KMS need none
+    #[arg(long, value_name = "FILE", required_unless_present = "assume_same_keys")]
+    pub(crate) root_file: Option<PathBuf>,
 
     /// Replication group of a new pair; defaults to the UID of the Active's kube-system
     #[arg(long, value_name = "GROUP")]

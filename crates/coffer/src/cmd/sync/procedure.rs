@@ -26,8 +26,8 @@ pub(super) async fn pair(global: &Global, flags: &cli::Pair) -> Result<Exit, Fai
         site.nodes.clone_from(nodes);
     }
     let mut settings = PairSettings::default();
-    settings.root = flags.root_file.exists().then(|| read_file(&flags.root_file)).transpose()?;
-    settings.root_file.clone_from(&flags.root_file);
+    settings.root_file = flags.root_file.clone().unwrap_or_default();
+    settings.root = settings.root_file.exists().then(|| read_file(&settings.root_file)).transpose()?;
     settings.group.clone_from(&flags.group);
     settings.demote.clone_from(&flags.demote);
     settings.replicator_command = format!("coffer sync run {} {}", sites[1].flags, replicator_flags(shared));

@@ -4,6 +4,7 @@ mod clients;
 mod members;
 mod procedures;
 mod replicator;
+mod rollouts;
 mod runbook;
 mod site;
 mod stored;

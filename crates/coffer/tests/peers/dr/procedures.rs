@@ -1,8 +1,13 @@
-//! The guards of `coffer sync pair` and `failover`, checked on the sites of the runbook's test.
+//! The guards of `coffer sync pair` and `failover`. Most are checked on the sites of the runbook's test.
 
+use std::io::Write as _;
+
+use coffer_sim::peers::{Etcd, Process};
 use serde_json::Value;
 
 use super::runbook::{Runbook, section};
+use super::site::Site;
+use crate::quiet;
 
 const SWAPPED: &str = "--kubeconfig $ACTIVE --source-kubeconfig $STANDBY \
                        --source-etcd-servers $STANDBY_ETCD --target-etcd-servers $ACTIVE_ETCD";
@@ -93,4 +98,41 @@ pub(super) fn lose_the_active(book: &mut Runbook) {
         assert!(code == 1 && output.contains(BOTH), "{output}");
     }
     book.swap_roles();
+}
+
+#[test]
+fn sites_that_share_a_kms_are_paired_and_fail_over() {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut key = tempfile::NamedTempFile::new().expect("a private file");
+    writeln!(key, "one: {}QUE=", "QUFB".repeat(10)).expect("written");
+    let socket = home.path().join("kms.sock");
+    let (endpoint, mut kms) = (format!("unix://{}", socket.display()), quiet());
+    kms.args(["kms-plugin", "--listen", &endpoint, "--key-file"]).arg(key.path());
+    let mut plugin = Process::start("kms", &mut kms, home.path());
+    plugin.wait_until(|| socket.exists());
+    let provider = format!("kms: {{apiVersion: v2, name: shared, endpoint: '{endpoint}'}}");
+    let site = || Site::with_provider(Etcd::start(), &provider);
+    let book = &mut Runbook::on(site(), site());
+    book.ok("kubectl --kubeconfig $ACTIVE create secret generic db --from-literal=a=b");
+    let (derived, pair) = (command("Pair"), command("Sites that share a KMS"));
+    assert_no_change(
+        book,
+        &[
+            (&derived, 1, "add --assume-same-keys"),
+            (&format!("{derived} --dry-run"), 1, "/registry/secrets/default/db"),
+            (&format!("{derived} --dry-run --assume-same-keys"), 0, "need no root"),
+        ],
+    );
+    book.ok(&pair);
+
+    let failover = command("Fail over") + " --assume-same-keys";
+    book.ok("kubectl --kubeconfig $STANDBY annotate namespace default seen=true");
+    for line in [&pair, &failover] {
+        assert_no_change(book, &[(&format!("{line} --dry-run"), 1, "/registry/namespaces/default")]);
+    }
+    book.ok("kubectl --kubeconfig $ACTIVE annotate namespace default seen=true");
+    book.ok(&failover);
+    book.swap_roles();
+    assert_eq!(book.ok("kubectl --kubeconfig $ACTIVE get secret/db -ojsonpath={.data.a}"), "Yg==");
+    book.ok(&pair);
 }

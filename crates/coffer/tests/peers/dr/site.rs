@@ -47,10 +47,13 @@ pub(super) fn is_upstream() -> bool {
 impl Server {
     /// Creates the encryption file, and a kubeconfig `KUBECONFIG.ACCOUNT` for each service account.
     pub(super) fn start(etcd: &Etcd, file: &Path, key_byte: u8) -> Self {
+        Self::with_provider(etcd, file, &aescbc(key_byte))
+    }
+
+    fn with_provider(etcd: &Etcd, file: &Path, provider: &str) -> Self {
         let config = format!(
             "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
-             - resources: [secrets]\n  providers: [{{aescbc: {{keys: [{{name: key1, secret: {}}}]}}}}]\n",
-            STANDARD.encode([key_byte; 32])
+             - resources: [secrets]\n  providers: [{{{provider}}}]\n"
         );
         std::fs::write(file, config).expect("written");
         let options =
@@ -80,6 +83,10 @@ impl Server {
     }
 }
 
+fn aescbc(key_byte: u8) -> String {
+    format!("aescbc: {{keys: [{{name: key1, secret: {}}}]}}", STANDARD.encode([key_byte; 32]))
+}
+
 fn write_accounts(pki: &Pki, kubeconfig: &Path) {
     let admin = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
     for account in ACCOUNTS {
@@ -95,8 +102,12 @@ impl Site {
     }
 
     pub(super) fn on(etcd: Etcd, key_byte: u8) -> Self {
+        Self::with_provider(etcd, &aescbc(key_byte))
+    }
+
+    pub(super) fn with_provider(etcd: Etcd, provider: &str) -> Self {
         let file = etcd.directory().join("encryption-provider.conf");
-        let server = Server::start(&etcd, &file, key_byte);
+        let server = Server::with_provider(&etcd, &file, provider);
         let kubeconfig = server.kubeconfig().to_owned();
         let (sync_kubeconfig, kubectl) =
             (kubeconfig.with_extension("coffer-sync"), Kubectl::new(&kubeconfig));

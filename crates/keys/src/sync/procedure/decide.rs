@@ -87,6 +87,8 @@ pub(super) struct PairState {
     pub(super) empty: bool,
     pub(super) group: Option<String>,
     pub(super) confirmation: Option<String>,
+    /// Whether the sites share keys that Coffer does not manage.
+    pub(super) unmanaged: bool,
     pub(super) lacks_root_file: bool,
     pub(super) lacks_root: Vec<Role>,
     /// Whether a failover has paused the Active's rotation.
@@ -216,7 +218,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     let begun = standby.is_pairing_with(active);
     let is_standby =
         standby.marker.as_ref().is_some_and(|marker| marker.handover.is_none() && marker.pairing.is_none());
-    let is_new = !is_standby || !state.past.established || derives.contains(&false);
+    let is_new = !is_standby || !state.past.established || (!state.unmanaged && derives.contains(&false));
 
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
@@ -227,6 +229,14 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     }
     add(is_new && !begun, Step::Mark(ground));
     add(state.abandoned_pause, Step::EndPause);
+    let awaits_replicator = !standby.replicating || state.past.rejected;
+    if state.unmanaged {
+        add(awaits_replicator, Step::AwaitReplicator);
+        add(!state.verified, Step::Compare);
+        add(true, Step::Review);
+        add(is_new, Step::RecordPairing);
+        return Ok(steps);
+    }
     add(state.lacks_root_file, Step::SaveRoot);
     for ((role, _), derives) in sites.into_iter().zip(derives) {
         add(state.lacks_root.contains(&role), Step::InstallRoot(role));
@@ -239,7 +249,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     }
     add(is_new && theirs.paused, Step::Resume);
     add(is_new && !standby.replicating && !ours.settled, Step::AwaitDerivedKey);
-    add(!standby.replicating || state.past.rejected, Step::AwaitReplicator);
+    add(awaits_replicator, Step::AwaitReplicator);
     add(!state.verified, Step::Verify);
     add(true, Step::Review);
     add(is_new, Step::FinishPairing);

@@ -7,6 +7,7 @@ mod coverage;
 mod decide;
 mod failover;
 mod fence;
+mod kms;
 mod pairing;
 mod pause;
 mod secrets;

@@ -12,7 +12,7 @@ use super::decide::{self, PairState};
 use super::secrets::Secrets;
 use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, standby_report};
 use super::step::Step;
-use super::{Entry, Procedure, Run, Stopped, fence, pause, quote, stores};
+use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, quote, stores};
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
@@ -36,7 +36,7 @@ const REQUIRED: [Subject; 8] = [
 #[derive(Default)]
 #[non_exhaustive]
 pub struct PairSettings {
-    /// The file that has or receives the root.
+    /// The file that has or receives the root. If it is empty or the Active uses a KMS, no keys are set up.
     pub root_file: PathBuf,
     /// Its content, if it exists.
     pub root: Option<SecretBytes>,
@@ -61,6 +61,8 @@ pub struct Pairing<'a> {
     /// The root that the file or a site has.
     root: Option<SecretBytes>,
     root_secret: String,
+    /// Whether the Active uses a KMS, once that is known.
+    kms: Option<bool>,
     verified: bool,
 }
 
@@ -73,7 +75,19 @@ impl<'a> Pairing<'a> {
         random: &'a dyn Random,
     ) -> Self {
         let (prunes, root, root_secret) = Default::default();
-        Self { active, standby, link, rules, settings, random, prunes, root, root_secret, verified: false }
+        Self {
+            active,
+            standby,
+            link,
+            rules,
+            settings,
+            random,
+            prunes,
+            root,
+            root_secret,
+            kms: None,
+            verified: false,
+        }
     }
 
     /// Succeeds once the sites are consistent and all services work.
@@ -86,6 +100,10 @@ impl<'a> Pairing<'a> {
 
     fn site(&self, role: Role) -> &Site {
         if role == Role::Active { &self.active } else { &self.standby }
+    }
+
+    fn is_unmanaged(&self) -> bool {
+        self.kms == Some(true) || self.settings.root_file.as_os_str().is_empty()
     }
 
     /// Finds the one root, and returns the sites that lack it.
@@ -218,6 +236,9 @@ impl<'a> Pairing<'a> {
         if let Some(difference) = self.difference().await? {
             return Ok(Some(difference));
         }
+        if self.is_unmanaged() {
+            return kms::unreadable(&self.link, &self.coverage().await?.rules, &self.standby).await;
+        }
         let clock = &*self.link.clock;
         let (active, standby) = tokio::join!(
             doctor::Site::read(&self.active.api, clock),
@@ -275,6 +296,7 @@ impl Procedure for Pairing<'_> {
             empty: standby.marker.is_none() && self.standby.is_empty().await?,
             group: self.settings.group.clone(),
             confirmation: self.settings.demote.clone(),
+            unmanaged: false,
             lacks_root_file: self.settings.root.is_none(),
             lacks_root: Vec::new(),
             abandoned_pause: pause::is_set(&self.active.api).await?,
@@ -282,7 +304,15 @@ impl Procedure for Pairing<'_> {
         };
         // A wrong direction explains different roots, so it is reported first.
         decide::pair(&active, &standby, &state)?;
-        state.lacks_root = self.find_root().await?;
+        if self.kms.is_none() {
+            self.kms = kms::is_in_use(&self.link, &self.active).await?;
+        }
+        state.unmanaged = self.is_unmanaged();
+        if !state.unmanaged {
+            state.lacks_root = self.find_root().await?;
+        } else if self.kms != Some(true) && (active.rotation.is_some() || standby.rotation.is_some()) {
+            return Err(Stopped::refused("a site rotates its keys, so both need a root", "add --root-file"));
+        }
         decide::pair(&active, &standby, &state)
     }
 
@@ -310,7 +340,7 @@ impl Procedure for Pairing<'_> {
 
     async fn foresee(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
         match steps.first() {
-            Some(Step::Verify) => Box::pin(self.obstacle()).await,
+            Some(Step::Verify | Step::Compare) => Box::pin(self.obstacle()).await,
             Some(Step::AwaitDerivedKey) => self.active.activity().await,
             _ if steps.iter().any(|it| matches!(it, Step::Configure(_) | Step::AwaitReplicator)) => Ok(None),
             _ => Box::pin(self.difference()).await,
@@ -340,12 +370,12 @@ impl Procedure for Pairing<'_> {
             Step::AwaitServices(role) | Step::AwaitRole(role) => return self.site(*role).activity().await,
             Step::AwaitDerivedKey => return self.active.activity().await,
             Step::Resume => control::set_paused(&self.standby.api, false).await?,
-            Step::Verify => {
+            Step::Verify | Step::Compare => {
                 let obstacle = Box::pin(self.obstacle()).await?;
                 self.verified = obstacle.is_none();
                 return Ok(obstacle);
             }
-            Step::FinishPairing => self.finish().await?,
+            Step::FinishPairing | Step::RecordPairing => self.finish().await?,
             _ => {}
         }
         Ok(None)

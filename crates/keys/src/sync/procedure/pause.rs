@@ -20,9 +20,13 @@ pub(super) async fn set(api: &Api, paused: bool) -> Result<(), ApiError> {
     api.merge_patch::<Json>(&CONFIGS, &key(), "", &patch, MANAGER).await.map(drop)
 }
 
+/// The site's EtcdEncryptionConfig; null if it has none.
+pub(super) async fn config(api: &Api) -> Result<Json, ApiError> {
+    Ok(api.get(&CONFIGS, &key()).await?.unwrap_or_default())
+}
+
 pub(super) async fn is_set(api: &Api) -> Result<bool, ApiError> {
-    let config = api.get::<Json>(&CONFIGS, &key()).await?.unwrap_or_default();
-    Ok(config["metadata"]["annotations"][PAUSE] == FAILOVER)
+    Ok(config(api).await?["metadata"]["annotations"][PAUSE] == FAILOVER)
 }
 
 /// Clears the pause only if a failover has set it.

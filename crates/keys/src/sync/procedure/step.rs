@@ -22,6 +22,8 @@ pub(super) enum Step {
     Verify,
     Review,
     FinishPairing,
+    /// The last step if Coffer does not manage the keys.
+    RecordPairing,
     Withdraw,
     Pause,
     Compare,
@@ -68,6 +70,9 @@ impl fmt::Display for Step {
                 write!(out, "Wait until the sites are consistent and the Standby reports its keys.")
             }
             Self::FinishPairing => write!(out, "Replace timed approval with ready approval on the Active."),
+            Self::RecordPairing => {
+                write!(out, "Record the pair. The sites keep their keys, and need no root.")
+            }
             Self::Review => write!(out, "Review what is not replicated."),
             Self::Withdraw => {
                 write!(out, "Withdraw the unfinished promotion, so that replicators can start.")

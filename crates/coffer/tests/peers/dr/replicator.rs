@@ -30,8 +30,7 @@ fn replicas_take_turns_and_follow_rule_configmaps() {
         assert!(wrong.code == 2 && wrong.stderr.contains("select different clusters"), "{}", wrong.stderr);
     }
 
-    let page =
-        std::fs::read_to_string(coffer_sim::pages::path("docs/encryption/sync-rules.md")).expect("the page");
+    let page = std::fs::read_to_string(coffer_sim::pages::path("docs/encryption/sync.md")).expect("the page");
     let rules = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).expect("the example");
     assert_eq!(standby.kubectl.run_with_input(&["create", "--validate=false", "-f-"], rules).code, 0);
     let explain = ["sync", "explain", "/registry/configmaps/shop/site", "--kubeconfig"];

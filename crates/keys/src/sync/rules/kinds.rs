@@ -1,6 +1,6 @@
 //! Whether each kind is safe to copy while the Standby's controllers run.
 //!
-//! `docs/encryption/sync-rules.md` has the same table with the reasons, and a test compares the two.
+//! `docs/reference/sync.md` has the same table with the reasons, and a test compares the two.
 
 /// What happens to a kind unless a rule says otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_documented_table_is_the_one_in_use() {
-        let page = include_str!("../../../../../docs/encryption/sync-rules.md");
+        let page = include_str!("../../../../../docs/reference/sync.md");
         let table = page.split("\n## Kinds\n").nth(1).and_then(|rest| rest.split("\n## ").next()).unwrap();
         let mut documented = BTreeSet::new();
         for row in table.lines().filter(|line| line.starts_with("| `")) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use coffer_keys::sync::PlanId;
+use coffer_keys::sync::{LOCAL_NAMESPACES, PlanId};
 
 use super::go_duration;
 use super::go_flags::ListenAddress;
@@ -235,8 +235,10 @@ pub(crate) struct RuleFlags {
     #[arg(long, value_name = "NAME", value_parser = ["standard", "legacy"])]
     pub(crate) preset: Option<String>,
 
-    /// Namespaces that are not replicated, besides those of Kubernetes and of the standard preset; replaces the legacy preset's
-    #[arg(long, value_name = "NAME,…")]
+    #[arg(long, value_name = "NAME,…", help = format!(
+        "Namespaces that are not replicated, besides those of Kubernetes and of the standard preset. \
+         Only the legacy preset has a default list [default: {LOCAL_NAMESPACES}]"
+    ))]
     pub(crate) local_namespaces: Option<String>,
 
     /// Directory of rule files, such as ignore-prefix-file.txt, in addition to the rule ConfigMaps

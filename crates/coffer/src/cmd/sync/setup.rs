@@ -41,7 +41,7 @@ pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<(Link, R
 /// Both etcds, and the rules of the flags under the pair's preset.
 pub(super) async fn stores(flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
     // An invalid rule is reported even if a site is down.
-    local_rules(&flags.rules, Preset::Standard)?;
+    local_rules(&flags.rules, Preset::Legacy)?;
     let link = link(flags).await?;
     let rules = local_rules(&flags.rules, Preset::of_pair(&link).await?)?;
     Ok((link, rules))
@@ -124,6 +124,11 @@ fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
         Some("legacy") => Preset::Legacy,
         Some(_) => Preset::Standard,
     };
+    // A legacy pair that has such a list must still start.
+    if preset != Preset::Legacy && flags.local_namespaces.as_ref().is_some_and(|list| list.contains('*')) {
+        return Err(Failure::usage("--local-namespaces takes no wildcards")
+            .next("add a line such as /registry/*/preview-*/ to ignore-prefix-file.txt"));
+    }
     let mut rules = preset.rules(&root(flags)?, flags.local_namespaces.as_deref());
     let Some(directory) = &flags.rules_dir else { return Ok(rules) };
     let names: std::io::Result<Vec<_>> = std::fs::read_dir(directory)

@@ -47,6 +47,7 @@ pub(super) fn assert_mistakes_and_dry_runs_change_nothing(book: &mut Runbook) {
             (&format!("coffer sync pair {SWAPPED} --root-file root.key"), 1, "has data of its own"),
             (&pair.replace("$ACTIVE", "$STANDBY"), 1, "two different clusters"),
             (&format!("{pair} --dry-run"), 0, "Mark the Standby, which is empty."),
+            (&format!("{pair} --local-namespaces 'pr-*'"), 2, "takes no wildcards"),
             ("test -e root.key", 1, ""),
         ],
     );

@@ -33,9 +33,9 @@ pub(crate) struct Pair {
     #[command(flatten)]
     pub(crate) shared: ProcedureFlags,
 
-    /// File with the root; if it does not exist, it receives the sites' root or a new one
-    #[arg(long, value_name = "FILE")]
-    pub(crate) root_file: PathBuf,
+    /// File with the root; if it does not exist, it receives the sites' root or a new one. Sites that share a KMS need none
+    #[arg(long, value_name = "FILE", required_unless_present = "assume_same_keys")]
+    pub(crate) root_file: Option<PathBuf>,
 
     /// Replication group of a new pair; defaults to the UID of the Active's kube-system
     #[arg(long, value_name = "GROUP")]
@@ -231,9 +231,15 @@ pub(crate) struct RuleFlags {
     #[arg(long, value_name = "PREFIX", default_value = "/registry")]
     pub(crate) etcd_prefix: String,
 
-    /// Namespaces that are not replicated, besides kube-system, kube-public and kube-node-lease
-    #[arg(long, value_name = "NAME,…", default_value = LOCAL_NAMESPACES)]
-    pub(crate) local_namespaces: String,
+    /// Default rules; a pair keeps the preset that it has recorded, and a new one gets standard
+    #[arg(long, value_name = "NAME", value_parser = ["standard", "legacy"])]
+    pub(crate) preset: Option<String>,
+
+    #[arg(long, value_name = "NAME,…", help = format!(
+        "Namespaces that are not replicated, besides those of Kubernetes and of the standard preset. \
+         Only the legacy preset has a default list [default: {LOCAL_NAMESPACES}]"
+    ))]
+    pub(crate) local_namespaces: Option<String>,
 
     /// Directory of rule files, such as ignore-prefix-file.txt, in addition to the rule ConfigMaps
     #[arg(long, value_name = "DIR")]

@@ -15,6 +15,7 @@ mod gate;
 mod history;
 mod metrics;
 mod monitor;
+mod namesakes;
 mod object;
 mod owners;
 pub mod pair;
@@ -48,7 +49,7 @@ pub use plan::{Harm, Plan, PlanId, plan};
 pub use replicator::{Options, Replicator};
 pub use report::check;
 pub use rule_maps::load_rules;
-pub use rules::{Decision, LOCAL_NAMESPACES, Rule, RuleKind, Rules};
+pub use rules::{Decision, LOCAL_NAMESPACES, Preset, Rule, RuleKind, Rules};
 
 /// The stores of both sites.
 #[derive(Clone)]

@@ -4,6 +4,7 @@ mod controllers;
 mod fence;
 mod inherit;
 mod kinds;
+mod preset;
 mod scope;
 
 use bytes::Bytes;
@@ -14,9 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use inherit::{Heritage, INHERITED};
 use kinds::{KINDS, Kind, Treatment};
+pub use preset::Preset;
 pub(super) use scope::Scope;
 
-/// The namespaces that each site keeps to itself by default.
+/// The namespaces that each site keeps to itself by default under [`Preset::Legacy`].
 pub const LOCAL_NAMESPACES: &str = "cert-manager,cpaas-solution,cpaas-system,cpaas-system-global-credentials,\
     default,global-credentials,kube-ovn,kubevirt,nativestor-system,nsx-system,operators";
 const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
@@ -26,7 +28,7 @@ pub(super) const CONFIG: &str = "cluster.alauda.io/etcdencryptionconfigs/default
 pub(super) const MARKER: &str = "configmaps/kube-public/etcd-sync";
 /// Its UID identifies a cluster.
 pub(super) const IDENTITY: &str = "namespaces/kube-system";
-const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
+pub(super) const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
 
 /// Prefixes that hold a site's role, keys and fence. No rule replicates them.
 const PROTECTED: &[&str] = &[
@@ -89,7 +91,7 @@ impl RuleKind {
 pub struct Rule {
     /// Its effect.
     pub kind: RuleKind,
-    /// The key or prefix.
+    /// The key or prefix, in which `*` stands for any characters.
     pub pattern: String,
     /// The provider, file and line.
     pub origin: String,
@@ -103,11 +105,25 @@ impl Rule {
         Self { kind, pattern, origin: origin.to_owned(), mapped: false }
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
-        match self.kind {
-            RuleKind::IgnoreEqual | RuleKind::SyncEqual => key == self.pattern.as_bytes(),
-            RuleKind::IgnorePrefix | RuleKind::SyncPrefix => key.starts_with(self.pattern.as_bytes()),
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        let is_prefix = matches!(self.kind, RuleKind::IgnorePrefix | RuleKind::SyncPrefix);
+        let Some(mut rest) = key.strip_prefix(self.literal().as_bytes()) else { return false };
+        let mut parts = self.pattern.split('*').skip(1).map(str::as_bytes).peekable();
+        while let Some(part) = parts.next() {
+            if !is_prefix && parts.peek().is_none() {
+                return rest.ends_with(part);
+            }
+            let Some(after) = (0..=rest.len()).find_map(|at| rest[at..].strip_prefix(part)) else {
+                return false;
+            };
+            rest = after;
         }
+        is_prefix || rest.is_empty()
+    }
+
+    /// The pattern up to its first wildcard.
+    pub(super) fn literal(&self) -> &str {
+        self.pattern.split_once('*').map_or(&self.pattern, |(start, _)| start)
     }
 
     fn decision(&self) -> Decision<'_> {
@@ -135,6 +151,7 @@ pub struct Decision<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     root: String,
+    preset: Preset,
     defaults: Defaults,
     local_namespaces: Vec<String>,
     /// The local namespaces that this site was given.
@@ -175,17 +192,18 @@ impl Defaults {
 pub(super) type Span = std::ops::Range<Bytes>;
 
 impl Rules {
-    /// The default rules for the prefix `root`, which ends with a slash.
+    /// The rules of [`Preset::Legacy`] for the prefix `root`, which ends with a slash.
     pub fn builtin(root: &str) -> Self {
         Self::new(root, LOCAL_NAMESPACES.split(','))
     }
 
-    /// The default rules with other local namespaces. Kubernetes' system namespaces are always local.
+    /// The same with other local namespaces. Kubernetes' system namespaces are always local.
     pub fn new<'a>(root: &str, local_namespaces: impl Iterator<Item = &'a str>) -> Self {
         let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
         let names: Vec<String> = names.map(str::to_owned).collect();
         Self {
             root: root.to_owned(),
+            preset: Preset::Legacy,
             defaults: Defaults::Unfenced,
             local_namespaces: names.clone(),
             own_namespaces: names,
@@ -215,12 +233,12 @@ impl Rules {
         {
             let origin = format!("{provider}/{file}:{number}");
             let invalid = |c: char| {
-                c.is_whitespace() || c.is_control() || matches!(c, '*' | ',' | char::REPLACEMENT_CHARACTER)
+                c.is_whitespace() || c.is_control() || matches!(c, ',' | char::REPLACEMENT_CHARACTER)
             };
             let Some(path) = line.strip_prefix(&self.root).filter(|path| !path.contains(invalid)) else {
                 let root = &self.root;
                 return Err(Error::Rules(format!(
-                    "{origin}: a rule starts with {root}, is in UTF-8, and contains no space, comma or wildcard"
+                    "{origin}: a rule starts with {root}, is in UTF-8, and contains no space or comma"
                 )));
             };
             let stored = stored_spelling(path).map(|path| format!("{}{path}", self.root));
@@ -283,8 +301,8 @@ impl Rules {
         if let Some(pattern) = whole.or(below(PROTECTED)) {
             return built_in(false, "protected", pattern);
         }
-        let matching = self.rules.iter().filter(|rule| rule.matches(key));
-        let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.pattern.len())));
+        let matching = self.rules.iter().filter(|rule| rule.matches(key) && !self.overreaches(rule, key));
+        let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.literal().len())));
         if let Some(rule) = rule.filter(|rule| rule.kind != RuleKind::SyncPrefix) {
             return rule.decision();
         }
@@ -299,8 +317,11 @@ impl Rules {
         {
             return built_in(false, reason, kind.path);
         }
-        if path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt") {
+        if is_root_ca(path) {
             return built_in(false, "site-specific", ROOT_CA);
+        }
+        if let Some(pattern) = self.preset.excludes(path).filter(|_| named.is_empty()) {
+            return built_in(false, "site-specific", pattern);
         }
         match rule {
             Some(rule) => rule.decision(),
@@ -310,7 +331,21 @@ impl Rules {
         }
     }
 
-    fn local_namespace(&self, key: &[u8]) -> Option<&str> {
+    /// Whether only a wildcard takes a line of `sync-equal.txt` into something excluded, such as `kube-system`.
+    fn overreaches(&self, rule: &Rule, key: &[u8]) -> bool {
+        if rule.kind != RuleKind::SyncEqual {
+            return false;
+        }
+        let (line, root) = (rule.pattern.as_bytes(), self.root.len());
+        let kind = Kind::of(&key[root..]).filter(|kind| self.defaults.excludes(kind).is_some());
+        let mut ignored = self.rules.iter().filter(|it| it.kind == RuleKind::IgnorePrefix);
+        kind.is_some_and(|kind| !kind.is_named_by(&rule.pattern[root..]))
+            || (self.local_namespace(key).is_some() && self.local_namespace(line).is_none())
+            || (is_root_ca(&key[root..]) && !is_root_ca(&line[root..]))
+            || ignored.any(|it| it.matches(key) && !it.matches(line))
+    }
+
+    pub(super) fn local_namespace(&self, key: &[u8]) -> Option<&str> {
         let (resource, rest) = stored_resource(&self.root, std::str::from_utf8(key).ok()?)?;
         let namespace = if resource.is("namespaces") { rest } else { rest.split_once('/')?.0 };
         self.local_namespaces.iter().map(String::as_str).find(|local| *local == namespace)
@@ -348,7 +383,8 @@ impl Rules {
     /// ConfigMaps and Secrets come last: they are usually encrypted, so their owners are unknown.
     pub(super) fn stages(&self) -> [Vec<Span>; 2] {
         let synced = self.rules.iter().filter(|rule| rule.kind.copies());
-        let mut listed: Vec<&str> = synced.map(|rule| &rule.pattern[self.root.len()..]).collect();
+        let mut listed: Vec<&str> =
+            synced.map(|rule| rule.literal().get(self.root.len()..).unwrap_or_default()).collect();
         let wanted = |large: &&str| listed.iter().any(|path| path.starts_with(large.trim_end_matches('/')));
         let unread: Vec<&str> = ["events/", "pods/"].into_iter().filter(|large| !wanted(large)).collect();
         listed.extend((!self.has_allow_list()).then_some(""));
@@ -365,6 +401,10 @@ impl Rules {
         let (first, last) = (take(&[BUNDLES, CRDS, "namespaces/"]), take(&["configmaps/", "secrets/"]));
         [[first, take(&listed)].concat(), last]
     }
+}
+
+fn is_root_ca(path: &[u8]) -> bool {
+    path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt")
 }
 
 /// Whether a sync prefix selects only seed bundles or a kind that can be left out, and so starts no allow list.

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coffer_keys::sync::LOCAL_NAMESPACES;
 use coffer_keys::sync::procedure::{Entry, Failover, PairSettings, Pairing, Run, Site, Stopped, quote};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
@@ -27,12 +26,12 @@ pub(super) async fn pair(global: &Global, flags: &cli::Pair) -> Result<Exit, Fai
         site.nodes.clone_from(nodes);
     }
     let mut settings = PairSettings::default();
-    settings.root = flags.root_file.exists().then(|| read_file(&flags.root_file)).transpose()?;
-    settings.root_file.clone_from(&flags.root_file);
+    settings.root_file = flags.root_file.clone().unwrap_or_default();
+    settings.root = settings.root_file.exists().then(|| read_file(&settings.root_file)).transpose()?;
     settings.group.clone_from(&flags.group);
     settings.demote.clone_from(&flags.demote);
     settings.replicator_command = format!("coffer sync run {} {}", sites[1].flags, replicator_flags(shared));
-    let stores = (setup::link(&shared.link).await?, setup::local_rules(&shared.link.rules)?);
+    let stores = setup::stores(&shared.link).await?;
     let pairing = Pairing::new(sites, stores, settings, &random);
     follow(global, shared, "The sites are paired.\n", async |run| pairing.run(run).await).await
 }
@@ -42,11 +41,11 @@ pub(super) async fn failover(global: &Global, flags: &cli::Failover) -> Result<E
     let failover = if flags.active_lost {
         Failover::unplanned(sites, Arc::new(SystemClock::new()), flags.force).await
     } else {
-        let link = setup::link(&shared.link).await.map_err(|failure| match failure.exit {
+        let (link, rules) = setup::stores(&shared.link).await.map_err(|failure| match failure.exit {
             Exit::Unreachable => Failure { next: format!("{}; {IF_LOST}", failure.next), ..failure },
             _ => failure,
         })?;
-        Failover::planned(sites, link, setup::local_rules(&shared.link.rules)?)
+        Failover::planned(sites, link, rules)
     };
     let done = "The Standby is promoted. Point clients to it.\n";
     follow(global, shared, done, async |run| failover.run(run).await).await
@@ -59,17 +58,23 @@ async fn follow(
     done: &str,
     procedure: impl AsyncFnOnce(Run<'_>) -> Result<(), Stopped>,
 ) -> Result<Exit, Failure> {
-    let (clock, mut steps) = (SystemClock::new(), Vec::new());
+    let (clock, mut steps) = (SystemClock::new(), Vec::<Entry>::new());
     let mut show = |entry: &Entry| {
         if !flags.dry_run {
             say(lines(entry).trim_end());
         }
-        steps.push(entry.clone());
+        match steps.last_mut().filter(|_| entry.obstacle.is_some()) {
+            Some(begun) => begun.obstacle.clone_from(&entry.obstacle),
+            None => steps.push(entry.clone()),
+        }
     };
     let mut run = Run::new(&clock, flags.timeout, &mut show);
     run.dry_run = flags.dry_run;
     let result = Box::pin(procedure(run)).await;
-    if result.is_ok() || matches!(global.output, Output::Json | Output::Yaml) {
+    if result.is_ok()
+        || (flags.dry_run && !steps.is_empty())
+        || matches!(global.output, Output::Json | Output::Yaml)
+    {
         let text = match flags.dry_run {
             true => String::from_iter(steps.iter().map(lines)) + "This was a dry run; nothing has changed.\n",
             false => done.to_owned(),
@@ -88,6 +93,9 @@ async fn follow(
 }
 
 fn lines(entry: &Entry) -> String {
+    if let Some(obstacle) = &entry.obstacle {
+        return format!("  waiting: {}\n", obstacle.replace('\n', "\n  "));
+    }
     let notes = entry.notes.iter().map(|note| format!("  {note}\n"));
     let commands = entry.commands.iter().map(|command| format!("  start: {command}\n"));
     format!("{}\n{}", entry.step, String::from_iter(notes.chain(commands)))
@@ -119,7 +127,8 @@ fn replicator_flags(flags: &ProcedureFlags) -> String {
     let others = [
         ("source-kubeconfig", Some(flags.source_kubeconfig.display().to_string())),
         ("encryption-provider-config", path(&link.encryption_provider_config)),
-        ("local-namespaces", Some(link.rules.local_namespaces.clone()).filter(|it| it != LOCAL_NAMESPACES)),
+        ("local-namespaces", link.rules.local_namespaces.clone()),
+        ("preset", link.rules.preset.clone()),
         ("rules-dir", path(&link.rules.rules_dir)),
         prefix(link),
     ];

@@ -178,6 +178,9 @@ fn continue_pair(reversed: bool) {
     writer.finish();
 
     assert_equal_sites(book);
+    assert!(
+        book.ok("coffer sync explain /registry/secrets/default/a --kubeconfig $STANDBY").contains("is not")
+    );
     book.ok("coffer keys status --kubeconfig $STANDBY --wait");
     assert_eq!(
         book.ok("kubectl --kubeconfig $STANDBY -nshop get secrets -lchanged -oname"),
@@ -233,7 +236,8 @@ fn until_phase(site: &Site, phase: Phase) {
         let begun = match phase {
             Phase::Preparing => status["rotation"]["target"]["key"].is_object(),
             Phase::Migrating => migration["revision"] == 2 && migration["checkpoint"].is_object(),
-            Phase::AwaitingApproval | Phase::Pruning => true,
+            Phase::AwaitingApproval => true,
+            Phase::Pruning => status["revision"] == 2,
         };
         (status["phase"] == name && begun).then_some(())
     });

@@ -98,6 +98,15 @@ impl Rules {
         })
     }
 
+    /// Whether this is a Job that a CronJob controls.
+    pub(in crate::sync) fn is_scheduled_job(&self, item: &KeyValue) -> bool {
+        let schedules =
+            |owner: &Owner| owner.controller && owner.api_version == "batch/v1" && owner.kind == "CronJob";
+        self.object(&item.key, &item.value).is_some_and(|(path, it)| {
+            path.starts_with("jobs/") && it.metadata.owner_references.iter().any(schedules)
+        })
+    }
+
     /// Whether this is a PersistentVolume that is unbound, or whose claim is deleted or not replicated.
     pub(in crate::sync) fn lacks_claim(&self, item: &KeyValue) -> bool {
         let volume =
@@ -134,8 +143,8 @@ fn are_ephemeral(path: &str, source: &Object<'_>, target: &Object<'_>) -> bool {
 
 /// Whether controllers delete a copy at once: its owners exist on one site only, or its deletion waits only for them.
 fn is_collected(metadata: &Metadata) -> bool {
-    let is_local = |owner: &Owner| owner.api_version == "v1" && matches!(&*owner.kind, "Pod" | "Node");
-    let is_orphan = !metadata.owner_references.is_empty() && metadata.owner_references.iter().all(is_local);
+    let is_orphan =
+        !metadata.owner_references.is_empty() && metadata.owner_references.iter().all(Owner::is_local);
     let is_released = metadata.finalizers.iter().all(|name| FINALIZERS.contains(&&**name));
     is_orphan || (metadata.deletion_timestamp.is_some() && is_released)
 }

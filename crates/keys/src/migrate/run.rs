@@ -145,6 +145,10 @@ async fn rewrite_page(
         match answer {
             Ok(Rewritten::Yes) => at.rewritten += 1,
             Ok(Rewritten::NotNeeded) => {}
+            Err(error) if lacks_namespace(object, &error) => at.failed.push(Failed {
+                name: object.key.to_string(),
+                reason: "its namespace does not exist; create that again, or delete the object".to_owned(),
+            }),
             Err(error) => match meaning(&error.error) {
                 Meaning::Gone => at.gone += 1,
                 Meaning::Forbidden => {
@@ -162,6 +166,11 @@ async fn rewrite_page(
         None => Ok(()),
         Some(error) => Err(Stopped::Forbidden { resource: at.resource.clone(), error }),
     }
+}
+
+/// Admission rejects an object whose namespace is gone with 404, although the object is still stored.
+fn lacks_namespace(object: &Listed, CallError { error, .. }: &CallError) -> bool {
+    error.code == 404 && error.message == format!("namespaces {:?} not found", object.key.namespace)
 }
 
 fn failed(object: &Listed, error: &CallError) -> Failed {

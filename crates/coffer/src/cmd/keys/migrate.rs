@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use coffer_keys::migrate::{Client, Options, Progress, Stopped, run as migrate};
+use coffer_keys::rotation::report;
+use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 
 use crate::cli::{Global, Migrate, Output};
@@ -28,7 +30,13 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
         // Migrating would put more objects under a key that a restart loses.
         loaded()?;
     }
-    let configured = drift.iter().flat_map(|drift| drift.resources()).map(str::to_owned).collect();
+    let mut configured: Vec<String> =
+        drift.iter().flat_map(|drift| drift.resources()).map(str::to_owned).collect();
+    if flags.resources.is_empty()
+        && let Ok(Some(rotation)) = report::status(&Api::new(server.client.clone())).await
+    {
+        configured.extend(rotation.resources);
+    }
     let objects = resources(&server, &flags.resources, configured).await?;
     let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
     if let Some(file) = &flags.checkpoint {
@@ -70,7 +78,7 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
             }
             loaded()?;
             if drift.is_none() && !flags.dry_run {
-                say(&unverified(flags));
+                say(&unverified(flags, &progress));
             }
             Ok(if progress.failed() == 0 { Exit::Done } else { Exit::Problem })
         }
@@ -78,8 +86,12 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
 }
 
 /// What a finished run does not prove if the server does not report its encryption configuration.
-fn unverified(flags: &Migrate) -> String {
-    let scope = if flags.resources.is_empty() { ", and only Secrets were processed" } else { "" };
+fn unverified(flags: &Migrate, progress: &Progress) -> String {
+    let scope = if flags.resources.is_empty() && progress.resources.len() == 1 {
+        ", and only Secrets were processed"
+    } else {
+        ""
+    };
     format!(
         "coffer: the server does not report which keys it has loaded{scope}\n  \
          before you remove a key, run: coffer audit --etcd-servers URL --config FILE"
@@ -94,7 +106,7 @@ fn go_on(flags: &Migrate) -> String {
     }
 }
 
-/// Those that are named; else Secrets and whatever else the server says that it encrypts, if it serves that.
+/// Those that are named; else Secrets and whatever else is known to be encrypted, if the server serves that.
 async fn resources(
     server: &client::Server,
     named: &[String],

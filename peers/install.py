@@ -61,6 +61,7 @@ CARRIED = {
 DEBS = {
     "ssh-keygen": (["openssh-client"], "usr/bin/ssh-keygen"),
     "openssl": (["openssl"], "usr/bin/openssl"),
+    "age": (["age"], "usr/bin/age"),
     "bzip2": (["bzip2"], "bin/bzip2"),
     "sqlite3": (["sqlite3"], "usr/bin/sqlite3"),
     "xz": (["xz-utils"], "usr/bin/xz"),

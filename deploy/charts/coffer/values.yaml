@@ -439,6 +439,8 @@ keyAgent:
   config: ""
   # The node's own API server. With IPv6, write https://[$(HOST_IP)]:6443.
   apiServerURL: https://$(HOST_IP):6443
+  # age public keys. Each identity decrypts every backup of etcd; see docs/encryption/backups.md.
+  escrowRecipients: []
   rbac:
     create: true
   nodeSelector:

@@ -58,6 +58,11 @@ pub(crate) struct Audit {
     #[arg(long, alias = "encryption-provider-config", value_name = "FILE", conflicts_with = "api_server")]
     pub(crate) config: Vec<PathBuf>,
 
+    /// File of age-keygen that decrypts the snapshot's escrow, which replaces --config; repeatable
+    #[arg(long, value_name = "FILE", requires = "snapshot")]
+    #[arg(conflicts_with_all = ["config", "etcd_servers", "data_dir", "api_server"])]
+    pub(crate) identity: Vec<PathBuf>,
+
     /// Do not check the hash at the end of the snapshot
     #[arg(long, requires = "snapshot")]
     pub(crate) skip_hash_check: bool,

@@ -37,7 +37,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("PKCS#11", "kms-plugin", "pkcs11-*"),
     ("etcd", "up keys", "etcd-*"),
     ("Containers", "up node", "container-* image-*"),
-    ("Encryption keys", "up", "poll-interval role-flip-delay"),
+    ("Encryption keys", "up", "poll-interval role-flip-delay escrow-recipient"),
     ("Audit log", "up apiserver", "audit-*"),
     ("Storage", "apiserver", "etcd-* data-dir storage-* event-ttl lease-*"),
     ("Encryption at rest", "apiserver", "encryption-*"),

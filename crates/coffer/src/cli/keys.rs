@@ -24,7 +24,7 @@ pub(crate) enum KeysSubcommand {
     /// Run the key manager, which decides each step of a rotation
     ///
     /// Replicas elect a leader. Each exits with code 3 after the cluster has changed
-    /// between Active and Standby. etcd is only read, to prove that a key is unused.
+    /// between Active and Standby. It reads etcd to prove that a key is unused.
     Run(rotation::Run),
     /// Maintain the EncryptionConfiguration of one control-plane node
     Agent(rotation::Agent),
@@ -32,7 +32,7 @@ pub(crate) enum KeysSubcommand {
     ///
     /// Exits with 1 if there is a problem, and with 4 if the state is unknown.
     Status(rotation::Wait),
-    /// Show what the next rotation would do
+    /// Show what the next rotation would do, or what init would change
     Plan,
     /// Start a rotation; coffer up needs no other setup
     Rotate(rotation::Rotate),
@@ -77,7 +77,7 @@ pub(crate) enum KeysSubcommand {
 /// `coffer keys migrate`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Migrate {
-    /// Resources to rewrite: secrets, deployments.apps, '*.apps', '*.*'; defaults to Secrets and every resource that a Coffer server encrypts
+    /// Resources to rewrite: secrets, deployments.apps, '*.apps', '*.*'; defaults to Secrets and every resource that key rotation or a Coffer server encrypts
     #[arg(value_name = "RESOURCE")]
     pub(crate) resources: Vec<String>,
 

@@ -34,6 +34,14 @@ fn interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "must be from 10ms to 1m".into())
 }
 
+/// The escrow, in `coffer keys agent` and `coffer up`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EscrowFlags {
+    /// Keep the keys in etcd, encrypted to these age public keys, so that a backup needs only an identity
+    #[arg(long, value_name = "KEY,…", value_delimiter = ',')]
+    pub(crate) escrow_recipient: Vec<String>,
+}
+
 /// `coffer keys run`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Run {
@@ -62,6 +70,9 @@ pub(crate) struct Agent {
     /// URL of this node's own API server; required if the kubeconfig names a load balancer or Service
     #[arg(long, value_name = "URL")]
     pub(crate) apiserver_url: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) escrow: EscrowFlags,
 
     /// Longest time between two checks
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = interval)]
@@ -123,7 +134,11 @@ pub(crate) struct Init {
     #[arg(long, value_name = "DURATION")]
     pub(crate) approval_delay: Option<String>,
 
-    /// Print the CRDs and the EtcdEncryptionConfig instead of applying them
+    /// A node's EncryptionConfiguration, to show the change of each rule; it is only read
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// Print the changes, the CRDs and the EtcdEncryptionConfig instead of applying them
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -208,7 +223,7 @@ pub(crate) struct Doctor {
 #[derive(Debug, Clone, Args)]
 #[command(group = clap::ArgGroup::new("protection").args(["recipient", "plain"]))]
 pub(crate) struct Export {
-    /// New file for the export
+    /// New file for the export; - for standard output
     #[arg(long, value_name = "FILE", required_unless_present = "dry_run", requires = "protection")]
     pub(crate) out: Option<PathBuf>,
 
@@ -266,9 +281,13 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "FILE", group = "sources")]
     pub(crate) export: Vec<PathBuf>,
 
-    /// File of age-keygen that decrypts --export; repeat the flag for several
-    #[arg(long, value_name = "FILE", requires = "export")]
+    /// File of age-keygen that decrypts the backup's escrow, or --export; repeat the flag for several
+    #[arg(long, value_name = "FILE", group = "sources")]
     pub(crate) identity: Vec<PathBuf>,
+
+    /// Use the escrow of this later backup
+    #[arg(long, value_name = "FILE", requires = "identity")]
+    pub(crate) escrow_from: Option<PathBuf>,
 
     /// File with a root; repeat the flag for several
     #[arg(long, value_name = "FILE", group = "sources")]
@@ -286,7 +305,7 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "PREFIX", default_value = "/registry")]
     pub(crate) etcd_prefix: String,
 
-    /// New file for the recovered configuration
+    /// New file for the recovered configuration; - for standard output
     #[arg(long, value_name = "FILE", required_unless_present = "dry_run")]
     pub(crate) out: Option<PathBuf>,
 

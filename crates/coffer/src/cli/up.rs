@@ -36,5 +36,8 @@ pub(crate) struct Up {
     pub(crate) rotation: RotationFlags,
 
     #[command(flatten)]
+    pub(crate) escrow: super::rotation::EscrowFlags,
+
+    #[command(flatten)]
     pub(crate) audit_log: AuditLogFlags,
 }

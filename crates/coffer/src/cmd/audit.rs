@@ -7,11 +7,13 @@ use coffer_control_plane::routes::audit::{Line, PATH};
 use coffer_keys::Health;
 use coffer_keys::audit::snapshot::HashCheck;
 use coffer_keys::audit::{Auditor, Report, live};
+use coffer_keys::rotation::export::Collection;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::kv::Kv;
 use coffer_types::random::Random;
 use futures::{AsyncBufReadExt as _, StreamExt as _};
 
+use super::keys::key_files;
 use super::stored::{self, Place};
 use crate::cli::{Audit, Global, Output};
 use crate::client::{self, Server};
@@ -28,7 +30,9 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
     }
     let report = &outcome.report;
     let text = match global.output {
-        Output::Table => audit::render(report, outcome.configuration(), Paint::new(global.color)),
+        Output::Table => {
+            audit::render(report, outcome.configuration(), &flags.store, Paint::new(global.color))
+        }
         Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,
         Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
     };
@@ -88,14 +92,20 @@ async fn gather(global: &Global, flags: &Audit) -> Result<(Place, Report), Failu
     for file in &flags.config {
         configs.extend(encryption::readers(Some(file), &random).await?);
     }
-    let auditor = |prefix: &str| {
-        Auditor::with_configs(prefix, configs.clone())
-            .map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))
-    };
     let prefix = &flags.store.etcd.etcd_prefix;
-    let first = auditor(prefix)?;
+    let invalid = |error| Failure::usage(format!("--etcd-prefix: {error}"));
+    Auditor::new(prefix, None).map_err(invalid)?;
+    let identities = key_files::identities(&flags.identity)?;
     let place = stored::open(global, &flags.store).await?;
-    let mut report = of_place(&place, &first, flags).await?;
+    if let (Place::File(backup), false) = (&place, flags.identity.is_empty()) {
+        let mut collection = Collection::default();
+        if !collection.add_escrows(backup, prefix, &identities).map_err(Failure::problem)? {
+            return Err(key_files::no_escrow(prefix).next("specify its keys with --config"));
+        }
+        configs.push(collection.transformers(random).map_err(Failure::problem)?);
+    }
+    let auditor = |prefix: &str| Auditor::with_configs(prefix, configs.clone()).map_err(invalid);
+    let mut report = of_place(&place, &auditor(prefix)?, flags).await?;
     // kine writes a health key that belongs to no resource.
     let empty = |report: &Report| report.copies.iter().all(|copies| copies.resource.is_empty());
     if !matches!(place, Place::Server(_))

@@ -91,7 +91,7 @@ async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
 fn audit_flags(etcd: EtcdFlags, config: Option<PathBuf>) -> Audit {
     let api_server = etcd.etcd_servers.is_empty();
     let store = StoreFlags { etcd, snapshot: None, data_dir: None, api_server };
-    Audit { store, config: Vec::from_iter(config), skip_hash_check: false }
+    Audit { store, config: Vec::from_iter(config), identity: Vec::new(), skip_hash_check: false }
 }
 
 fn store_flags(Audit { store: StoreFlags { etcd, .. }, config, .. }: &Audit) -> String {

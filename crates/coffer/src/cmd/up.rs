@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use coffer_control_plane::{ControlPlane, DataDir, ErrorKind, ServerOptions, certificate};
+use coffer_keys::rotation::export::Recipients;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::authn::{service_account_groups, service_account_username};
@@ -17,7 +18,7 @@ use coffer_types::time::Clock;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::keys::serve::Embedded;
+use super::keys::serve::{Embedded, recipients};
 use super::{node, operator};
 use crate::cli::rotate::RetireFlags;
 use crate::cli::{AuditLogFlags, EtcdFlags, RotationFlags, Up};
@@ -42,7 +43,7 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
         node_name: flags.node_name.clone(),
         retire: Some(flags.retire.clone()),
     };
-    let start = Chain::start_with(options, flags.rotation);
+    let start = Chain::start_with(options, flags.rotation, recipients(&flags.escrow)?);
     let Some(mut chain) = Chain::unless_asked_to_end(start, &mut signals).await? else {
         signals::ended();
         return Ok(Exit::Done);
@@ -96,7 +97,11 @@ pub(crate) struct Chain {
 
 impl Chain {
     /// Starts everything and returns when the API server is ready.
-    pub(crate) async fn start_with(options: ChainOptions, timing: RotationFlags) -> Result<Self, Failure> {
+    pub(crate) async fn start_with(
+        options: ChainOptions,
+        timing: RotationFlags,
+        recipients: Recipients,
+    ) -> Result<Self, Failure> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
         let audit_log = audit_log::open(&options.audit_log)?;
@@ -153,6 +158,7 @@ impl Chain {
                 .then(|| format!("{}:{}", crate::environment::host_name(), data.encryption().display())),
             file: data.encryption(),
             timing,
+            recipients,
             metrics: control_plane.metrics.clone(),
         };
         parts.spawn(keys.run(stop.clone()));
@@ -188,7 +194,11 @@ impl Chain {
         options: ChainOptions,
         signals: &mut Signals,
     ) -> Result<Option<Self>, Failure> {
-        Self::unless_asked_to_end(Self::start_with(options, RotationFlags::default()), signals).await
+        Self::unless_asked_to_end(
+            Self::start_with(options, RotationFlags::default(), Recipients::default()),
+            signals,
+        )
+        .await
     }
 
     async fn unless_asked_to_end(

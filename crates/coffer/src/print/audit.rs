@@ -7,13 +7,19 @@ use coffer_keys::Health;
 use coffer_keys::audit::{Copies, Problem, Report};
 
 use super::{Paint, columns, escaped};
+use crate::cli::StoreFlags;
 
 /// How many findings are shown; `-o json` has them all.
 pub(crate) const SHOWN: usize = 50;
 
 /// The text: totals, what is not as it should be, and what to do next. `configuration` is the result of
 /// checking the server's configuration file, unless that succeeded.
-pub(crate) fn render(report: &Report, configuration: Option<Health>, paint: Paint) -> String {
+pub(crate) fn render(
+    report: &Report,
+    configuration: Option<Health>,
+    store: &StoreFlags,
+    paint: Paint,
+) -> String {
     let mut out = String::new();
     let mut rows =
         vec![["RESOURCE", "PROVIDER", "KEY", "LIVE", "OLD REVISIONS", "STATE"].map(str::to_owned).to_vec()];
@@ -43,7 +49,13 @@ pub(crate) fn render(report: &Report, configuration: Option<Health>, paint: Pain
         }
     }
     out.push('\n');
-    out.push_str(&verdict(report, configuration, migration(report), paint));
+    let advice = migration(report).map(|command| match (&store.snapshot, &report.findings[..]) {
+        (Some(_), []) => {
+            "Every value decrypts. Keep the older keys for as long as you keep this snapshot.".to_owned()
+        }
+        _ => format!("When every server encrypts them with the key that you want: {command}"),
+    });
+    out.push_str(&verdict(report, configuration, advice, paint));
     out
 }
 
@@ -126,12 +138,7 @@ fn tally(wrong: u64, old: u64, live: u64) -> String {
     }
 }
 
-fn verdict(
-    report: &Report,
-    configuration: Option<Health>,
-    migration: Option<String>,
-    paint: Paint,
-) -> String {
+fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String>, paint: Paint) -> String {
     let mut out = String::new();
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
     let old: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
@@ -177,8 +184,8 @@ fn verdict(
             "A key has the right name but does not decrypt: its value differs, or the data was damaged or moved."
         );
     }
-    if let Some(command) = migration {
-        let _ = writeln!(out, "When every server encrypts them with the key that you want: {command}");
+    if let Some(advice) = advice {
+        let _ = writeln!(out, "{advice}");
     }
     let history: u64 = report
         .copies

@@ -33,12 +33,16 @@ pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failu
     rows.extend(exported.keys.iter().map(|key| vec![key.name.clone(), key.check_value.clone()]));
     let content = format!("{} and {}", count(exported.keys.len(), "key"), count(exported.roots, "root"));
     let summary = match &exported.file {
+        Some(file) if file == "-" => format!("Wrote {content} to standard output."),
         Some(file) if exported.encrypted => format!("Wrote {content} to {}, encrypted.", escaped(file)),
         Some(file) => format!("Wrote {content} to {}, not encrypted.", escaped(file)),
         None => format!("Would write {content}."),
     };
     let names: String = exported.keys.iter().map(|key| format!("{}\n", key.name)).collect();
-    either(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?;
+    match exported.file.as_deref() {
+        Some("-") => say(&summary),
+        _ => either(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?,
+    }
 
     for plugin in &exported.plugins {
         say(&format!("coffer: warning: the key of {plugin} stays in its KMS; back it up there"));

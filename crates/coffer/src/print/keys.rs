@@ -76,6 +76,7 @@ fn overview(report: &Report) -> String {
         ("Approval due:", derived.and_then(|derived| derived.approval_at).map(rfc3339)),
         ("Standby T_prep:", derived.and_then(|derived| derived.preparation.clone())),
         ("Resources:", Some(report.resources.join(", "))),
+        ("Escrow:", Some(report.escrow_recipients.join(", ")).filter(|keys| !keys.is_empty())),
         ("Migration:", (!migration.state.is_empty()).then_some(progress)),
         ("Last rotation:", report.last_rotation.map(rfc3339)),
         ("Next rotation:", report.next_rotation.map(rfc3339)),
@@ -119,6 +120,11 @@ pub(crate) fn preview(global: &Global, preview: &Preview) -> Result<(), Failure>
         ("Prune if unused:", Some(or_dash(&preview.pruned.join(", ")))),
     ]);
     either(global, preview, &format!("{steps}\n{}", nodes(&preview.nodes)), &format!("{}\n", preview.key))
+}
+
+/// What `coffer keys init` changes.
+pub(crate) fn effects(effects: &[String]) -> String {
+    format!("With these settings, Coffer will:\n- {}", effects.join("\n- "))
 }
 
 pub(crate) fn history(global: &Global, history: &[HistoryEntry]) -> Result<(), Failure> {

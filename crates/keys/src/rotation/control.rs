@@ -10,6 +10,7 @@ use coffer_types::time::Clock;
 use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
 
+pub use super::effects::effects;
 pub use super::machine::Request;
 
 use super::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, CRDS, DEFINITIONS, PAUSE, REQUEST, STATES, text};

@@ -35,6 +35,16 @@ pub(super) const PAUSE: &str = "coffer.dev/pause";
 pub(super) const REQUEST: &str = "coffer.dev/request";
 pub(super) const FIELD_MANAGER: &str = "coffer-keys";
 
+/// The etcd key of the EtcdEncryptionConfig. `root` is the servers' prefix, such as `/registry/`.
+pub(super) fn config_key(root: &str) -> String {
+    format!("{root}{GROUP}/{}/{CONFIG_NAME}", CONFIGS.plural)
+}
+
+/// The etcd key of the manager's copy of the escrows, which has one on each line.
+pub(super) fn escrow_key(root: &str) -> String {
+    format!("/coffer-escrow/v1{}", root.trim_end_matches('/'))
+}
+
 /// The EtcdEncryptionConfig.
 pub(super) struct Config {
     pub(super) object: Json,
@@ -58,6 +68,7 @@ impl Config {
         let parse = |report| {
             let mut report = NodeStatus::deserialize(report).unwrap_or_default();
             report.evidence.take_if(|evidence| evidence.observed_at != report.observed_at);
+            report.escrow.take_if(|escrow| escrow.observed_at != report.observed_at);
             report
         };
         reports.map(|(name, report)| (name.clone(), parse(report))).collect()

@@ -9,6 +9,7 @@ mod changes;
 mod confirm;
 pub mod control;
 pub mod doctor;
+mod effects;
 pub mod export;
 pub mod file;
 mod identity;

@@ -12,7 +12,9 @@ use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Request, Strategy};
 use super::role::{self, Role};
 use super::spec::format_millis;
-use super::status::{Condition, DeployState, HistoryEntry, NodeStatus, STALE_AFTER, is_recent};
+use super::status::{
+    Condition, DeployState, HistoryEntry, NodeKey, NodeStatus, STALE_AFTER, Status, is_recent,
+};
 use crate::Health;
 
 /// A JSON array of the check values of the keys that `coffer keys export` has saved.
@@ -88,6 +90,8 @@ pub struct Report {
     pub migration: Migration,
     /// The manager's health.
     pub conditions: Vec<Condition>,
+    /// The age public keys to which the agents encrypt their keys.
+    pub escrow_recipients: Vec<String>,
     /// Risks that do not affect the manager's health.
     pub warnings: Vec<String>,
     /// The latest transitions, oldest first.
@@ -257,7 +261,8 @@ impl Report {
                 rate: spec.rate().get(),
             },
             conditions: status.conditions.clone(),
-            warnings: warnings(config),
+            escrow_recipients: escrow_recipients(config),
+            warnings: Vec::from_iter(backup_risk(config).map(|(risk, fix)| format!("{risk}; {fix}"))),
             history: status.history.clone(),
             observed_at: status.observed_at,
             pending_request,
@@ -283,6 +288,13 @@ impl Report {
     /// Whether the request was accepted and all work is done.
     pub fn finished(&self, request: &str) -> bool {
         self.last_request == request && self.rejection.is_none() && self.phase == Phase::Idle
+    }
+
+    /// The ID of the request whose outcome is that of `request`. A later rotation fulfils an earlier one.
+    pub fn successor<'a>(&'a self, request: &'a str) -> &'a str {
+        let rotates = |id: &str| matches!(Request::parse(id), Some(Request::Rotate | Request::Emergency));
+        let latest = self.pending_request.as_deref().unwrap_or(&self.last_request);
+        if request != self.last_request && rotates(request) && rotates(latest) { latest } else { request }
     }
 
     /// The request that the manager has not taken up yet.
@@ -366,21 +378,33 @@ fn pairing(config: &Config, strategy: Option<Strategy>) -> Option<Pairing> {
     })
 }
 
-fn warnings(config: &Config) -> Vec<String> {
+pub(super) fn escrow_recipients(config: &Config) -> Vec<String> {
+    let reports = config.nodes();
+    distinct(reports.iter().flat_map(|(_, report)| &report.escrow).flat_map(|escrow| &escrow.recipients))
+}
+
+/// The keys that would be lost with the nodes.
+pub(super) fn unsaved<'a>(config: &Config, status: &'a Status) -> Vec<&'a NodeKey> {
     let exported: Vec<String> =
         serde_json::from_str(annotation(&config.object, EXPORTED)).unwrap_or_default();
-    let unsaved = || config.status.sole_keys.iter().filter(|sole| !exported.contains(&sole.key.check_value));
-    let warn = |node: String| {
-        let keys: Vec<KeyId> =
-            unsaved().filter(|sole| sole.node == node).map(|sole| sole.key.clone()).collect();
-        let (named, rest) = keys.split_at(keys.len().min(NAMED_KEYS));
-        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-        format!(
-            "only node {node} has {}{more}, which backups may need; on that node, save a copy with: coffer keys export",
-            names(named)
-        )
+    status.unescrowed.iter().filter(|held| !exported.contains(&held.key.check_value)).collect()
+}
+
+/// Describes those keys, and the way to save them.
+pub(super) fn backup_risk(config: &Config) -> Option<(String, String)> {
+    let unsaved = unsaved(config, &config.status);
+    let node = &unsaved.first()?.node;
+    let keys: Vec<KeyId> = unsaved.iter().map(|held| held.key.clone()).collect();
+    let (named, rest) = keys.split_at(keys.len().min(NAMED_KEYS));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    let escrow = match config.nodes().iter().all(|(_, report)| report.escrow.is_some()) {
+        true => "let the manager write the escrow to etcd",
+        false => "give each agent, or coffer up, an --escrow-recipient",
     };
-    distinct(unsaved().map(|sole| &sole.node)).into_iter().map(warn).collect()
+    Some((
+        format!("only the nodes have {}{more}, which backups may need", names(named)),
+        format!("{escrow}, or run coffer keys export on node {node}"),
+    ))
 }
 
 fn nodes(config: &Config) -> Vec<Node> {

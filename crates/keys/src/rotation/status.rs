@@ -40,7 +40,8 @@ pub(super) struct Status {
     pub(super) rotation: State,
     /// The token that agents repeat after they have checked their servers again.
     pub(super) challenge: String,
-    pub(super) sole_keys: Vec<SoleKey>,
+    #[serde(rename = "soleKeys")]
+    pub(super) unescrowed: Vec<NodeKey>,
     pub(super) keyring: Keyring,
     pub(super) keys: Vec<Key>,
     pub(super) missing_nodes: Vec<String>,
@@ -56,10 +57,10 @@ impl Status {
     }
 }
 
-/// A key that cannot be derived, and that only one node has.
+/// A key that is in no escrow and cannot be derived, with a node that has it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SoleKey {
+pub(super) struct NodeKey {
     pub(super) node: String,
     pub(super) key: KeyId,
 }
@@ -147,6 +148,21 @@ pub struct NodeStatus {
     pub(super) observed_at: Option<Timestamp>,
     /// Absent in the reports of agents whose proofs do not expire.
     pub(super) evidence: Option<Evidence>,
+    pub(super) escrow: Option<Escrow>,
+}
+
+/// A node's keys, encrypted to the recipients of its agent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Escrow {
+    /// As in [`Evidence`].
+    pub(super) observed_at: Option<Timestamp>,
+    pub(super) recipients: Vec<String>,
+    /// The file whose rules it has.
+    pub(super) config_hash: String,
+    pub(super) check_values: Vec<String>,
+    /// An export, in base64.
+    pub(super) data: String,
 }
 
 /// The source and the age of a report's proof.
@@ -178,6 +194,20 @@ impl NodeStatus {
     pub fn stamp(&mut self, now: Timestamp) {
         self.observed_at = Some(now);
         self.evidence.get_or_insert_default().observed_at = Some(now);
+        if let Some(escrow) = &mut self.escrow {
+            escrow.observed_at = Some(now);
+        }
+    }
+
+    /// The node's escrow, in base64.
+    pub fn escrow_data(&self) -> Option<&str> {
+        self.escrow.as_ref().map(|escrow| escrow.data.as_str())
+    }
+
+    /// The keys of the file and of its history that have a secret, with repeats.
+    pub(super) fn local_keys(&self) -> impl Iterator<Item = &KeyId> {
+        let keys = self.known().iter().chain(self.rules.iter().flat_map(|rule| &rule.keys));
+        keys.filter(|key| !key.check_value.is_empty())
     }
 
     /// The write keys of the file.

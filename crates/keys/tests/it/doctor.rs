@@ -142,12 +142,16 @@ async fn each_fault_of_one_cluster_fails_its_own_check() {
         ((PODS, MOUNT, json!("/etc/enc/file.yaml")), "Mount Failed"),
         ((PODS, MOUNT, json!("/etc/en")), "Mount Failed"),
         ((ROOT, "", Json::Null), "Root Failed"),
+        ((CONFIG, "status/soleKeys", json!([{"key": {"checkValue": "a"}}])), "Backups Warning"),
         ((CONFIG, "spec/keepRevisions", json!(0)), "Settings Failed"),
         ((CONFIG, "metadata/annotations", json!({"coffer.dev/pause": "true"})), "Settings Warning"),
         ((CONFIG, "status/deployStatus/10.0.0.1/observedAt", json!(EARLIER)), "Agents Failed"),
         ((CONFIG, "status/deployStatus/10.0.0.1/state", json!("RestartFailed")), "Agents Failed"),
         ((CONFIG, "status/deployStatus/10.0.0.1/state", json!("Updated")), "Agents Unknown"),
-        ((CONFIG, "status/observedAt", json!(EARLIER)), "Manager Failed, Audit Unknown, Conditions Unknown"),
+        (
+            (CONFIG, "status/observedAt", json!(EARLIER)),
+            "Manager Failed, Audit Unknown, Backups Unknown, Conditions Unknown",
+        ),
         ((CONFIG, "status/conditions/0/status", json!("Unknown")), "Audit Unknown"),
         (
             (CONFIG, "status/conditions/1", json!({"type": "OfALaterVersion", "status": "False"})),
@@ -222,10 +226,7 @@ async fn without_static_pods_the_server_itself_is_the_evidence() {
 async fn before_init_the_servers_are_still_checked() {
     let mut fake = active();
     fake.pages.retain(|path, _| !path.contains("cluster.alauda.io"));
-    assert_eq!(
-        concerns(&evaluate(&site(&fake).await)),
-        "Crds Failed, Settings Failed, Agents Unknown, Manager Unknown, Audit Unknown, Conditions Unknown"
-    );
+    assert_eq!(concerns(&evaluate(&site(&fake).await)), "Settings Warning");
 }
 
 #[tokio::test]

@@ -198,6 +198,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Key rotation reports {{ $labels.reason }}. Run coffer keys status.
+      - alert: CofferKeysUnsaved
+        expr: max(coffer_keys_unsaved{job="coffer-key-manager-metrics"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Backups of etcd need keys that only the nodes have. Set keyAgent.escrowRecipients, or run coffer keys export.
 
   - name: coffer-key-agent
     rules:

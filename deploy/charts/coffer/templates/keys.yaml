@@ -14,6 +14,7 @@
 {{- $config := required "keyAgent.config is required: the path of the API server's --encryption-provider-config" .config -}}
 {{- $c := dict "root" $ "values" . "suffix" "-key-agent" "command" (list "keys" "agent") "daemon" true -}}
 {{- $_ := set $c "flags" (dict "node-name" "$(NODE_NAME)" "apiserver-url" .apiServerURL "config" (print "/etc/coffer/encryption/" (base $config))) -}}
+{{- $_ := set $c.flags "escrow-recipient" (join "," .escrowRecipients) -}}
 {{- $_ := set $c "env" (list
   (dict "name" "NODE_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "spec.nodeName")))
   (dict "name" "HOST_IP" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.hostIP")))) -}}

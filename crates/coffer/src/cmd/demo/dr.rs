@@ -153,7 +153,9 @@ struct Site {
 impl Site {
     async fn start(name: &'static str, directory: &Path) -> Result<Self, Failure> {
         let rotation = RotationFlags { poll_interval: POLL * 5, role_flip_delay: POLL };
-        let chain = Box::pin(Chain::start_with(chain_options(&directory.join(name)), rotation)).await?;
+        let chain =
+            Box::pin(Chain::start_with(chain_options(&directory.join(name)), rotation, Default::default()))
+                .await?;
         Ok(Self { name, api: Api::new(chain.admin.clone()), chain })
     }
 

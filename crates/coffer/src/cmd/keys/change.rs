@@ -1,7 +1,7 @@
 //! `coffer keys plan`, `rotate`, `approve`, `rollback`, `pause` and `resume`.
 
 use coffer_keys::rotation::control::{self, Request};
-use coffer_keys::rotation::report::Report;
+use coffer_keys::rotation::report::{Report, orphaned_file};
 use coffer_keys::rotation::role::Role;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Clock;
@@ -16,6 +16,19 @@ use crate::print::keys as print;
 use crate::{put, say};
 
 pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
+    if cluster.report_if_set_up().await?.is_none()
+        && !is_embedded(&cluster.server).await
+        && orphaned_file(&cluster.api).await.is_none()
+    {
+        let config = cluster.check(control::preview(&cluster.api, &json!({})).await)?;
+        let effects = cluster.check(control::effects(&cluster.api, &config, None).await)?;
+        let text = format!(
+            "Rotation is not set up yet, so this plan has the defaults of coffer keys init.\n{}\n\n\
+             To see the change of each rule, run on a node: coffer keys init --dry-run --config FILE -o name\n",
+            print::effects(&effects)
+        );
+        return print::either(cluster.global, &config, &text, "").map(|()| Exit::Done);
+    }
     let change = Change { wait: Wait { wait: false, timeout: None }, dry_run: true };
     rotate(cluster, &Rotate { emergency: false, change }).await
 }

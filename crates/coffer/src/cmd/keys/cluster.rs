@@ -190,6 +190,7 @@ fn is_settling(report: &Report) -> bool {
 }
 
 fn is_finished(report: &Report, request: Option<&str>) -> Result<bool, Failure> {
+    let request = request.map(|id| report.successor(id));
     let taken_up = request == Some(report.last_request.as_str());
     match &report.rejection {
         Some(reason) if taken_up => Err(Failure::problem(reason)),

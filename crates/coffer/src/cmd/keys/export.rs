@@ -8,7 +8,7 @@ use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock as _;
 
-use super::key_files::{KeyFiles, require_new};
+use super::key_files::{KeyFiles, identities, is_stdout, require_new};
 use crate::cli::Global;
 use crate::cli::rotation::Export;
 use crate::client;
@@ -44,7 +44,12 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
         recorded: false,
     };
     if let Some(out) = out {
-        let written = collection.write(out, &protection, SystemClock::new().now()).map_err(|error| {
+        let now = SystemClock::new().now();
+        let written = match is_stdout(out) {
+            true => collection.write_to(&mut std::io::stdout(), &protection, now),
+            false => collection.write(out, &protection, now),
+        };
+        let written = written.map_err(|error| {
             let empty = exported.keys.is_empty() && exported.roots == 0;
             let hint = [&exported.unknown[..], &["name a node's file with --config".to_owned()]].concat();
             Failure::problem(error).next(if empty { hint.join("\n  ") } else { String::new() })
@@ -80,7 +85,7 @@ fn read_files(flags: &Export) -> Result<Collection, Failure> {
         histories: &flags.history,
         roots: &flags.root_file,
         exports: &flags.merge,
-        identities: &flags.identity,
+        identities: &identities(&flags.identity)?,
     };
     files.read()
 }

@@ -1,5 +1,6 @@
 //! `coffer keys init`.
 
+use coffer_keys::rotation::agent::NodeFile;
 use coffer_keys::rotation::role::Role;
 use coffer_keys::rotation::{CRDS, Error, control, doctor};
 use serde_json::{Value as Json, json};
@@ -18,20 +19,24 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
     if let Some(warning) = doctor::distribution_warning(&cluster.api, &cluster.clock).await {
         say(&format!("coffer: warning: {warning}"));
     }
-    let result = match flags.dry_run {
-        true => control::preview(&cluster.api, &changes(flags)).await,
-        false => control::configure(&cluster.api, &cluster.clock, &changes(flags)).await,
-    };
-    let config = match result {
+    let file = flags.config.as_deref().map(NodeFile::read).transpose().map_err(Failure::unreachable)?;
+    let config = match control::preview(&cluster.api, &changes(flags)).await {
         Err(Error::Rejected(rule)) => return Err(Failure::usage(rule)),
         other => cluster.check(other)?,
     };
+    let rules = file.as_ref().map(|file| &file.keys.rules[..]);
+    let effects = print::keys::effects(&cluster.check(control::effects(&cluster.api, &config, rules).await)?);
     if flags.dry_run && matches!(cluster.global.output, Output::Table | Output::Yaml) {
         put(&format!("{CRDS}---\n{}", print::document(&config, Output::Yaml)?))?;
-    } else {
-        let text = "Configured key rotation. Follow it with: coffer keys status --wait\n";
-        print::keys::either(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
+        say(&effects);
+        return Ok(Exit::Done);
     }
+    say(&effects);
+    if !flags.dry_run {
+        cluster.check(control::configure(&cluster.api, &cluster.clock, &changes(flags)).await)?;
+    }
+    let text = "Configured key rotation. Follow it with: coffer keys status --wait\n";
+    print::keys::either(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
     Ok(Exit::Done)
 }
 

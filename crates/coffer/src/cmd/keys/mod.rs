@@ -6,7 +6,7 @@ mod derive;
 mod doctor;
 mod export;
 mod init;
-mod key_files;
+pub(super) mod key_files;
 mod migrate;
 mod recover;
 pub(super) mod root;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coffer_control_plane::store;
 use coffer_keys::rotation::agent::{Agent, NodeFile};
 use coffer_keys::rotation::crds_installed;
+use coffer_keys::rotation::export::Recipients;
 use coffer_keys::rotation::manager::Manager;
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
@@ -50,6 +51,7 @@ pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<
 }
 
 pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<Exit, Failure> {
+    let recipients = recipients(&flags.escrow)?;
     NodeFile::read(&flags.config).map_err(|error| {
         Failure::unreachable(error)
             .next("specify the API server's --encryption-provider-config with --config")
@@ -73,9 +75,17 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
     };
     let metrics = Arc::default();
     let (health, stop) = start("agent", flags.listen, &metrics).await?;
-    stop.run_until_cancelled(agent.run(&health, &metrics)).await;
+    stop.run_until_cancelled(agent.run_with_escrow(recipients, &health, &metrics)).await;
     signals::ended();
     Ok(Exit::Done)
+}
+
+/// clap's own error would quote the value, which may be a private key.
+pub(crate) fn recipients(flags: &flags::EscrowFlags) -> Result<Recipients, Failure> {
+    Recipients::parse(&flags.escrow_recipient).map_err(|error| {
+        Failure::usage(format!("--escrow-recipient: {error}"))
+            .next("print it with: age-keygen -y IDENTITY_FILE")
+    })
 }
 
 fn new_manager(api: Api, timing: RotationFlags, metrics: Arc<Registry>) -> Result<Manager, Failure> {
@@ -116,6 +126,7 @@ pub(crate) struct Embedded {
     pub(crate) member: Option<String>,
     pub(crate) file: PathBuf,
     pub(crate) timing: RotationFlags,
+    pub(crate) recipients: Recipients,
     pub(crate) metrics: Arc<Registry>,
 }
 
@@ -142,7 +153,11 @@ impl Embedded {
         };
         let both = async {
             crds_installed(&manager.api, &*manager.clock).await;
-            futures::future::join(manage, agent.run(&Health::default(), &manager.metrics)).await
+            futures::future::join(
+                manage,
+                agent.run_with_escrow(self.recipients, &Health::default(), &manager.metrics),
+            )
+            .await
         };
         stop.run_until_cancelled(Box::pin(both)).await;
         Ok(())

@@ -20,8 +20,13 @@ fn k3s() -> Etcd {
 fn compressed_archived_and_piped_snapshots_give_the_same_report() {
     let etcd = k3s();
     let at = etcd.directory();
-    let live = sh(at, ". ./env; etcdctl snapshot save s &>log; coffer audit --config both.json");
+    let mut live = sh(at, ". ./env; etcdctl snapshot save s &>log; coffer audit --config both.json");
     assert!(live.stdout.contains("1 of 2 copies is not under the write key"), "{live:?}");
+    // Migrating the cluster does nothing for a backup.
+    live.stdout = live.stdout.replace(
+        "When every server encrypts them with the key that you want: coffer keys migrate secrets",
+        "Every value decrypts. Keep the older keys for as long as you keep this snapshot.",
+    );
     for pack in [
         "cat s",
         "gzip <s",

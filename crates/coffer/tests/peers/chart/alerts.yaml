@@ -12,6 +12,7 @@ tests:
       - {series: 'externalsecret_status_condition{job="coffer-metrics", name="b", condition="Ready", status="False"}', values: 0x120 1x10}
       - {series: 'coffer_health_check_failing{job="coffer-metrics", check="caches"}', values: 0x125 1x5}
       - {series: 'externalsecret_status_condition{job="another", name="d", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'coffer_keys_unsaved{job="coffer-key-manager-metrics"}', values: 0x130}
       - {series: 'coffer_keys_revision{job="coffer-key-manager-metrics"}', values: 0x130}
       - {series: 'coffer_keys_condition{job="coffer-key-manager-metrics", type="Ready"}', values: 1x130}
       - {series: 'coffer_keys_agent_loaded{job="coffer-key-agent-metrics"}', values: 1x130}
@@ -44,6 +45,7 @@ tests:
       - {series: 'secretstore_status_condition{job="coffer-metrics", namespace="coffer", exported_namespace="shop", condition="Ready", status="False"}', values: 1x130}
       - {series: 'clustersecretstore_status_condition{job="coffer-metrics", namespace="coffer", condition="Ready", status="False"}', values: 1x130}
       - {series: 'coffer_keys_condition{job="coffer-key-manager-metrics", type="Ready", reason="AgentMissing"}', values: 0x130}
+      - {series: 'coffer_keys_unsaved{job="coffer-key-manager-metrics"}', values: 2x130}
       - {series: 'coffer_keys_agent_loaded{job="coffer-key-agent-metrics", pod="a"}', values: 0x130}
       - {series: 'coffer_sync_leader{job="coffer-sync-metrics"}', values: 0x130}
       - {series: 'coffer_sync_lag_seconds{job="coffer-sync-metrics"}', values: 301x130}
@@ -83,6 +85,7 @@ tests:
           - {labels: '{alertname="CofferRestartsDown"}', value: 1}
           - {labels: '{alertname="CofferKeyManagerDown"}', value: 1}
           - {labels: '{alertname="CofferKeyRotationProblem"}', value: 1}
+          - {labels: '{alertname="CofferKeysUnsaved"}', value: 1}
           - {labels: '{alertname="CofferKeysNotLoaded"}', value: 1}
           - {labels: '{alertname="CofferReplicatorDown"}', value: 1}
           - {labels: '{alertname="CofferReplicationLag"}', value: 1}

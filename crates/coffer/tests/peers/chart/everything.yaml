@@ -40,7 +40,7 @@ keyManager:
   create: true
   etcd: {servers: ["https://a.example.com:2379", "https://b.example.com:2379"], secretName: etcd}
   rbac: {extraRules: [{apiGroups: [example.com], resources: [apps], verbs: [list, patch]}]}
-keyAgent: {create: true, config: /etc/kubernetes/encryption/config.yaml, log: {level: debug}}
+keyAgent: {create: true, config: /etc/kubernetes/encryption/config.yaml, escrowRecipients: [age1jx9c5wcxs9he3nhsfum2ukdz0c6zh3xgnf58w0wcu7vftu9zp92qvgc82k], log: {level: debug}}
 sync:
   create: true
   source: {servers: ["https://active.example.com:2379"], secretName: active-etcd}

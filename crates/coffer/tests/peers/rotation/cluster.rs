@@ -35,6 +35,8 @@ pub(super) struct Cluster {
     upstream: Vec<KubeApiserver>,
     pub(super) etcd: Etcd,
     directory: TempDir,
+    /// More flags for the agents that start from now on.
+    pub(super) agent_flags: String,
     /// Everything that commands and the API have shown.
     shown: Mutex<String>,
 }
@@ -42,6 +44,11 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts `count` servers, of which the first is kube-apiserver if `upstream` is set.
     pub(super) fn start(count: usize, upstream: bool) -> Self {
+        Self::start_with(count, usize::from(upstream))
+    }
+
+    /// Starts `count` servers, of which the first `upstream` are kube-apiservers.
+    pub(super) fn start_with(count: usize, upstream: usize) -> Self {
         let mut cluster = Self {
             managers: Vec::new(),
             agents: Vec::new(),
@@ -51,16 +58,17 @@ impl Cluster {
             upstream: Vec::new(),
             etcd: Etcd::start(),
             directory: tempfile::tempdir().expect("a directory"),
+            agent_flags: String::new(),
             shown: Mutex::default(),
         };
-        (0..count).for_each(|index| cluster.start_server(index, upstream && index == 0, BOOTSTRAP));
+        (0..count).for_each(|index| cluster.start_server(index, index < upstream, BOOTSTRAP));
         cluster.kubectl().apply(RBAC);
         cluster.agents = (0..count).map(|index| cluster.agent(index)).collect();
         cluster.managers.push(cluster.manager(""));
         cluster
     }
 
-    fn start_server(&mut self, index: usize, upstream: bool, content: &str) {
+    pub(super) fn start_server(&mut self, index: usize, upstream: bool, content: &str) {
         let file = self.path(&format!("n{index}.conf"));
         std::fs::write(&file, content).expect("written");
         let options =
@@ -68,7 +76,7 @@ impl Cluster {
         let own = Pki::create(&self.path(&format!("pki{index}")));
         let (pki, admin) = if upstream {
             self.upstream.push(KubeApiserver::start(&self.etcd, &options));
-            (self.upstream[0].pki(), self.upstream[0].kubeconfig())
+            (self.upstream[index].pki(), self.upstream[index].kubeconfig())
         } else {
             self.servers.push(Coffer::apiserver(quiet, &self.etcd, &own, &options));
             (&own, self.servers.last().expect("a server").kubeconfig())
@@ -90,6 +98,20 @@ impl Cluster {
         self.start_server(self.clients.len(), false, &content);
     }
 
+    /// Ends every process but etcd, and deletes the nodes' files.
+    pub(super) fn lose_nodes(&mut self) {
+        self.managers.drain(..).chain(self.agents.drain(..)).for_each(|mut process| process.kill());
+        self.servers.clear();
+        self.upstream.clear();
+        for index in 0..self.clients.drain(..).count() {
+            std::fs::remove_file(self.path(&format!("n{index}.conf"))).expect("a file");
+            std::fs::remove_file(self.path(&format!("n{index}-history.bak"))).expect("a history");
+            for directory in [format!("n{index}-bak"), format!("pki{index}")] {
+                std::fs::remove_dir_all(self.path(&directory)).expect("a directory");
+            }
+        }
+    }
+
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
@@ -104,14 +126,15 @@ impl Cluster {
         command
     }
 
-    fn spawn(&self, name: &str, line: &str) -> Process {
+    pub(super) fn spawn(&self, name: &str, line: &str) -> Process {
         let mut command = self.command(&format!("keys {line} --poll-interval=1s --listen=127.0.0.1:0 -vvv"));
         Process::start(name, &mut command, self.directory.path())
     }
 
     pub(super) fn agent(&self, index: usize) -> Process {
         let line = format!(
-            "agent --node-name=n{index} --config=n{index}.conf --kubeconfig=coffer-keys-agent{index}"
+            "agent --node-name=n{index} --config=n{index}.conf --kubeconfig=coffer-keys-agent{index} {}",
+            self.agent_flags
         );
         self.spawn(&format!("agent{index}"), &line)
     }

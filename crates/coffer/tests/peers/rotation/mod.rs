@@ -2,7 +2,9 @@
 
 mod cluster;
 mod derived;
+mod escrow;
 mod joining;
+mod obstacles;
 
 use std::time::Duration;
 
@@ -29,9 +31,19 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
     assert!(cluster.keys("init --resources=*.* --group=g", 2).contains("cluster.alauda.io"));
     let misspelt = cluster.keys("init --resources=secrets,configmap,deployments,jobs.batch", 2);
     assert!(misspelt.contains(r#"no resource ["configmap", "deployments"]"#), "{misspelt}");
-    cluster.keys("init --keep=1 --prune-delay=2s --rate=1000 --nodes=n0,n1,", 0);
+    assert!(cluster.keys("plan", 0).contains("Encrypt secrets, configmaps and the other resources"));
+    let init = "init --keep=1 --prune-delay=2s --rate=1000 --nodes=n0,n1, --config=n0.conf";
+    for line in [&format!("{init} --dry-run"), init] {
+        let shown = cluster.keys(line, 0);
+        for effect in
+            ["Create the Etcd", "Begin to encrypt configmaps", "in place of aescbc/key1", "Remove identity"]
+        {
+            assert!(shown.contains(effect), "{shown}");
+        }
+    }
     assert_eq!(settle_under_load(&cluster), "key_1");
-    cluster.keys("init --keep=2", 0);
+    let shown = cluster.keys("init --keep=2", 0);
+    assert!(shown.contains("spec.keepRevisions from 1 to 2") && !shown.contains("Rewrite"), "{shown}");
     assert!(cluster.keys("plan", 0).contains("[key_1, key_2]"));
 
     cluster.agents[1].kill();
@@ -76,23 +88,13 @@ fn settle_under_load(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn a_value_under_a_pruned_key_is_repaired_and_unsaved_keys_are_named() {
+fn a_value_under_a_pruned_key_is_repaired() {
     const STORED: &str = "/registry/secrets/kube-system/old";
     let mut cluster = Cluster::start(1, false);
     cluster.create(SYSTEM_SECRETS, "old");
     let backup = cluster.etcd.value(STORED);
     cluster.keys("init --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
     assert_eq!(cluster.settle(), "key_1");
-
-    let warning = "only node n0 has aescbc/key1, key_1, which backups may need";
-    assert!(cluster.keys("status --wait", 0).contains(warning));
-    let history = std::fs::read_to_string(cluster.path("n0-history.bak")).expect("the history");
-    let saved =
-        history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")["checkValue"].take());
-    let annotations = json!({"coffer.dev/exported-keys": Value::from_iter(saved).to_string()});
-    let config = format!("{GROUP_PATH}/etcdencryptionconfigs/default");
-    cluster.send(0, "PATCH", &config, &json!({"metadata": {"annotations": annotations}})).expect("annotated");
-    assert!(!cluster.keys("status --wait", 0).contains("only node"));
 
     // The manager starts while the key Secrets cannot be listed.
     cluster.kill_managers();

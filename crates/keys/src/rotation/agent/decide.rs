@@ -1,8 +1,9 @@
 //! The agent's decisions: what it reports, what it writes and what it advises. They perform no I/O.
 
 use super::proof::Metrics;
+use crate::rotation::Error;
 use crate::rotation::layout::{KeyId, Plan, Rule, distinct};
-use crate::rotation::status::{Evidence, NodeStatus};
+use crate::rotation::status::{Escrow, Evidence, NodeStatus};
 
 /// A report lists this many keys of the file and its history: adopted ones, then the newest.
 const MOST_KNOWN_KEYS: usize = 200;
@@ -105,6 +106,37 @@ impl NodeStatus {
         evidence.known = distinct(file.known.iter().filter(|key| key.is_local()));
         evidence.known.sort_by_key(|key| std::cmp::Reverse(key.revision().unwrap_or(u64::MAX)));
         evidence.known.truncate(MOST_KNOWN_KEYS);
+    }
+
+    /// Brings the escrow up to date with the described file. `encrypt` is called only after a change.
+    pub fn update_escrow(
+        &mut self,
+        recipients: &[String],
+        encrypt: impl FnOnce(&[KeyId]) -> Result<String, Error>,
+    ) -> Result<(), Error> {
+        if recipients.is_empty() {
+            self.escrow = None;
+            return Ok(());
+        }
+        let keys = distinct(self.local_keys());
+        let wanted = Escrow {
+            recipients: recipients.to_vec(),
+            config_hash: self.config_hash.clone(),
+            check_values: keys.iter().map(|key| key.check_value.clone()).collect(),
+            ..self.escrow.clone().unwrap_or_default()
+        };
+        if self.escrow.as_ref() != Some(&wanted) {
+            self.escrow = Some(Escrow { data: encrypt(&keys)?, ..wanted });
+        }
+        Ok(())
+    }
+
+    /// The stored report as a new process takes it over. It cannot verify the escrow, so it will replace that.
+    pub(super) fn resumed(mut self) -> Self {
+        if let Some(escrow) = &mut self.escrow {
+            escrow.config_hash.clear();
+        }
+        self
     }
 
     /// Records the generation that the file has, or `None` if it could not be written.

@@ -29,6 +29,7 @@ pub use super::status::NodeStatus;
 
 use super::Error;
 use super::changes::Changes;
+use super::export::Recipients;
 use super::kinds::{Config, get_request};
 use super::manager::Readiness;
 use super::material::KeySecret;
@@ -62,6 +63,7 @@ pub struct Agent {
 /// What one agent process knows beyond its stored report.
 #[derive(Default)]
 struct Memory {
+    recipients: Recipients,
     /// The last report, even if it could not be stored.
     report: Option<NodeStatus>,
     /// The hash of a file that is not loaded yet, and the time at which that was first seen.
@@ -71,13 +73,24 @@ struct Memory {
 impl Agent {
     /// Runs until the future is dropped.
     pub async fn run(&self, health: &Health, metrics: &Registry) -> Infallible {
+        self.run_with_escrow(Recipients::default(), health, metrics).await
+    }
+
+    /// As [`Self::run`], and keeps the node's keys in its report, encrypted to `recipients`.
+    pub async fn run_with_escrow(
+        &self,
+        recipients: Recipients,
+        health: &Health,
+        metrics: &Registry,
+    ) -> Infallible {
         let readiness = Readiness::new(health, "report");
         let gauge = metrics.gauge(
             "coffer_keys_agent_loaded",
             "1 if this node's API server has loaded the current plan.",
             &[],
         );
-        let (mut changes, mut memory) = (Changes::of_config(&self.api), Memory::default());
+        let (mut changes, mut memory) =
+            (Changes::of_config(&self.api), Memory { recipients, ..Memory::default() });
         loop {
             let result = self.reconcile(&mut memory).await;
             gauge.set(&[], f64::from(u8::from(result == Ok(true))));
@@ -95,7 +108,7 @@ impl Agent {
         let config = Config::get(&self.api).await?;
         let orders = self.orders(&config);
         let due = !is_recent(orders.stored.observed_at, self.clock.now(), HEARTBEAT);
-        let mut report = memory.report.take().unwrap_or_else(|| orders.stored.clone());
+        let mut report = memory.report.take().unwrap_or_else(|| orders.stored.clone().resumed());
         let result = self.update(&config, &orders, &mut report, due, memory).await;
         report.conclude(result.is_ok().then_some(orders.plan.generation));
         (report.state, report.message) = match result {
@@ -179,6 +192,8 @@ impl Agent {
             None => error,
         })?;
         report.describe(&file.layout());
+        let recipients = &memory.recipients;
+        report.update_escrow(recipients.names(), |keys| recipients.encrypt(&file.keys, keys, now))?;
         Ok(failure)
     }
 

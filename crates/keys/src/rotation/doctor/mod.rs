@@ -63,6 +63,8 @@ pub enum Subject {
     StandbyReport,
     /// The Standby cannot run replicated Jobs and CronJobs.
     Fence,
+    /// Every key is escrowed, exported or derived.
+    Backups,
 }
 
 /// The result of a check, from the best to the worst.

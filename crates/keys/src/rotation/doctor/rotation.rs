@@ -4,6 +4,8 @@ use serde_json::Value as Json;
 
 use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
 use crate::rotation::kinds::{Config, text};
+use crate::rotation::layout::{distinct, names};
+use crate::rotation::report::{backup_risk, escrow_recipients};
 use crate::rotation::status::{Condition, DeployState, NodeStatus, STALE_AFTER, is_recent};
 
 const AUDITED: &str = "Audited";
@@ -27,6 +29,9 @@ pub(super) fn access(site: &Site, paired: bool) -> Finding {
 }
 
 pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
+    if matches!(site.config, Ok(None)) {
+        return vec![(Subject::Settings, settings(site))];
+    }
     let mut findings = vec![(Subject::Crds, crds(site)), (Subject::Settings, settings(site))];
     if config(site).is_ok_and(|config| config.spec.derivation().is_some()) {
         findings.push((Subject::Root, root(site)));
@@ -35,6 +40,7 @@ pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
         (Subject::Agents, agents(site)),
         (Subject::Manager, manager(site)),
         (Subject::Audit, audit(site)),
+        (Subject::Backups, backups(site)),
     ]);
     findings.extend(conditions(site).into_iter().map(|finding| (Subject::Conditions, finding)));
     findings
@@ -54,9 +60,10 @@ fn crds(site: &Site) -> Finding {
 
 fn settings(site: &Site) -> Finding {
     let Some(config) = known(&site.config)? else {
-        let (message, fix) =
-            site.unreadable.clone().unwrap_or(("key rotation is not set up".to_owned(), INIT.to_owned()));
-        return Err(failed(message, fix));
+        return Err(match &site.unreadable {
+            Some((message, fix)) => failed(message, fix),
+            None => warning("key rotation is not set up; coffer keys plan shows what it would change", INIT),
+        });
     };
     config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;
     if config.paused() {
@@ -177,6 +184,25 @@ fn audit(site: &Site) -> Finding {
     let condition =
         condition.ok_or_else(|| unknown("the manager reports no audit", "see: coffer keys status"))?;
     unhealthy(condition).map_or_else(|| Ok("the manager has counted the values in etcd".to_owned()), Err)
+}
+
+fn backups(site: &Site) -> Finding {
+    current_conditions(site)?;
+    let config = config(site)?;
+    if let Some((risk, fix)) = backup_risk(config) {
+        return Err(warning(risk, fix));
+    }
+    let reports = config.nodes();
+    if reports.is_empty() {
+        return Err(unknown("no agent has reported its keys", START_AGENTS));
+    }
+    let keys = reports.iter().flat_map(|(_, report)| &report.rules).flat_map(|rule| &rule.keys);
+    let plugins = names(&distinct(keys.filter(|key| key.is_kms())));
+    let except = if plugins.is_empty() { plugins } else { format!("; backups also need {plugins}") };
+    Ok(match escrow_recipients(config).join(", ").as_str() {
+        "" => format!("every key is exported, or derived from the root{except}"),
+        recipients => format!("keys are escrowed to {recipients}{except}"),
+    })
 }
 
 fn conditions(site: &Site) -> Vec<Finding> {

@@ -107,7 +107,9 @@ pub(super) fn mount(site: &Site) -> Finding {
     if has_reloaded(site) && known(&site.config)?.as_ref().is_some_and(loaded) {
         return only_server(site, "has reloaded a file that its agent replaced", "the mount");
     }
-    Err(unknown(
+    // Only the first rotation can show it, and it promotes no key until it has.
+    let concern = if matches!(site.config, Ok(None)) { warning } else { unknown };
+    Err(concern(
         "neither a static Pod nor a reload shows that each server sees a replaced file",
         format!("if the server runs in a container, {fix}"),
     ))

@@ -63,7 +63,11 @@ pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
 impl Identities {
     /// Adds a file that `age-keygen` wrote.
     pub fn add_file(&mut self, path: &Path) -> Result<(), Error> {
-        let parsed = IdentityFile::from_buffer(utf8(read(path)?).expose()).ok();
+        // An identity that was pasted from a password manager may have gained spaces.
+        let text = utf8(read(path)?);
+        let lines = text.expose().split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii);
+        let text = SecretBytes::from(lines.collect::<Vec<_>>().join(&b'\n'));
+        let parsed = IdentityFile::from_buffer(text.expose()).ok();
         let found = parsed.and_then(|file| file.into_identities().ok()).filter(|found| !found.is_empty());
         self.0.extend(found.ok_or_else(|| {
             Error::Rejected(format!("{} is not an unencrypted identity file of age-keygen", path.display()))

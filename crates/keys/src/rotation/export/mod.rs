@@ -2,6 +2,7 @@
 
 mod cluster;
 mod encryption;
+mod escrow;
 mod files;
 mod format;
 
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 pub use cluster::{Coverage, Missing, record};
 pub use encryption::{Identities, Protection, Recipient};
+pub use escrow::Recipients;
 
 use super::Error;
 use super::file::KeyFile;
@@ -40,7 +42,7 @@ pub struct Listed {
     pub check_value: String,
 }
 
-/// The proof that an export is on disk.
+/// The proof that an export was written.
 #[derive(Debug)]
 pub struct Written {
     check_values: Vec<String>,
@@ -86,10 +88,39 @@ impl Collection {
 
     /// Creates the export with mode 0600. It appears complete or not at all, and replaces no file.
     pub fn write(&self, path: &Path, protection: &Protection, now: Timestamp) -> Result<Written, Error> {
+        self.deliver(protection, now, |content| {
+            create(path, content).map_err(|error| format!("cannot create {}: {error}", path.display()))
+        })
+    }
+
+    /// Writes the export to a stream.
+    pub fn write_to(
+        &self,
+        out: &mut dyn io::Write,
+        protection: &Protection,
+        now: Timestamp,
+    ) -> Result<Written, Error> {
+        self.deliver(protection, now, |content| {
+            let result = out.write_all(content.expose()).and_then(|()| out.flush());
+            result.map_err(|error| format!("cannot write the export: {error}"))
+        })
+    }
+
+    fn deliver(
+        &self,
+        protection: &Protection,
+        now: Timestamp,
+        write: impl FnOnce(&SecretBytes) -> Result<(), String>,
+    ) -> Result<Written, Error> {
         let check_values: Vec<String> = self.keys().into_iter().map(|key| key.check_value).collect();
         if check_values.is_empty() && self.roots.is_empty() {
             return Err(Error::rejected("found no key to export"));
         }
+        write(&self.content(protection, now)?).map_err(Error::Rejected)?;
+        Ok(Written { check_values })
+    }
+
+    fn content(&self, protection: &Protection, now: Timestamp) -> Result<SecretBytes, Error> {
         let plain = self.encode(now);
         Self::default()
             .decode(plain.expose())
@@ -98,9 +129,7 @@ impl Collection {
         if files::LARGEST_FILE < content.len() {
             return Err(Error::rejected("the export would be larger than 16 MiB"));
         }
-        create(path, &content)
-            .map_err(|error| Error::Rejected(format!("cannot create {}: {error}", path.display())))?;
-        Ok(Written { check_values })
+        Ok(content)
     }
 }
 

@@ -66,7 +66,7 @@ impl Machine {
             }
             (Ok(()), stale) => Problem::new(
                 "MigrationIncomplete",
-                format!("stored values that do not use the write key: {stale}; coffer audit lists them"),
+                format!("stored values that do not use the write key: {stale}"),
             ),
         };
         if !self.is_due_again(view, *at) {

@@ -6,6 +6,7 @@
 //! | a rule of `repair.rs` applies | repair |
 //! | Secrets cannot be read | wait |
 //! | the machine waits for a server that has had no agent for a while | name it |
+//! | the machine promotes another key, and the escrow lacks a key of some file | wait |
 //! | the machine promotes or prunes | first challenge the agents; see `challenge.rs` |
 
 use std::time::Duration;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use super::challenge::{Challenge, Cleared};
 use super::cleanup::LONGEST_RETRY;
 use super::repair::{Survey, Usage};
-use super::{Concern, Counts, Machine, Members, Problem, Step, View, Wait};
+use super::{Concern, Counts, Event, Machine, Members, Problem, Step, View, Wait};
 
 /// The time that the agent of a new or restarted server has for its first report.
 const AGENT_GRACE: Duration = Duration::from_secs(30);
@@ -64,7 +65,13 @@ impl Guard {
             .or_else(|| self.repair(view, members, unlisted))
             .unwrap_or_else(|| self.machine.step(view));
         let overdue = self.unattended_since.is_some_and(|since| since + AGENT_GRACE <= view.monotonic);
-        let problem = members.unattended().filter(|_| overdue && step == Step::Wait(Wait::Nodes));
+        let problem = match &step {
+            Step::Wait(Wait::Nodes) if overdue => members.unattended(),
+            Step::Save(_, Event::Promoted(key)) if view.state.plan.write.as_ref() != Some(key) => {
+                members.escrow_problem()
+            }
+            _ => None,
+        };
         self.challenge.clear(problem.map_or(step, Step::from), view, members)
     }
 

@@ -16,6 +16,8 @@ pub struct Members {
     pub(crate) missing: Vec<String>,
     /// Whether a live Lease belongs to no agent's server.
     unattended: bool,
+    /// The reason for which backups do not carry the reports' escrows in a readable form.
+    escrow_failure: Option<String>,
 }
 
 /// A reason for which a condition is not healthy.
@@ -33,7 +35,13 @@ impl Members {
     pub fn new(reports: Vec<(String, NodeStatus)>, unreported: Vec<String>, leases: &[String]) -> Self {
         let unaccounted = unaccounted(leases, &reports);
         let unattended = !unaccounted.is_empty();
-        Self { reports, missing: if unreported.is_empty() { unaccounted } else { unreported }, unattended }
+        let missing = if unreported.is_empty() { unaccounted } else { unreported };
+        Self { reports, missing, unattended, escrow_failure: None }
+    }
+
+    /// Records that the escrows are stored only under the keys that they contain.
+    pub fn discount_escrows(&mut self, cause: String) {
+        self.escrow_failure = Some(cause);
     }
 
     /// The machine's view of the servers. A proof that two agents present counts for neither.
@@ -62,11 +70,22 @@ impl Members {
         self.named(|report| !is_recent(report.observed_at, now, STALE_AFTER))
     }
 
-    /// The keys that only one node has in its file or history, with that node.
-    pub(crate) fn sole_keys(&self) -> impl Iterator<Item = (&str, &KeyId)> {
-        let keys =
-            self.reports.iter().flat_map(|(name, report)| report.known().iter().map(|key| (&**name, key)));
-        keys.filter(|(_, key)| self.named(|report| report.knows(key)).len() == 1)
+    pub(crate) fn is_escrowed(&self, key: &KeyId) -> bool {
+        let mut escrows = self.reports.iter().filter_map(|(_, report)| report.escrow.as_ref());
+        self.escrow_failure.is_none() && escrows.any(|escrow| escrow.check_values.contains(&key.check_value))
+    }
+
+    /// Once any agent has a recipient: the reason for which a key of some file is in no escrow.
+    pub(super) fn escrow_problem(&self) -> Option<Problem> {
+        self.reports.iter().find_map(|(_, report)| report.escrow_data())?;
+        let message = self.escrow_failure.clone().or_else(|| {
+            self.reports.iter().find_map(|(name, report)| {
+                let mut keys = report.rules.iter().flat_map(|rule| &rule.keys);
+                let key = keys.find(|key| key.is_local() && !self.is_escrowed(key))?;
+                Some(format!("{key} is in no escrow; run the agent of {name} with --escrow-recipient"))
+            })
+        })?;
+        Some(Problem::new("EscrowIncomplete", message))
     }
 
     /// Another agent that reads the same server process.

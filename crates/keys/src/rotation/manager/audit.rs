@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use coffer_crypto::ENCRYPTED_PREFIX;
 use coffer_runtime::api::Api;
 use coffer_store::key::clean_prefix;
-use coffer_store::kv::{Kv, RangeRequest};
+use coffer_store::kv::{Kv, RangeRequest, Revision};
 use coffer_store::stored_resource::stored_resource;
 
+use super::migration::NAMED_FAILURES;
 use super::trial::Trial;
 use crate::migrate::{Client, Objects as _};
 use crate::pages::Pages;
 use crate::rotation::Error;
-use crate::rotation::kinds::{CONFIG_NAME, CONFIGS, Config, GROUP, text};
+use crate::rotation::kinds::{Config, config_key, text};
 use crate::rotation::layout::{manages, prefix_of};
 use crate::rotation::machine::{Counts, Usage, View};
 
+/// Also returns the etcd keys of the first values that are not under the write key.
 pub(super) async fn count(
     api: &Api,
     kv: &dyn Kv,
@@ -23,11 +25,11 @@ pub(super) async fn count(
     config: &Config,
     view: &View<'_>,
     trial: &mut Trial,
-) -> Result<(Counts, Usage), Error> {
+) -> Result<(Counts, Usage, Vec<String>), Error> {
     let root = clean_prefix(prefix).map_err(Error::rejected)?;
     verify_cluster(kv, &root, config).await?;
     let (held, mut counts, mut in_scope) = (view.held(), Counts::new(), BTreeMap::new());
-    let mut usage = Usage::new();
+    let (mut usage, mut stale) = (Usage::new(), Vec::new());
     for range in ranges(&root, view) {
         let mut pages = Pages::new(&range, false);
         while let Some((items, _)) = pages.next(kv).await.map_err(Error::rejected)? {
@@ -42,6 +44,11 @@ pub(super) async fn count(
                 if *managed {
                     let prefix = prefix_of(&item.value, &held);
                     trial.add(&prefix, &item.key, &item.value);
+                    if stale.len() < NAMED_FAILURES
+                        && view.state.plan.write.as_ref().is_some_and(|write| write.prefix != prefix)
+                    {
+                        stale.push(key.escape_debug().to_string());
+                    }
                     *counts.entry(prefix.clone()).or_default() += 1;
                     usage.entry(resource.to_string()).or_default().insert(prefix);
                 }
@@ -50,7 +57,7 @@ pub(super) async fn count(
     }
     let mut unseen = view.state.loaded_resources.clone();
     unseen.retain(|name| !name.starts_with('*') && !in_scope.contains_key(name));
-    verify_empty(api, &unseen).await.map(|()| (counts, usage))
+    verify_empty(api, &unseen).await.map(|()| (counts, usage, stale))
 }
 
 /// A resource without stored values may live in another etcd.
@@ -76,9 +83,9 @@ fn ranges(root: &str, view: &View<'_>) -> Vec<String> {
     }
 }
 
-/// A wrong address or prefix would make every key look unused.
-async fn verify_cluster(kv: &dyn Kv, root: &str, config: &Config) -> Result<(), Error> {
-    let key = format!("{root}{GROUP}/{}/{CONFIG_NAME}", CONFIGS.plural);
+/// A wrong address or prefix would make every key look unused. Returns the revision of `config`.
+pub(super) async fn verify_cluster(kv: &dyn Kv, root: &str, config: &Config) -> Result<Revision, Error> {
+    let key = config_key(root);
     let version = text(&config.object, "/metadata/resourceVersion").parse().unwrap_or(0);
     let mut request = RangeRequest { start: key.clone().into(), ..RangeRequest::default() };
     let mut found = kv.range(request.clone()).await.map_err(Error::rejected)?.items.pop();
@@ -90,7 +97,7 @@ async fn verify_cluster(kv: &dyn Kv, root: &str, config: &Config) -> Result<(), 
         let has_uid = || String::from_utf8_lossy(&item.value).contains(config.uid());
         item.mod_revision == version && (item.value.starts_with(ENCRYPTED_PREFIX) || has_uid())
     });
-    same.then_some(()).ok_or_else(|| {
+    same.then_some(version).ok_or_else(|| {
         Error::Rejected(format!(
             "etcd does not contain this cluster's {key}; check --etcd-servers and --etcd-prefix"
         ))

@@ -12,7 +12,7 @@ use crate::rotation::role::Role;
 use crate::rotation::status::Migration;
 
 /// The number of failed objects that the status names.
-const NAMED_FAILURES: usize = 20;
+pub(super) const NAMED_FAILURES: usize = 20;
 /// A page takes at most this many seconds at the configured rate.
 const PAGE_SECONDS: u32 = 5;
 /// A Standby migrates these if the replicator does not list its local namespaces.
@@ -70,11 +70,14 @@ fn summarize_failures(progress: &mut Progress, failed: usize) -> String {
             names.push(format!("{}/{}", of.resource, object.name));
         }
     }
+    let resources =
+        progress.resources.iter().filter(|of| !of.failed.is_empty()).map(|of| of.resource.as_str());
     match failed {
         0 => String::new(),
         _ => format!(
-            "cannot rewrite {} ({failed} in all); coffer keys migrate --dry-run shows why",
-            names.join(", ")
+            "cannot rewrite {} ({failed} in all); see why with: coffer keys migrate --dry-run {}",
+            names.join(", "),
+            resources.collect::<Vec<_>>().join(" ")
         ),
     }
 }
@@ -102,6 +105,12 @@ impl Objects for Local<'_> {
     }
 
     async fn rewrite(&self, resource: &str, object: &Listed, dry_run: bool) -> Result<Rewritten, CallError> {
-        self.client.rewrite(resource, object, dry_run).await
+        match self.client.rewrite(resource, object, dry_run).await {
+            // Replication deletes a namespace without the Standby's own objects in it. The audit keeps their keys.
+            Err(failure) if self.observed.role == Role::Standby && failure.error.code == 404 => {
+                Ok(Rewritten::NotNeeded)
+            }
+            result => result,
+        }
     }
 }

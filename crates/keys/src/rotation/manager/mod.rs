@@ -3,6 +3,7 @@
 mod audit;
 mod bundle_states;
 mod conditions;
+mod escrow;
 mod migration;
 mod nodes;
 mod observe;

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::observe::Observed;
 use super::trial::Trial;
-use super::{Manager, Readiness, audit, bundle_states, conditions, migration, summary};
+use super::{Manager, Readiness, audit, bundle_states, conditions, escrow, migration, summary};
 use crate::migrate::Client;
 use crate::rotation::Error;
 use crate::rotation::changes::Changes;
@@ -32,12 +32,22 @@ pub(super) struct Leader<'a> {
     migration: Option<Migration>,
     /// The discovered resources, between consecutive pages of a migration.
     objects: Option<Client>,
+    /// The first values that the last audit found under another key than the write key.
+    stale: Vec<String>,
 }
 
 impl<'a> Leader<'a> {
     pub(super) fn new(manager: &'a Manager, role: Role) -> Self {
         let machine = Machine::new(manager.store.is_some(), manager.poll_interval * RETRY_POLLS);
-        Self { manager, role, uid: String::new(), guard: Guard::new(machine), migration: None, objects: None }
+        Self {
+            manager,
+            role,
+            uid: String::new(),
+            guard: Guard::new(machine),
+            migration: None,
+            objects: None,
+            stale: Vec::new(),
+        }
     }
 
     pub(super) async fn run(mut self, readiness: &Readiness) {
@@ -59,11 +69,15 @@ impl<'a> Leader<'a> {
 
     /// Performs one step. Returns the longest pause before the next.
     async fn reconcile(&mut self) -> Result<Duration, Error> {
-        let Some(observed) = self.observe().await? else { return Ok(Duration::MAX) };
+        let Some(mut observed) = self.observe().await? else { return Ok(Duration::MAX) };
+        escrow::expose(self.manager, &mut observed).await;
         let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
         let obstacle = match cleared.step() {
             Step::Generate(_) => conditions::root_problem(&observed),
             Step::Save(_, Event::Started(..)) => conditions::outdated_reports(&observed),
+            Step::Wait(Wait::Blocked(Problem { reason: reason @ "MigrationIncomplete", message })) => {
+                Some(Problem::new(reason, format!("{message}, including {}", self.stale.join(", "))))
+            }
             _ => None,
         };
         let mut cleared = obstacle.map_or(cleared, Cleared::from);
@@ -75,6 +89,9 @@ impl<'a> Leader<'a> {
         self.conclude_migration(&observed, step);
         let mut status = summary::status(&observed, &self.guard, &cleared);
         status.migration.clone_from(&self.migration);
+        if let (Step::Migrate, Some(migration)) = (step, &self.migration) {
+            status.message.clone_from(&migration.message);
+        }
         // First, so that the State exists when the status asks for approval.
         let states = match matches!(step, Step::Wait(_) | Step::Migrate) {
             true => bundle_states::update(&self.manager.api, &observed, &status).await,
@@ -141,8 +158,9 @@ impl<'a> Leader<'a> {
                     self.manager.store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
                 let view = observed.view();
                 let mut trial = Trial::new(&view.held(), |id| observed.key(id), &self.manager.random);
-                let (counts, usage) =
+                let (counts, usage, stale) =
                     audit::count(api, &**kv, prefix, &observed.config, &view, &mut trial).await?;
+                self.stale = stale;
                 self.guard.decrypted(trial.problem());
                 self.guard.audited(&view, counts, usage);
             }
@@ -212,7 +230,7 @@ impl<'a> Leader<'a> {
             config.patch_status(&self.manager.api, patch).await?;
             summary::log_changes(before, &status);
         }
-        summary::export(&self.manager.metrics, Some(&status));
+        summary::export(&self.manager.metrics, Some((config, &status)));
         Ok(())
     }
 

@@ -5,10 +5,11 @@ use coffer_runtime::metrics::{Counted, Registry};
 
 use super::conditions;
 use super::observe::Observed;
+use crate::rotation::kinds::Config;
 use crate::rotation::layout::{KeyId, distinct, names};
 use crate::rotation::machine::{Approval, Cleared, Counts, Event, Guard, Step, Strategy, View, Wait};
-use crate::rotation::report::{Key, Phase};
-use crate::rotation::status::{HistoryEntry, SoleKey, Status};
+use crate::rotation::report::{Key, Phase, unsaved};
+use crate::rotation::status::{HistoryEntry, NodeKey, Status};
 use crate::sync::pair::Keyring;
 
 /// About fifteen rotations.
@@ -35,7 +36,7 @@ pub(super) fn status(observed: &Observed, guard: &Guard, cleared: &Cleared) -> S
         token.clone_into(&mut status.challenge);
     }
     if observed.unlisted.is_none() {
-        status.sole_keys = sole_keys(observed, &view);
+        status.unescrowed = unescrowed(observed, &view);
     }
     status.revision = view.state.revision;
     status.next_revision = machine.next_revision(&view);
@@ -49,12 +50,17 @@ pub(super) fn status(observed: &Observed, guard: &Guard, cleared: &Cleared) -> S
     status
 }
 
-fn sole_keys(observed: &Observed, view: &View<'_>) -> Vec<SoleKey> {
+fn unescrowed(Observed { members, .. }: &Observed, view: &View<'_>) -> Vec<NodeKey> {
     let is_derived = |key: &KeyId| view.bundles.iter().any(|bundle| bundle.key.as_ref() == Ok(key));
-    let is_spreading =
-        |key: &KeyId| 1 < view.nodes.len() && view.state.plan.keys.contains(key) && !view.converged();
-    let keys = observed.members.sole_keys().filter(|(_, key)| !is_derived(key) && !is_spreading(key));
-    keys.map(|(node, key)| SoleKey { node: node.to_owned(), key: key.clone() }).collect()
+    let mut found: Vec<NodeKey> = Vec::new();
+    for (node, report) in &members.reports {
+        for key in report.local_keys() {
+            if !is_derived(key) && !members.is_escrowed(key) && found.iter().all(|other| other.key != *key) {
+                found.push(NodeKey { node: node.clone(), key: key.clone() });
+            }
+        }
+    }
+    found
 }
 
 fn phase(view: &View<'_>, step: &Step, unanswered: Vec<&str>) -> (Phase, String) {
@@ -172,10 +178,12 @@ pub(super) fn log_changes(before: &Status, after: &Status) {
 }
 
 /// Replaces the metrics. A replica that does not lead has no status and exports no series.
-pub(super) fn export(registry: &Registry, status: Option<&Status>) {
+pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
     let [mut revision, mut phase, mut healthy, mut objects, mut rotated, mut preparation]: [Counted; 6] =
         Default::default();
-    if let Some(status) = status {
+    let mut at_risk = Counted::default();
+    if let Some((config, status)) = status {
+        at_risk.number(&[], unsaved(config, status).len() as f64);
         revision.number(&[], status.revision as f64);
         phase.number(&[&format!("{:?}", status.phase)], 1.0);
         for condition in &status.conditions {
@@ -198,6 +206,7 @@ pub(super) fn export(registry: &Registry, status: Option<&Status>) {
         registry.gauge(name, help, labels).replace(series)
     };
     gauge("coffer_keys_revision", "Revision of the write key.", &[], revision);
+    gauge("coffer_keys_unsaved", "Keys that are not escrowed, exported or derived.", &[], at_risk);
     gauge("coffer_keys_phase", "1 for the current phase of key rotation.", &["phase"], phase);
     gauge("coffer_keys_condition", "1 if the condition is healthy.", &["type", "reason"], healthy);
     gauge(

@@ -41,6 +41,7 @@ impl Site {
         (self.state, self.reports, self.secrets, self.bundles) = (state, reports, secrets, bundles);
         (self.store, self.promoted, self.challenge, self.request) = (store, promoted, challenge, request);
         self.peer = backup.peer.clone().filter(|_| backup.role == self.role);
+        self.escrow_copy.clone_from(&backup.escrow_copy);
         self.in_flight.clear();
         self.version += 1;
         for index in 0..self.servers.len() {

@@ -154,6 +154,14 @@ impl Site {
         }
         server.failing = !written;
         report.describe(&server.layout(self.mistake));
+        let encrypt = |keys: &[KeyId]| {
+            let omits = self.mistake == Some(Mistake::AgentOmitsAdoptedKeys);
+            let keys = keys.iter().filter(|key| !omits || key.revision().is_some());
+            Ok(keys.flat_map(|key| [key.check_value.as_str(), " "]).collect())
+        };
+        if written {
+            report.update_escrow(&self.recipients, encrypt).expect("an escrow");
+        }
         report.conclude(written.then_some(generation));
         report.stamp(self.now());
         if version == self.version {

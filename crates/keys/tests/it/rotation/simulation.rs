@@ -76,6 +76,8 @@ fn every_planted_mistake_is_caught() {
         (Mistake::ManagerAcceptsOldAnswer, 7, "lacks a key"),
         (Mistake::ManagerIgnoresLeases, 1, "healthy but unreadable"),
         (Mistake::ManagerIgnoresRestore, 39, "no convergence"),
+        (Mistake::AgentOmitsAdoptedKeys, 2, "not escrowed"),
+        (Mistake::ManagerIgnoresFailedCopy, 278, "not escrowed"),
     ] {
         let caught = (first..first + 600)
             .step_by(2)
@@ -107,6 +109,10 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
         site.before_1_34 = random.one_in(4);
         (site.mistake, site.policy.keep) = (mistake, 1 + pick(&random, 3));
         site.policy.resources.truncate(1 + pick(&random, 4));
+        if !seed.is_multiple_of(3) {
+            site.recipients = vec!["administrator".into()];
+            site.escrow_copy = (!paired && seed % 3 == 2).then(String::new);
+        }
         if !paired {
             site.policy.strategy = Strategy::Random;
         }

@@ -40,6 +40,8 @@ pub(super) enum Mistake {
     ManagerAcceptsOldAnswer,
     ManagerIgnoresLeases,
     ManagerIgnoresRestore,
+    AgentOmitsAdoptedKeys,
+    ManagerIgnoresFailedCopy,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,6 +83,10 @@ pub(super) struct Site {
     pub(super) mistake: Option<Mistake>,
     /// The administrator's copy of every key.
     pub(super) exported: Vec<KeyId>,
+    /// The recipients of the agents. A modelled escrow lists the check values of its keys.
+    pub(super) recipients: Vec<String>,
+    /// The manager's copy of the escrows, if the reports are encrypted.
+    pub(super) escrow_copy: Option<String>,
     /// Whether a person may have made values unreadable.
     pub(super) damaged: bool,
     pub(super) disturbed_since_challenge: bool,
@@ -129,6 +135,8 @@ impl Site {
             generated: Vec::new(),
             mistake: None,
             exported: File::original().keys().cloned().collect(),
+            recipients: Vec::new(),
+            escrow_copy: None,
             damaged: false,
             disturbed_since_challenge: false,
             violation: None,
@@ -233,7 +241,15 @@ impl Site {
         let is_orphan =
             |key: &&KeyId| derived && self.bundles.iter().all(|bundle| bundle.key.as_ref() != Ok(*key));
         let orphans: Vec<KeyId> = self.secrets.iter().filter(is_orphan).cloned().collect();
-        let (members, nodes) = self.members();
+        let (mut members, nodes) = self.members();
+        // etcd rejects the copy for as long as the webhook denies an object.
+        match (&mut self.escrow_copy, self.denied) {
+            (Some(copy), None) => *copy = self.reports.values().filter_map(NodeStatus::escrow_data).collect(),
+            (Some(_), Some(_)) if self.mistake != Some(Mistake::ManagerIgnoresFailedCopy) => {
+                members.discount_escrows(String::new())
+            }
+            _ => {}
+        }
         let (mut guard, mut wait) = (std::mem::take(&mut self.guard), None);
         let unlisted = (!self.lists_secrets()).then(|| Problem::new("SecretsUnreadable", ""));
         let view = View { highest_seen: members.highest_revision(), ..self.view(&nodes, &orphans) };
@@ -277,6 +293,9 @@ impl Site {
                 let is_loaded = |server: &Server| server.keys(0).contains(&key);
                 if !self.disturbed_since_challenge && !self.servers.iter().all(is_loaded) {
                     self.violation = Some(format!("lacks a key: {key} at its promotion on {}", self.name));
+                }
+                if self.state.plan.write.as_ref() != Some(&key) && self.backup_lacks(&key) {
+                    self.violation = Some(format!("not escrowed: {key} at its promotion on {}", self.name));
                 }
                 self.promoted.push(key);
             }
@@ -347,6 +366,15 @@ impl Site {
         Some(format!("{} of object {object} on {}", self.store[object].key, self.name))
     }
 
+    /// Whether the site has recipients, and a backup of this moment would not yield the key to them.
+    fn backup_lacks(&self, key: &KeyId) -> bool {
+        let lists = |escrow: &str| escrow.split(' ').any(|listed| listed == key.check_value);
+        let in_reports = || self.reports.values().filter_map(NodeStatus::escrow_data).any(lists);
+        !self.recipients.is_empty()
+            && !key.is_identity()
+            && !self.escrow_copy.as_deref().map_or_else(in_reports, lists)
+    }
+
     /// The safety properties. Those of the stored values hold until a person breaks them.
     pub(super) fn check(&self) -> Result<(), String> {
         self.violation.clone().map_or(Ok(()), Err)?;
@@ -358,7 +386,9 @@ impl Site {
                 return Err(format!("pruned in use: {key} of object {object} on {}", self.name));
             }
         }
-        self.unreadable().map_or(Ok(()), |value| Err(format!("lacks a key: {value}")))
+        self.unreadable().map_or(Ok(()), |value| Err(format!("lacks a key: {value}")))?;
+        let lost = self.store.iter().find(|value| !self.promoted.is_empty() && self.backup_lacks(&value.key));
+        lost.map_or(Ok(()), |value| Err(format!("not escrowed: {} in use on {}", value.key, self.name)))
     }
 
     /// Ten seconds in which every part acts once.

@@ -1,0 +1,94 @@
+//! Describes what new settings will change, before they are applied.
+
+use coffer_runtime::api::Api;
+use serde::Deserialize as _;
+use serde_json::Value as Json;
+
+use super::Error;
+use super::kinds::Config;
+use super::layout::{Plan, Rule, managed};
+use super::machine::{Policy, Strategy};
+use super::report::escrow_recipients;
+use super::spec::{Spec, format_millis};
+
+/// One sentence for each effect of applying the EtcdEncryptionConfig `wanted`.
+///
+/// `file` has the rules of a node. The agents report theirs only once rotation is set up.
+pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<Vec<String>, Error> {
+    let current = match Config::get(api).await {
+        Err(Error::NotConfigured) => None,
+        config => Some(config?),
+    };
+    let spec = Spec::deserialize(&wanted["spec"]).map_err(Error::rejected)?;
+    let policy = spec.policy(false).map_err(Error::Rejected)?;
+    let mut lines = vec!["Install or update the 3 CRDs of cluster.alauda.io.".to_owned()];
+    match &current {
+        Some(config) => differences("spec", &config.object["spec"], &wanted["spec"], &mut lines),
+        None => lines.push("Create the EtcdEncryptionConfig default.".to_owned()),
+    }
+    let rotates = current.as_ref().and_then(|config| config.spec.policy(false).ok()).is_none_or(|old| {
+        old.lineage != policy.lineage || policy.resources.iter().any(|name| !old.resources.contains(name))
+    });
+    if rotates && policy.strategy != Strategy::Plaintext {
+        let reports = current.as_ref().map(Config::nodes).unwrap_or_default();
+        let rules = file.or(reports.first().map(|(_, report)| &report.rules[..]));
+        lines.extend(rotation(&spec, &policy, rules));
+        if policy.strategy == Strategy::Random
+            && current.as_ref().is_none_or(|config| escrow_recipients(config).is_empty())
+        {
+            lines.push("Make new backups unreadable with today's keys. To save each new key, give the agents an --escrow-recipient.".to_owned());
+        }
+    }
+    Ok(lines)
+}
+
+fn differences(path: &str, old: &Json, new: &Json, lines: &mut Vec<String>) {
+    match new {
+        Json::Object(fields) => {
+            for (name, value) in fields {
+                differences(&format!("{path}.{name}"), &old[name], value, lines);
+            }
+        }
+        _ if old == new => {}
+        _ if old.is_null() => lines.push(format!("Set {path} to {new}.")),
+        _ => lines.push(format!("Change {path} from {old} to {new}.")),
+    }
+}
+
+fn rotation(spec: &Spec, policy: &Policy, rules: Option<&[Rule]>) -> Vec<String> {
+    let interval = format_millis(policy.interval.as_secs().saturating_mul(1000));
+    let mut lines = vec![
+        "Rewrite each node's encryption file without its comments, and keep its keys and earlier versions next to it.".to_owned(),
+        match policy.strategy {
+            Strategy::Random => format!("Generate an aesgcm key now and every {interval}, in a Secret of kube-system."),
+            _ => format!("Derive an aesgcm key now and every {interval}, in a Secret of kube-system; a Standby follows its Active."),
+        },
+    ];
+    match rules {
+        Some(rules) => {
+            let rules = Plan { resources: policy.resources.clone(), ..Plan::default() }.apply(rules);
+            lines.extend(managed(&rules, &policy.resources).map(|rule| rule_change(rule, policy)));
+        }
+        None => lines.push(format!(
+            "Encrypt {} and the other resources of their rules with it, in place of plaintext or today's cipher.",
+            policy.resources.join(", ")
+        )),
+    }
+    lines.push(format!("Rewrite every object of these resources, {} a second.", spec.rate()));
+    lines.push(format!(
+        "Remove identity from these rules, so that they no longer read plaintext, and unused keys beyond the newest {}.",
+        policy.keep
+    ));
+    lines
+}
+
+fn rule_change(Rule { resources, keys }: &Rule, policy: &Policy) -> String {
+    let resources = resources.join(", ");
+    match keys.first().filter(|key| !key.is_identity()) {
+        None => format!("Begin to encrypt {resources}, which are written in plaintext today."),
+        Some(key) if key.is_kms() && !policy.replace_kms => {
+            format!("Wait until spec.replaceKMS is set, because {key} encrypts {resources}.")
+        }
+        Some(key) => format!("Encrypt {resources} with it, in place of {key}."),
+    }
+}

@@ -8,6 +8,10 @@ use serde_json::Value as Json;
 /// The group of the generators that upstream lacks.
 const OWN_GROUP: &str = "generators.coffer.dev";
 
+/// The fields of `spec.provider` that ESO 2.10 has added. They are compared only if upstream has them.
+const LATER_FIELDS: [&str; 3] =
+    [".github.secretType", ".nebiusmysterybox.auth.workloadIdentity", ".openBao.auth.kubernetes"];
+
 /// Schema keywords that must be equal.
 const KEYWORDS: [&str; 14] = [
     "type",
@@ -107,6 +111,7 @@ impl Comparison {
         for (step, ours) in children(ours) {
             match theirs.remove(&step) {
                 Some(theirs) => self.schema(&format!("{path}{step}"), ours, theirs),
+                None if LATER_FIELDS.iter().any(|field| format!("{path}{step}").ends_with(field)) => {}
                 None => self.differences.push(format!("{path}{step}: not in upstream")),
             }
         }

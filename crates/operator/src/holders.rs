@@ -43,8 +43,6 @@ pub struct Inquiry {
     /// Whether the earlier credentials have ended or are about to, so that no restart waits for its window or for the
     /// repair of another workload.
     pub is_urgent: bool,
-    /// Whether the value has passed the login check, so that no pod has to show that it works.
-    pub has_logged_in: bool,
     /// Whether the server rejects the value before it. All workloads then restart at once, before the first search.
     pub is_cut_over: bool,
     /// The names from the last [`Sighting::Holders`]. A copy among them may have been deleted since.

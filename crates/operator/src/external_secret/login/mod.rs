@@ -12,6 +12,7 @@ use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::contract::{ProviderContext, ProviderError};
 use coffer_providers::login::{Outcome, Sessions, Target};
 use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_runtime::events::Severity;
 
 pub(super) use self::setting::Setting;
 use self::setting::{Authority, Login};
@@ -24,8 +25,10 @@ use crate::generator::Resolved;
 
 /// The pause after the first failure. It triples with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause while the server is unreachable, and while it rejects the login.
-const MAX_PAUSE: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(900));
+/// The longest pause while the server is unreachable.
+const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
+/// The longest pause while it rejects the login.
+const MAX_PAUSE: Duration = Duration::from_secs(900);
 /// During a pause, the present credential is tried after a tenth of the time so far, within these limits.
 const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 const AUTHORITY_KEY: &str = "ca.crt";
@@ -89,6 +92,8 @@ pub(super) struct Change {
     present: Option<Probe>,
     /// Whether a rotation revokes the present one.
     is_revocable: bool,
+    /// Whether the target was deleted. Its server may need it to start, and no working value is at stake.
+    is_repair: bool,
 }
 
 impl Change {
@@ -107,6 +112,7 @@ impl Change {
         let (new, present) = (login(&wanted.secret), existing.and_then(|it| login(it).ok()));
         let probe = |login| Probe::Annotated(Box::new((setting.clone(), login)));
         (present.is_none() || present.as_ref() != new.as_ref().ok()).then(|| Self {
+            is_repair: new.is_ok() && existing.is_none() && writer::has_synced(object),
             new: new.map(probe),
             present: present.filter(|_| writer::has_synced(object)).map(probe),
             is_revocable: false,
@@ -127,6 +133,7 @@ impl Change {
             new: Ok(Probe::Generated(by.clone(), new.values.clone())),
             present: present.map(|it| Probe::Generated(by.clone(), it.values.clone())),
             is_revocable: new.revocable,
+            is_repair: false,
         })
     }
 }
@@ -134,8 +141,8 @@ impl Change {
 /// The wait after a failed check, in which no store or generator is called. Its times are monotonic.
 #[derive(Clone)]
 pub(super) struct Pause {
-    /// That of the ExternalSecret. An edit or a request ends the pause.
-    version: String,
+    /// That of the ExternalSecret, and whether its target exists. A change of either ends the pause.
+    version: (String, bool),
     since: Duration,
     length: Duration,
     until: Duration,
@@ -155,14 +162,14 @@ impl Controller {
         self.shared.resolver.connections.generator_context(&object.key.namespace).1
     }
 
-    /// Tries each of `changes`. `None` if nothing was tried, or not all that a rotation revokes.
+    /// Tries each of `changes`. Returns `None` if none has logged in, or one that a rotation revokes has no check.
     pub(super) async fn check_logins(
         &self,
         (object, spec): (&ExternalSecret, &Spec),
         changes: Vec<Change>,
     ) -> Result<Option<Checked>, End> {
         let (mut checked, mut untried, mut annotated) = (None, 0, 0);
-        for Change { new, present, is_revocable } in changes {
+        for Change { new, present, is_revocable, is_repair } in changes {
             let (context, is_annotated) =
                 (self.login_context(object), matches!(new, Ok(Probe::Annotated(_))));
             annotated += usize::from(is_annotated);
@@ -182,7 +189,7 @@ impl Controller {
                 Some(Outcome::Accepted) => checked = checked.or(Some(Checked::Accepted)),
                 Some(Outcome::Rejected(why)) => {
                     let longest =
-                        writer::interval(spec).map_or(MAX_PAUSE.1, |it| it.clamp(MAX_PAUSE.0, MAX_PAUSE.1));
+                        writer::interval(spec).map_or(MAX_PAUSE, |it| it.clamp(MAX_OUTAGE_PAUSE, MAX_PAUSE));
                     self.pause(
                         object,
                         longest,
@@ -190,18 +197,28 @@ impl Controller {
                     );
                     return Err(undelivered(format!("the server has rejected the new values: {why}")));
                 }
+                Some(Outcome::Unreachable(why)) if is_repair => {
+                    let text = format!("the deleted target is written again without a login: {why}");
+                    self.event(object, Severity::Warning, "LoginSkipped", text);
+                    return Ok(None);
+                }
                 Some(Outcome::Unreachable(why)) => {
-                    self.pause(object, MAX_PAUSE.0, None);
+                    self.pause(object, MAX_OUTAGE_PAUSE, None);
                     return Err(undelivered(format!("the new values could not be tried: {why}")));
                 }
             }
         }
         // The annotation speaks for one generator.
-        Ok(checked.filter(|it| *it == Checked::CutOver || untried <= annotated))
+        let covers_all_revocable = untried <= annotated;
+        Ok(checked.filter(|it| *it == Checked::CutOver || covers_all_revocable))
+    }
+
+    fn pause_version(&self, object: &ExternalSecret) -> (String, bool) {
+        (object.synced_version(None), self.shared.caches.secrets.get(&object.target()).is_some())
     }
 
     fn pause(&self, object: &ExternalSecret, longest: Duration, watched: Option<Probe>) {
-        let (version, now) = (object.synced_version(None), self.shared.clock.monotonic());
+        let (version, now) = (self.pause_version(object), self.shared.clock.monotonic());
         self.remember(object, |memory| {
             let earlier = memory.pause.take().filter(|it| it.version == version);
             let (since, length) =
@@ -213,7 +230,7 @@ impl Controller {
     /// The time until the next look, if a refresh has to wait after a failed check.
     pub(super) async fn paused(&self, object: &ExternalSecret) -> Option<Duration> {
         let pause = self.remember(object, |memory| memory.pause.clone())?;
-        if pause.version != object.synced_version(None) || pause.until <= self.shared.clock.monotonic() {
+        if pause.version != self.pause_version(object) || pause.until <= self.shared.clock.monotonic() {
             return None;
         }
         if let Some(probe) = &pause.watched

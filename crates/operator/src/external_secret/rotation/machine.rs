@@ -205,7 +205,7 @@ fn judge(record: &mut Rotation, facts: &Facts<'_>) -> Verdict {
         }
         Some(proof)
             if let Some(fallback) = fallback
-                && (current.failed || !current.logged_in)
+                && (has_failed || !current.logged_in)
                 && (proof.is_untried || has_failed && !proof.is_in_use) =>
         {
             record.obstacle =

@@ -326,7 +326,6 @@ impl Case<'_> {
             secret: self.object.target(),
             since: current.delivered,
             known: Vec::new(),
-            has_logged_in: current.logged_in,
             is_cut_over: current.cut_over,
             rereads_files: rotation::rereads_files(&self.object.annotations),
             is_urgent: machine::urgency(record).is_some_and(|time| time <= now)

@@ -79,6 +79,27 @@ async fn an_unreachable_server_holds_no_unchanged_value() {
 }
 
 #[tokio::test]
+async fn a_deleted_target_returns_although_its_login_cannot_be_tried() {
+    let mut site = Site::running(leased("24h"), LONG).await;
+    site.annotate(CHECK, "https://localhost/me ca-configmap=absent".into());
+    site.rotate_and_pass(100).await;
+    site.world.api.delete_object(SECRETS, "ns", NAME);
+    site.pass(1).await;
+    assert_eq!((site.state().0, site.annotation(RESULT).as_str()), (2, ""));
+    assert!(site.world.events(NAME).contains("without a login"));
+}
+
+#[tokio::test]
+async fn after_a_halt_a_login_is_not_enough() {
+    let mut site = Site::checking(rotated(leased("24h"))).await;
+    site.outside().workloads[0].is_broken = true;
+    site.rotate_and_pass(20).await;
+    site.outside().workloads.fill_with(Default::default);
+    site.rotate_and_pass(200).await;
+    assert_eq!(site.live(), [1, 3]);
+}
+
+#[tokio::test]
 async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
     for (object, running) in [(rotated(leased("24h")), 2), (leased("24h"), 1)] {
         let mut site = Site::checking(object).await;

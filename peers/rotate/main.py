@@ -15,6 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import faults
+import logins
 import measure
 import tutorial
 from case import Case
@@ -25,7 +26,9 @@ Scenario = Callable[[Case], None]
 PARTS: dict[str, list[Scenario]] = {
     "steady": [measure.steady],
     "baseline": [measure.short_leases, measure.long_leases],
+    "cut-over": [logins.one_password],
     "faults": [
+        *(logins.bad_user, logins.generated),
         *(faults.killed, faults.held, faults.undo, faults.sealed, faults.emergency),
         *(faults.recreated, faults.untried, faults.revoked, faults.copied),
         *(faults.broken, faults.abandoned, faults.unrecorded, faults.inherited, faults.borrowed),

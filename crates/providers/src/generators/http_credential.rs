@@ -222,6 +222,10 @@ fn validate_paths<'a>(field: &str, mut paths: impl Iterator<Item = &'a String>) 
 /// Another value than the expected one is a rejection. A response without that member says nothing.
 fn require_success(response: Response, expect: &BTreeMap<String, String>) -> Result<()> {
     let response = response.success()?;
+    // A web interface or a sign-in proxy returns its page for any path and token.
+    if is_html(&response) && response.body.expose().trim_ascii_start().starts_with(b"<") {
+        return Err(response.error("the response is an HTML page; check the URL"));
+    }
     for (path, expected) in expect {
         let found = select::value(&response.body, path).map_err(|error| error.context(path))?;
         if found.expose() != expected.as_bytes() {

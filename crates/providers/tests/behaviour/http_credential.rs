@@ -133,6 +133,7 @@ async fn only_a_clear_response_is_a_login_a_rejection_or_a_revocation() {
     let (mut service, state) = (Service::new(), json!({"id": "1"}));
     for (status, body, outcome, is_revoked) in [
         (200, TOKEN, "Accepted", true),
+        (200, "<html>", "Unreachable", false),
         (302, TOKEN, "Unreachable", false),
         (401, TOKEN, "Rejected", false),
         (404, TOKEN, "Unreachable", true),

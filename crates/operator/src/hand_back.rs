@@ -241,6 +241,11 @@ async fn generator_risk(api: &Api, kind: &str, name: &str) -> Option<String> {
     if kind == CLUSTER_GENERATORS.kind {
         kind = match api.get::<Object>(&CLUSTER_GENERATORS, &ObjectKey::new("", name)).await {
             Ok(found) => found?.spec["kind"].as_str()?.to_owned(),
+            // ESO leaves the Secret of an unknown generator alone, so a missing permission need not stop the switch.
+            Err(error) if error.code == 403 => {
+                tracing::warn!(name, %error, "not checked: whether ESO has the kind of this ClusterGenerator");
+                return None;
+            }
             Err(error) => return Some(format!("its ClusterGenerator cannot be read: {error}")),
         };
     }

@@ -440,6 +440,7 @@ keyAgent:
   # The node's own API server. With IPv6, write https://[$(HOST_IP)]:6443.
   apiServerURL: https://$(HOST_IP):6443
   # age public keys. Each identity decrypts every backup of etcd; see docs/encryption/backups.md.
+  # The nodes keep the last setting; [none] ends escrow.
   escrowRecipients: []
   rbac:
     create: true

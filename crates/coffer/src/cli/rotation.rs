@@ -37,7 +37,8 @@ fn interval(text: &str) -> Result<Duration, String> {
 /// The escrow, in `coffer keys agent` and `coffer up`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct EscrowFlags {
-    /// Keep the keys in etcd, encrypted to these age public keys, so that a backup needs only an identity
+    /// Keep the keys in etcd, encrypted to these age public keys, so that a backup needs only an identity.
+    /// The node keeps the setting; none ends it
     #[arg(long, value_name = "KEY,…", value_delimiter = ',')]
     pub(crate) escrow_recipient: Vec<String>,
 }

@@ -110,6 +110,7 @@ impl Chain {
         let address = listener.local_addr().map_err(Failure::problem)?;
         let (kv, encryption) =
             data.open_store(&(&options.etcd).into(), &options.etcd.etcd_prefix, &clock, &random).await?;
+        let recipients = recipients.persist(&data.encryption()).map_err(Failure::problem)?;
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
         let (node_server, kubelets) = node::settings::private_server(&options.runtime).await?;

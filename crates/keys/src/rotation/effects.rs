@@ -36,7 +36,7 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
         if policy.strategy == Strategy::Random
             && current.as_ref().is_none_or(|config| escrow_recipients(config).is_empty())
         {
-            lines.push("Make new backups unreadable with today's keys. To save each new key, give the agents an --escrow-recipient.".to_owned());
+            lines.push("Make new backups depend on keys that only the nodes have, unless the agents have an --escrow-recipient.".to_owned());
         }
     }
     Ok(lines)

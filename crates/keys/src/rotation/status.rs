@@ -40,6 +40,7 @@ pub(super) struct Status {
     pub(super) rotation: State,
     /// The token that agents repeat after they have checked their servers again.
     pub(super) challenge: String,
+    /// Earlier releases read and write their warning under this name.
     #[serde(rename = "soleKeys")]
     pub(super) unescrowed: Vec<NodeKey>,
     pub(super) keyring: Keyring,

@@ -27,6 +27,9 @@ pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
              To see the change of each rule, run on a node: coffer keys init --dry-run --config FILE -o name\n",
             print::effects(&effects)
         );
+        if cluster.global.output != Output::Table {
+            say(text.trim_end());
+        }
         return print::either(cluster.global, &config, &text, "").map(|()| Exit::Done);
     }
     let change = Change { wait: Wait { wait: false, timeout: None }, dry_run: true };

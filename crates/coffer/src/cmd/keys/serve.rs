@@ -56,6 +56,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
         Failure::unreachable(error)
             .next("specify the API server's --encryption-provider-config with --config")
     })?;
+    let recipients = recipients.persist(&flags.config).map_err(Failure::problem)?;
     let server = match &flags.apiserver_url {
         Some(url) => {
             let config = client::configuration(cluster.global)?.with_server(url);

@@ -94,6 +94,7 @@ fn two_nodes_warn_until_their_keys_are_exported_or_escrowed() {
         let recipient = escrow_to(&mut cluster, identity);
         cluster.status("the escrows", |status| status.to_string().matches(&recipient).count() == 2);
     }
+    restart_agents(&mut cluster, "");
     let deletion = json!({"status": {"deployStatus": {"n0": {"escrow": null}, "n1": {"escrow": null}}}});
     cluster
         .send(0, "PATCH", &format!("{GROUP_PATH}/etcdencryptionconfigs/default/status"), &deletion)
@@ -103,6 +104,8 @@ fn two_nodes_warn_until_their_keys_are_exported_or_escrowed() {
     save(&cluster, "snapshot");
     cluster.keys("recover --snapshot=snapshot --identity=first --dry-run", 1);
     cluster.keys("recover --snapshot=snapshot --identity=second --dry-run", 0);
+    restart_agents(&mut cluster, "--escrow-recipient=none");
+    expect_unsaved(&cluster, &["key_2"]);
 }
 
 #[test]
@@ -159,12 +162,16 @@ fn generate(cluster: &Cluster, name: &str) -> String {
 /// Restarts the agents with the recipient of a new identity, and returns that.
 fn escrow_to(cluster: &mut Cluster, identity: &str) -> String {
     let recipient = generate(cluster, identity);
-    cluster.agent_flags = format!("--escrow-recipient={recipient}");
+    restart_agents(cluster, &format!("--escrow-recipient={recipient}"));
+    recipient
+}
+
+fn restart_agents(cluster: &mut Cluster, flags: &str) {
+    flags.clone_into(&mut cluster.agent_flags);
     for index in 0..cluster.agents.len() {
         cluster.agents[index].kill();
         cluster.agents[index] = cluster.agent(index);
     }
-    recipient
 }
 
 fn save(cluster: &Cluster, name: &str) {

@@ -3,6 +3,7 @@
 //! It is a part of the agent's report, so it is stored in the same write as the proof that a key is loaded.
 //! Only the node names the recipients. No permission in the cluster can add one, and no restore brings one back.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -14,15 +15,19 @@ use coffer_types::codec::stored::decode_untyped;
 use coffer_types::random::Random;
 use coffer_types::time::Timestamp;
 
-use super::{Collection, Identities, Protection};
+use super::files::{read, utf8};
+use super::{Collection, Identities, Protection, staged};
 use crate::backup::Backup;
 use crate::rotation::Error;
+use crate::rotation::agent::sibling;
 use crate::rotation::file::KeyFile;
 use crate::rotation::kinds::{config_key, escrow_key, to_json};
 use crate::rotation::layout::{KeyId, Rule};
 
 /// A post-quantum recipient adds 4 KiB to each node's report.
 const MOST_RECIPIENTS: usize = 8;
+/// In place of the recipients, this ends escrow.
+const NONE: &str = "none";
 
 /// The recipients of a node's escrow. By default there are none, and no escrow.
 #[derive(Debug, Clone, Default)]
@@ -35,14 +40,33 @@ impl Recipients {
             return Err(Error::Rejected(format!("an escrow can have at most {MOST_RECIPIENTS} recipients")));
         }
         let recipients = Self(keys.iter().map(|key| key.trim().to_owned()).collect());
-        if !keys.is_empty() {
+        if !recipients.names().is_empty() {
             recipients.protection()?.apply(SecretBytes::default())?;
         }
         Ok(recipients)
     }
 
+    /// Stores these recipients next to a node's configuration. If there are none, returns the stored ones.
+    pub fn persist(self, config: &Path) -> Result<Self, Error> {
+        let path = sibling(&config.canonicalize().unwrap_or_else(|_| config.to_owned()), "recipients.txt");
+        let failed = |cause: &dyn std::fmt::Display| Error::Rejected(format!("{}: {cause}", path.display()));
+        if !self.0.is_empty() {
+            let content = SecretBytes::from(self.0.join("\n") + "\n");
+            staged(&path, &content, |file| file.persist(&path)).map_err(|error| failed(&error))?;
+        } else if path.try_exists().unwrap_or(true) {
+            let content = utf8(read(&path)?);
+            let text = String::from_utf8_lossy(content.expose());
+            let lines = text
+                .split(['\r', '\n'])
+                .map(str::trim)
+                .filter(|line| !line.is_empty() && !line.starts_with('#'));
+            return Self::parse(&Vec::from_iter(lines.map(str::to_owned))).map_err(|error| failed(&error));
+        }
+        Ok(self)
+    }
+
     pub(in crate::rotation) fn names(&self) -> &[String] {
-        &self.0
+        if self.0 == [NONE] { &[] } else { &self.0 }
     }
 
     /// Returns the escrow of `keys` and of the file's rules.

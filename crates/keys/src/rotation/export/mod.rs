@@ -89,7 +89,8 @@ impl Collection {
     /// Creates the export with mode 0600. It appears complete or not at all, and replaces no file.
     pub fn write(&self, path: &Path, protection: &Protection, now: Timestamp) -> Result<Written, Error> {
         self.deliver(protection, now, |content| {
-            create(path, content).map_err(|error| format!("cannot create {}: {error}", path.display()))
+            staged(path, content, |file| file.persist_noclobber(path))
+                .map_err(|error| format!("cannot create {}: {error}", path.display()))
         })
     }
 
@@ -133,11 +134,16 @@ impl Collection {
     }
 }
 
-fn create(path: &Path, content: &SecretBytes) -> io::Result<()> {
+/// Writes a private file durably. `rename` moves it to `path` once it is complete.
+fn staged(
+    path: &Path,
+    content: &SecretBytes,
+    rename: impl FnOnce(tempfile::NamedTempFile) -> Result<std::fs::File, tempfile::PersistError>,
+) -> io::Result<()> {
     let directory = path.with_file_name(".");
     let mut file = tempfile::Builder::new().prefix(".coffer-export-").tempfile_in(&directory)?;
     file.write_all(content.expose())?;
     file.as_file().sync_all()?;
-    file.persist_noclobber(path)?;
+    rename(file)?;
     std::fs::File::open(directory)?.sync_all()
 }

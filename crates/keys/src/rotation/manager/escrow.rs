@@ -25,7 +25,7 @@ pub(super) async fn expose(manager: &Manager, observed: &mut Observed) {
     if let Err(error) = copy(manager, &observed.config, content).await {
         observed.members.discount_escrows(format!(
             "the file encrypts {CONFIG_CRD}, so the manager must write the escrow to etcd: {error}; \
-             fix that, or run the agents without --escrow-recipient"
+             fix that, or run the agents with --escrow-recipient none"
         ));
     }
 }
@@ -39,7 +39,7 @@ async fn copy(manager: &Manager, config: &Config, content: Bytes) -> Result<(), 
     if kv.range(request).await.map_err(Error::rejected)?.items.iter().any(|item| item.value == content) {
         return Ok(());
     }
-    // A former leader must not replace a newer copy.
+    // A former leader must not replace a newer copy. After a change, the status that reports the failure conflicts too.
     let compare = vec![Compare::ModRevision(config_key(&root).into(), version)];
     let success = vec![Op::Put { key, value: SharedValue(content), lease: 0 }];
     let response = kv.txn(Txn { compare, success, failure: Vec::new() }).await.map_err(Error::rejected)?;

@@ -188,7 +188,7 @@ impl Differences {
             ),
             (
                 0 < self.orphaned.count,
-                "Orphaned objects have no owner left. Delete them on the Standby, or restart its kube-controller-manager.",
+                "Orphaned objects have no owner left. Delete them on the Standby, or ignore them with a rule.",
             ),
             (
                 self.problem.is_none() && 0 < self.different.count + self.surplus.count,

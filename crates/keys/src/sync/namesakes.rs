@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coffer_store::kv::{Op, OpResponse, RangeRequest, Txn};
+use coffer_store::kv::{Op, OpResponse, RangeRequest, Txn, prefix_end};
+use coffer_store::stored_resource::stored_resource;
 
 use super::batch::Change;
+use super::diff::Cursor;
 use super::gate::Gate;
+use super::object::Object;
 use super::rules::{BUNDLES, CRDS};
-use super::{Error, Link};
+use super::{Error, Link, Side};
 
 /// Even a brief absence of one of these would take away keys, an API, permissions or storage.
 const REPLACED_IN_PLACE: [&str; 10] = [
@@ -27,6 +30,10 @@ const REPLACED_IN_PLACE: [&str; 10] = [
     "serviceaccounts/",
 ];
 
+/// Their controllers create no claims.
+const STATELESS: [&str; 7] =
+    ["cronjobs", "daemonsets", "deployments", "jobs", "replicasets", "replicationcontrollers", "services"];
+
 /// What a transaction needs so that it changes no object's UID.
 #[derive(Default)]
 pub(super) struct Namesakes {
@@ -37,7 +44,7 @@ pub(super) struct Namesakes {
 }
 
 impl Namesakes {
-    /// Sends one request, unless no change has a readable UID.
+    /// Sends no request unless a change has a readable UID.
     pub(super) async fn find(link: &Link, gate: &Gate, changes: &[Change]) -> Result<Self, Error> {
         let uid = |key: &[u8], value: &[u8]| {
             let path = key.strip_prefix(link.root.as_bytes())?;
@@ -59,7 +66,9 @@ impl Namesakes {
         for response in link.target.txn(reads).await.map_err(Error::Target)?.responses {
             let OpResponse::Range(mut found) = response else { continue };
             let Some(item) = found.items.pop() else { continue };
-            if uid(&item.key, &item.value).is_some_and(|own| arriving.get(&item.key) != Some(&own)) {
+            if uid(&item.key, &item.value).is_some_and(|own| arriving.get(&item.key) != Some(&own))
+                && !may_own_claims(link, &item.key).await?
+            {
                 deletions.push(Change::delete(item));
             } else {
                 arriving.remove(&item.key);
@@ -67,4 +76,23 @@ impl Namesakes {
         }
         Ok(Self { deletions, absent: arriving.into_keys().collect() })
     }
+}
+
+/// Whether deleting the object could make the garbage collector delete a claim, and so a volume's data.
+async fn may_own_claims(link: &Link, key: &[u8]) -> Result<bool, Error> {
+    let key = String::from_utf8_lossy(key);
+    let Some((kind, name)) = stored_resource(&link.root, &key) else { return Ok(true) };
+    if !kind.group.contains('.') && STATELESS.contains(&kind.resource) {
+        return Ok(false);
+    }
+    let namespace = name.trim_end_matches(|c| c != '/');
+    let start = link.key(&format!("persistentvolumeclaims/{namespace}"));
+    let mut claims = Cursor::new(Side::Target, start.clone()..prefix_end(&start), 0);
+    while let Some(item) = claims.next(link).await? {
+        let claim = Object::parse(&item.value).map(|it| it.metadata);
+        if claim.is_none_or(|it| !it.owner_references.is_empty() && !it.is_owned_by_pods()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

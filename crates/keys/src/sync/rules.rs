@@ -331,12 +331,16 @@ impl Rules {
         }
     }
 
-    /// Whether only a wildcard takes a line of `sync-equal.txt` into something excluded, such as `kube-system`.
+    /// Whether only a wildcard takes a sync rule into something excluded, such as `kube-system`.
     fn overreaches(&self, rule: &Rule, key: &[u8]) -> bool {
+        let (line, root) = (rule.pattern.as_bytes(), self.root.len());
+        let is_preset = |key: &[u8]| self.preset.excludes(&key[root..]).is_some();
+        if rule.kind.copies() && line.contains(&b'*') && is_preset(key) && !is_preset(line) {
+            return true;
+        }
         if rule.kind != RuleKind::SyncEqual {
             return false;
         }
-        let (line, root) = (rule.pattern.as_bytes(), self.root.len());
         let kind = Kind::of(&key[root..]).filter(|kind| self.defaults.excludes(kind).is_some());
         let mut ignored = self.rules.iter().filter(|it| it.kind == RuleKind::IgnorePrefix);
         kind.is_some_and(|kind| !kind.is_named_by(&rule.pattern[root..]))
@@ -345,7 +349,13 @@ impl Rules {
             || ignored.any(|it| it.matches(key) && !it.matches(line))
     }
 
-    pub(super) fn local_namespace(&self, key: &[u8]) -> Option<&str> {
+    /// Whether an ignore rule or a local namespace leaves the key to its site.
+    pub(super) fn ignores(&self, key: &[u8]) -> bool {
+        self.local_namespace(key).is_some()
+            || self.rules.iter().any(|it| !it.kind.copies() && it.matches(key))
+    }
+
+    fn local_namespace(&self, key: &[u8]) -> Option<&str> {
         let (resource, rest) = stored_resource(&self.root, std::str::from_utf8(key).ok()?)?;
         let namespace = if resource.is("namespaces") { rest } else { rest.split_once('/')?.0 };
         self.local_namespaces.iter().map(String::as_str).find(|local| *local == namespace)

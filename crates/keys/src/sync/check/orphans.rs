@@ -54,7 +54,7 @@ pub(super) async fn find(
                 present.unreadable.extend(key.rsplit('/').next().map(str::to_owned));
                 continue;
             };
-            if !found.owner_references.is_empty() && rules.local_namespace(&item.key).is_none() {
+            if !found.owner_references.is_empty() && !rules.ignores(&item.key) {
                 // A clone would keep the whole page in memory.
                 dependents.push((Bytes::copy_from_slice(&item.key), found.owner_references));
             }

@@ -34,6 +34,9 @@ pub(super) async fn unreadable(
     let path = printable(&secret.key[link.key("secrets/").len()..]);
     let (namespace, name) = path.split_once('/').unwrap_or_default();
     let read = standby.api.get::<IgnoredAny>(&SECRETS, &ObjectKey::new(namespace, name)).await;
+    if matches!(read, Ok(None)) {
+        return Ok(Some(format!("The Standby does not have the Secret {path} yet.")));
+    }
     Ok(read.err().map(|error| {
         format!("The Standby cannot read the Secret {path}: {error}\nBoth sites need the same provider name and key.")
     }))

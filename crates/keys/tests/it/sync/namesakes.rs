@@ -33,11 +33,17 @@ fn an_object_with_another_uid_is_deleted_before_it_is_replaced() {
         (SET, "own", &[1, 0, 1][..]),
         ("statefulsets/shop/db", "own", &[1, 0, 1]),
         ("example.com/things/shop/a", "own", &[1, 0, 1]),
+        ("statefulsets/data/db", "own", &[1, 2]),
+        ("example.com/databases/data/db", "own", &[1, 2]),
+        ("replicasets/data/web", "own", &[1, 0, 1]),
         (SET, "copy", &[1, 2]),
         ("namespaces/shop", "own", &[1, 2]),
     ] {
         let sites = marked();
         let mut process = sites.synced();
+        sites
+            .target
+            .put("persistentvolumeclaims/data/db", object("c", ["apps/v1", "StatefulSet", "db", "own"]));
         sites.target.put(path, generated(uid));
         sites.source.put(path, generated("copy"));
         process.settle();
@@ -92,8 +98,10 @@ fn a_check_reports_objects_whose_owners_are_proven_gone() {
         ("pods/shop/a", ["v1", "Secret", "db", "encrypted"], false),
         ("pods/shop/a", ["aggregated.example.com/v1", "Thing", "a", "elsewhere"], false),
         ("pods/kube-system/a", ["apps/v1", "ReplicaSet", "web-1", "own"], false),
+        ("pods/ignored/a", ["apps/v1", "ReplicaSet", "web-1", "own"], false),
     ] {
-        let sites = marked();
+        let mut sites = marked();
+        sites.rule("ignore-prefix-file.txt", "/registry/*/ignored/");
         sites.source.put(SET, generated("copy"));
         sites.source.put("secrets/shop/db", "k8s:enc:aesgcm:v1:key_1:one");
         sites.synced();

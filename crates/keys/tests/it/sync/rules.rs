@@ -235,6 +235,10 @@ fn the_standard_preset_copies_the_teams_namespaces_and_no_plugins_state() {
         );
     }
     assert!(standard.copies(&key("cilium.io/ciliumnetworkpolicies/shop/a")));
+    for file in [SYNC, "sync-equal.txt"] {
+        let wide = standard.clone().with("test", file, "/registry/*/shop/*").expect("valid");
+        assert!(!wide.copies(&key("cilium.io/ciliumendpoints/shop/a")));
+    }
     let asked = standard.with("test", SYNC, "/registry/cilium.io/").expect("valid");
     assert!(asked.copies(&key("cilium.io/ciliumidentities/1234")));
 }

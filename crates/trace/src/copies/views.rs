@@ -7,7 +7,7 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
 use flate2::bufread::GzDecoder;
-use memchr::{memchr, memchr2, memmem};
+use memchr::{memchr, memchr_iter, memchr2, memmem};
 
 use super::values::MIN_BYTES;
 
@@ -17,6 +17,8 @@ pub(super) const MAX_UNPACKED: u64 = 16 << 20;
 const MAX_NESTED: usize = 256 << 20;
 /// The encodings that are undone one inside another, as for a URL in JSON in base64.
 const MAX_DEPTH: usize = 3;
+/// In binary data of more bytes, only the runs of UTF-8 are decoded. The rest has every escape by chance.
+const MAX_BINARY: usize = 16 << 10;
 /// The start of a gzip stream.
 const GZIP: [u8; 3] = [0x1f, 0x8b, 8];
 /// Each decoder of escapes, with the byte that starts them.
@@ -131,6 +133,8 @@ impl<'a> Views<'a> {
 /// `text` without one encoding, for each that it may have. Of a nested text, only the lines with an escape are kept,
 /// so that a few escapes do not multiply a large file.
 fn decodings(text: &[u8], is_nested: bool) -> Vec<SecretBytes> {
+    let runs = (MAX_BINARY < text.len() && str::from_utf8(text).is_err()).then(|| text_runs(text));
+    let text = runs.as_ref().map_or(text, SecretBytes::expose);
     let present = ESCAPES.iter().filter(|(start, _)| memchr(*start, text).is_some());
     let decoded = present.filter_map(|(start, decode)| {
         let kept = is_nested.then(|| {
@@ -144,14 +148,35 @@ fn decodings(text: &[u8], is_nested: bool) -> Vec<SecretBytes> {
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(|byte| *byte == b'\n')
+    let mut start = 0;
+    memchr_iter(b'\n', text)
+        .chain([text.len()])
+        .map(move |end| &text[std::mem::replace(&mut start, end + 1)..end])
+}
+
+/// The runs of UTF-8 that are long enough for a value, each on its own line.
+fn text_runs(bytes: &[u8]) -> SecretBytes {
+    let runs = bytes.utf8_chunks().map(|it| it.valid().as_bytes()).filter(|it| MIN_BYTES <= it.len());
+    Vec::from_iter(runs).join(&b'\n').into()
+}
+
+/// Which bytes are no digits of the base64 that has these two `signs`. Comparisons would be mispredicted all the time.
+const fn separators(signs: [u8; 2]) -> [bool; 256] {
+    let (mut table, mut byte) = ([true; 256], 0_u8);
+    while byte.is_ascii() {
+        table[byte as usize] = !(byte.is_ascii_alphanumeric() || byte == signs[0] || byte == signs[1]);
+        byte += 1;
+    }
+    table
 }
 
 /// Every run of base64 in `text`, decoded on a line of its own. The lines of wrapped base64 are joined.
 fn from_base64(text: &[u8]) -> SecretBytes {
     const WRAPPED: [usize; 3] = [60, 64, 76];
+    static STANDARD: [bool; 256] = separators(*b"+/");
+    static URL_SAFE: [bool; 256] = separators(*b"-_");
     let (mut bytes, mut continues) = (Vec::with_capacity(2 * text.len() + 6), false);
-    let runs = text.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
+    let runs = text.split(|byte| STANDARD[usize::from(*byte)]);
     for run in runs.filter(|run| !run.is_empty()) {
         if continues || MIN_BYTES < run.len() {
             let start = bytes.len();
@@ -167,7 +192,10 @@ fn from_base64(text: &[u8]) -> SecretBytes {
     // The alphabet for URLs, as in a JWT, and the segments of a URL's path, which the loop above has joined.
     for line in lines(text) {
         let is_url = memmem::find(line, b"://").is_some();
-        for run in line.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')) {
+        if !is_url && memchr2(b'-', b'_', line).is_none() {
+            continue;
+        }
+        for run in line.split(|byte| URL_SAFE[usize::from(*byte)]) {
             if MIN_BYTES < run.len() && (is_url || memchr2(b'-', b'_', run).is_some()) {
                 let start = bytes.len();
                 match URL_SAFE_NO_PAD.decode_vec(run, &mut bytes) {
@@ -287,6 +315,18 @@ pub(super) fn unescaped(mut rest: &[u8]) -> SecretBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_binary_data_is_searched_without_multiplying_it() {
+        let digest = |it: u32| aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &it.to_le_bytes());
+        let noise = Vec::from_iter((0..1000).flat_map(|it| digest(it).as_ref().to_vec()));
+        let bytes = [&noise[..], b" p%40ssword-1 cEBzc3dvcmQtMg== ", &noise].concat();
+        let views = Views::new(&bytes);
+        for value in ["p@ssword-1", "p@ssword-2"] {
+            assert!(views.all().any(|it| memmem::find(it, value.as_bytes()).is_some()), "{value}");
+        }
+        assert!(views.all().map(<[u8]>::len).sum::<usize>() < 3 * bytes.len());
+    }
 
     #[test]
     fn gzip_inside_base64_is_unpacked_once_and_within_the_limit() {

@@ -332,8 +332,9 @@ impl Needle {
 
 /// Whether `whole` has `part` between separators, and so not as the start of a longer password.
 pub(super) fn is_word(part: &[u8], whole: &[u8]) -> bool {
-    memmem::find_iter(whole, part)
-        .any(|at| separates(whole[..at].last()) && separates(whole.get(at + part.len())))
+    part.len() <= whole.len()
+        && memmem::find_iter(whole, part)
+            .any(|at| separates(whole[..at].last()) && separates(whole.get(at + part.len())))
 }
 
 fn separates(byte: Option<&u8>) -> bool {

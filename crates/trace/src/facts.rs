@@ -2,7 +2,7 @@
 //!
 //! The report types describe objects and kinds as strings. Decisions use the types here instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::cluster::references::{Referrer, Usage};
 use crate::consumers::Holder;
+use crate::consumers::pod::Pod;
 use crate::consumers::starts::{self, PodStart};
 use crate::copies::OtherCopy;
 use crate::csi::Mount;
@@ -25,8 +26,8 @@ use crate::source::External;
 use crate::under_way;
 use crate::vacancy::Vacancy;
 use crate::{
-    AtRest, Consumer, Input, InputKind, Life, Search, SecretFacts, Severity, Source, Standing, UnderWay,
-    UseKind, ValueSearch, Verdict, Workload,
+    AtRest, Consumer, Input, InputKind, Life, Outlook, Search, SecretFacts, Severity, Source, Standing,
+    UnderWay, UseKind, ValueSearch, Verdict, Workload,
 };
 
 /// Everything that was gathered about one Secret.
@@ -42,6 +43,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) sources: Vec<(&'a External, Source)>,
     pub(crate) at_rest: AtRest,
     pub(crate) holders: Vec<Holder<'a>>,
+    /// `KIND/NAME` of the workloads that were failing before a rotation. They neither hold it nor prove its value.
+    pub(crate) broken: BTreeSet<String>,
     /// One for each workload of `holders`, in the order of the workloads.
     pub(crate) decisions: Vec<Decision<'a>>,
     pub(crate) under_way: Vec<UnderWay>,
@@ -72,6 +75,10 @@ pub(crate) struct Facts<'a> {
 }
 
 impl Facts<'_> {
+    pub(crate) fn was_broken(&self, pod: &Pod) -> bool {
+        self.broken.contains(&pod.workload.to_string())
+    }
+
     /// In progress if the stale pods of `workload` are being replaced or wait for their turn, and stale if their
     /// restart is withheld. Nobody is advised to restart it in either case.
     pub(crate) fn restart_of(&self, workload: &ObjectRef) -> Option<Standing> {
@@ -96,6 +103,9 @@ pub struct Trace {
     /// The standing of each item of `life.findings`. That of a warning is current.
     #[serde(rename = "findingStandings")]
     pub finding_standings: Vec<Standing>,
+    /// The outlook of each item of `life.findings`.
+    #[serde(skip)]
+    pub outlooks: Vec<Outlook>,
     /// Its unfinished rotations and restarts.
     #[serde(rename = "underWay")]
     pub under_way: Vec<UnderWay>,
@@ -131,7 +141,8 @@ impl Trace {
         facts: Facts<'_>,
         conclusion: Conclusion,
     ) -> Self {
-        let Conclusion { findings, finding_standings, not_checked, verdict, standing, summary } = conclusion;
+        let Conclusion { findings, finding_standings, outlooks, not_checked, verdict, standing, summary } =
+            conclusion;
         let restarts = Vec::from_iter(facts.decisions.iter().map(|it| facts.restart_of(it.workload)));
         let lines = |severity: Severity| {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
@@ -142,7 +153,7 @@ impl Trace {
         let has_tried = |it: &Holder<'_>| {
             // A Job that runs may be retrying its login, or may not have come to it.
             let is_batch = ["Job", "CronJob"].contains(&it.pod.workload.kind.as_str());
-            let serves = !(it.pod.finished || it.pod.terminating || is_batch);
+            let serves = !(it.pod.finished || it.pod.terminating || is_batch || facts.was_broken(it.pod));
             serves || it.pod.succeeded && changed < Some(it.pod.created)
         };
         let rotated = Vec::from_iter(timeline.iter().flat_map(|it| it.proven_changes()).map(|(key, _)| key));
@@ -192,6 +203,7 @@ impl Trace {
             kind: *kind,
             standing,
             finding_standings,
+            outlooks,
             under_way: facts.under_way,
             is_untried,
             is_in_use,

@@ -21,8 +21,8 @@ use crate::secret::Secret;
 use crate::source::External;
 use crate::text::{self, count};
 use crate::{
-    AtRest, Consumer, Entry, Evidence, Finding, InputKind, Life, Options, Part, Search, SearchResult,
-    Severity, Source, Standing, State, Traces, UnderWay, Verdict,
+    AtRest, Consumer, Entry, Evidence, Finding, InputKind, Life, Options, Outlook, Part, Search,
+    SearchResult, Severity, Source, Standing, State, Traces, UnderWay, Verdict,
 };
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
@@ -48,6 +48,7 @@ pub(crate) struct Conclusion {
     pub(crate) standing: Standing,
     pub(crate) finding_standings: Vec<Standing>,
     pub(crate) findings: Vec<Finding>,
+    pub(crate) outlooks: Vec<Outlook>,
     pub(crate) not_checked: Vec<String>,
     pub(crate) verdict: Verdict,
     pub(crate) summary: String,
@@ -57,7 +58,7 @@ pub(crate) struct Conclusion {
 struct Findings {
     /// The part that is being judged.
     part: Part,
-    all: Vec<(Finding, Standing)>,
+    all: Vec<(Finding, Standing, Outlook)>,
     not_checked: Vec<String>,
 }
 
@@ -76,6 +77,7 @@ impl Findings {
         self.all.push((
             Finding { severity, part: self.part, message, action, fix: fix.to_owned() },
             severity.into(),
+            Outlook::Open,
         ));
     }
 
@@ -84,6 +86,11 @@ impl Findings {
         if let Some(last) = self.all.last_mut() {
             last.1 = standing;
         }
+    }
+
+    /// Replaces the outlook of the findings from number `first` on.
+    fn expect(&mut self, first: usize, outlook: Outlook) {
+        self.all[first..].iter_mut().for_each(|it| it.2 = outlook);
     }
 
     fn gap(&mut self, Gap { message, flag }: Gap) {
@@ -128,7 +135,8 @@ impl Judge<'_> {
             found.add(Warning, format!("{UNFOUND}: {meaning}"));
         }
         let Findings { all, mut not_checked, .. } = found;
-        let (findings, finding_standings): (Vec<Finding>, Vec<Standing>) = all.into_iter().unzip();
+        let (findings, finding_standings, outlooks): (Vec<Finding>, Vec<Standing>, Vec<Outlook>) =
+            all.into_iter().collect();
         not_checked.extend(facts.not_checked.iter().cloned().chain(unsearched(&facts.searched)));
         let verdicts = findings.iter().map(|it| match it.severity {
             Problem => Verdict::Stale,
@@ -151,7 +159,7 @@ impl Judge<'_> {
             Standing::Stale => format!("Found {}", number("problem")),
         };
         let summary = summary(&qualified(result, &findings), &not_checked);
-        Conclusion { standing, finding_standings, findings, not_checked, verdict, summary }
+        Conclusion { standing, finding_standings, findings, outlooks, not_checked, verdict, summary }
     }
 
     /// They hold no wait, because a rotation waits for that very trace.
@@ -416,7 +424,7 @@ impl Judge<'_> {
                 true => format!("pod {} ({usage})", first.pod),
                 false => format!("{workload} ({}, {usage})", count(group.len(), "pod")),
             };
-            let restart = facts.restart_of(workload);
+            let (restart, known) = (facts.restart_of(workload), found.all.len());
             match first.state {
                 State::Current | State::Unknown if first.is_unhealthy() => {}
                 State::Current if !first.certain && facts.secret.is_some() => {
@@ -473,6 +481,9 @@ impl Judge<'_> {
                     }
                     found.stands(group[0].standing(restart));
                 }
+            }
+            if first.state == State::Stale || first.evidence == Evidence::SyncPeriod {
+                found.expect(known, Outlook::Passing);
             }
         }
     }
@@ -531,6 +542,7 @@ impl Judge<'_> {
                 true => facts.acknowledged.waives(&copy.object),
                 false => facts.acknowledged.covers(&copy.object),
             };
+            let known = found.all.len();
             match (copy.verdict, &copy.fix) {
                 (Verdict::Current, _) => {}
                 (Verdict::Stale, _)
@@ -556,6 +568,9 @@ impl Judge<'_> {
                     );
                 }
                 (Verdict::Unknown, _) => found.skipped("some copies"),
+            }
+            if copy.awaits_refresh() {
+                found.expect(known, Outlook::Passing);
             }
             if !counts && !copy.kind.is_record() {
                 found.skipped(match copy.kind {
@@ -583,6 +598,7 @@ impl Judge<'_> {
         if !self.options.mode().waits() {
             return;
         }
+        let known = found.all.len();
         for holder in facts.unchecked.iter().filter(|it| !it.acknowledged) {
             let (name, usage) = (holder.name(home), &holder.usage);
             let message = format!("{name} may hold an old value, which trace cannot check ({usage})");
@@ -593,6 +609,7 @@ impl Judge<'_> {
                 &format!("--acknowledge {}", text::quote(&name)),
             );
         }
+        found.expect(known, Outlook::NeedsPerson);
         for gap in facts.acknowledged.gaps(&self.inventory.searched, &facts.searched_widely) {
             found.gap(gap);
         }

@@ -61,7 +61,7 @@ use std::time::Duration;
 
 use coffer_http::{Proxies, SystemNetwork};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, Timestamp};
 
 pub use consumers::starts::PodStart;
 pub use consumers::uses::UseKind;
@@ -82,8 +82,8 @@ pub use report::{
     AtRest, Consumer, Entry, Evidence, Finding, Life, Overview, Part, Reference, Row, Search, SearchResult,
     SecretFacts, Severity, Source, State, ValueCopy, Verdict, Workload,
 };
-pub use row::{ListedSecret, Listing};
-pub use standing::Standing;
+pub use row::{ListedRotation, ListedSecret, Listing};
+pub use standing::{Outlook, Standing};
 pub use under_way::UnderWay;
 
 /// The settings of a trace.
@@ -103,6 +103,11 @@ pub struct Options {
     pub follow_copies: bool,
     /// The search of all Secrets and ConfigMaps for the values and for mirrors. With `None`, they are not read.
     pub value_search: Option<Arc<ValueSearch>>,
+    /// The only namespaces that are searched for holders and copies, or none for all. They have to include the Secret's.
+    pub searched_namespaces: Vec<String>,
+    /// When a rotation delivered the value, for its own restarts and traces. A workload or an aggregated API that was
+    /// broken by then says nothing about the credential, and does not count.
+    pub rotation_start: Option<Timestamp>,
     /// The special cases of the search for references and copies.
     pub reference_table: Arc<ReferenceTable>,
     /// The holders, copies and lists that do not count towards the verdict while they cannot be evaluated.
@@ -145,6 +150,8 @@ impl Options {
             verify: false,
             follow_copies: false,
             value_search: None,
+            searched_namespaces: Vec::new(),
+            rotation_start: None,
             reference_table: ReferenceTable::built_in(),
             acknowledged: Vec::new(),
             annotation_passes_old_values: false,

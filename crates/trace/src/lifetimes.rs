@@ -1,7 +1,7 @@
 //! When the credentials in a Secret expire, and what its companions know of their predecessors.
 
 use coffer_model::annotations::credentials::Credentials;
-use coffer_model::annotations::rotation::{COMPANION_TYPE, Rotation};
+use coffer_model::annotations::rotation::{COMPANION_TYPE, Fate, Rotation};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
@@ -43,7 +43,8 @@ impl Lifetimes {
                 continue;
             };
             found.expires = found.expires.into_iter().chain(record.expires).min();
-            found.retained.extend(record.rotation.previous().iter().map(|it| it.values(&companion.data)));
+            let unretired = record.rotation.previous().iter().filter(|it| it.fate != Fate::Unused);
+            found.retained.extend(unretired.map(|it| it.values(&companion.data)));
             found.companions.push(record);
         }
         Ok(found)

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::de::IgnoredAny;
 
-use crate::cluster::{Inventory, kinds, list};
+use crate::cluster::{Inventory, Scope, kinds, list};
 use crate::copies::lag::{Mirroring, Mirrors};
 use crate::holders::unchecked::{self, Acknowledged, Gap};
 use crate::holders::{self, Matches};
@@ -93,15 +93,21 @@ pub fn listing<'a>(
         rows.sort_by(|one, other| {
             (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))
         });
-        let mut matches =
-            holders::search(client, namespace, options, &own.keys().cloned().collect(), &[]).await;
+        let mut matches = holders::search(
+            client,
+            &Scope::of(namespace, options),
+            options,
+            &own.keys().cloned().collect(),
+            &[],
+        )
+        .await;
         matches.gaps.extend(is_partial.then(|| under_way::UNREAD.to_owned()));
         for listed in &mut rows {
             let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
             let Some((implied, acknowledged)) = own.remove(&key) else { continue };
             let whole = options.selector.is_none().then_some(namespace);
             mirrors.lag(&key, whole).iter().for_each(|lag| listed.note_lag(lag));
-            let found = matches.of(&key, implied);
+            let found = matches.of(&key, implied, 0 < listed.row.pods + listed.row.references);
             listed.row.references += found.len();
             listed.unchecked_holders =
                 acknowledged.holders(unchecked::among(&inventory.references(&key, None)).chain(found));

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::{Rotation, Stage};
 use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
@@ -67,6 +68,9 @@ pub struct ListedSecret {
     pub credential_expires: String,
     /// Its unfinished rotations and restarts.
     pub under_way: Vec<UnderWay>,
+    /// Its latest rotation, also a finished one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Box<ListedRotation>>,
     /// The number of the stale pods that are only possibly stale.
     pub possibly_stale_pods: usize,
     /// The number of the stale pods that a restart is about to replace.
@@ -77,10 +81,37 @@ pub struct ListedSecret {
     standing: Option<Standing>,
 }
 
+/// The rotation of a [`ListedSecret`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct ListedRotation {
+    /// The first stage that has not ended.
+    pub stage: Stage,
+    /// Whether it needs a person.
+    pub stuck: bool,
+    /// The number of the current generation. The first has replaced nothing.
+    pub generation: u64,
+    /// When the Secret got that generation, in RFC 3339.
+    pub delivered: String,
+}
+
+impl ListedRotation {
+    fn of(rotation @ &Rotation { stage, stuck, .. }: &Rotation) -> Option<Self> {
+        let current = rotation.current()?;
+        Some(Self {
+            stage,
+            stuck,
+            generation: current.number,
+            delivered: text::time(current.delivered.as_second()),
+        })
+    }
+}
+
 /// What Coffer's own Secrets say about a listed one.
 #[derive(Default)]
 pub(crate) struct Records {
     pub(crate) under_way: Vec<UnderWay>,
+    rotation: Option<ListedRotation>,
     /// For a caller that makes no requests, where the last round of a restart has left each workload.
     pub(crate) queued: BTreeMap<ObjectRef, Standing>,
     /// The first expiry of a lease that is renewed.
@@ -90,6 +121,8 @@ pub(crate) struct Records {
 impl Records {
     pub(crate) fn add(&mut self, companion: &Companion, options: &Options) {
         self.under_way.extend(UnderWay::rotation(companion, options));
+        let rotations = self.rotation.take().into_iter().chain(ListedRotation::of(&companion.rotation));
+        self.rotation = rotations.min_by_key(|it| (!it.stuck, it.stage));
         self.expires = self.expires.into_iter().chain(companion.expires).min();
     }
 }
@@ -139,6 +172,7 @@ pub(crate) fn row(
         changed: timeline.and_then(|it| it.last_change()).map(text::time).unwrap_or_default(),
         owner: secret.map(|secret| secret.owner.clone()).unwrap_or_default(),
         under_way: records.under_way.clone(),
+        rotation: records.rotation.clone().map(Box::new),
         standing: Some(Standing::Current),
         ..ListedSecret::default()
     };

@@ -25,6 +25,18 @@ pub enum Standing {
     Stale,
 }
 
+/// Whether a finding will end without a person, from most to least likely.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Outlook {
+    /// A restart, a refresh or the kubelet ends it, even if that takes long.
+    Passing,
+    /// It ends soon or not at all, like a failed request.
+    Open,
+    /// It lasts until a person acts.
+    NeedsPerson,
+}
+
 impl Standing {
     /// From most to least urgent.
     pub const ALL: &[Self] =

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use coffer_trace::Acknowledgement;
 
 use super::go_duration;
 
@@ -81,4 +82,18 @@ pub(crate) struct RetireFlags {
     /// The kubelets' syncFrequency; with coffer.dev/files-reread, files count as current after twice this time
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
     pub(crate) rotation_kubelet_sync_period: Duration,
+
+    /// Search only --rotation-namespaces; a holder or copy elsewhere then loses its credential unnoticed
+    #[arg(long, requires = "rotation_namespaces")]
+    pub(crate) rotation_limit_search: bool,
+
+    /// Holders that no rotation waits for: a whole `KIND[.GROUP]`, or `[NAMESPACE:]KIND/NAME`
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = acknowledgement)]
+    pub(crate) rotation_acknowledged_holders: Vec<Acknowledgement>,
+}
+
+fn acknowledgement(text: &str) -> Result<Acknowledgement, &'static str> {
+    let is_kind = text.chars().all(|it| it.is_ascii_alphanumeric() || ".-".contains(it));
+    let parsed = if is_kind { format!("*:{text}/*").parse() } else { text.parse() };
+    parsed.map_err(|_| "expected KIND[.GROUP] or [NAMESPACE:]KIND/NAME")
 }

@@ -1,10 +1,11 @@
-//! Paged lists, with two pages and one decoded object in memory at a time.
+//! Paged lists, with at most two pages and one decoded object in memory at a time.
 
 use std::collections::BTreeSet;
 
 use coffer_runtime::api::{ApiError, Resource, percent_encode};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
+use futures::AsyncBufReadExt as _;
 use jiff::fmt::rfc2822::DateTimeParser;
 use kube::{Client, Error};
 use serde::Deserialize;
@@ -13,7 +14,9 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::Scope;
 use super::object::{filled, items, string};
+use super::splitter::Splitter;
 use crate::{Search, SearchResult};
 
 /// kubectl's page size.
@@ -66,21 +69,44 @@ pub(crate) async fn each<T: DeserializeOwned>(
     }
 }
 
-/// Lists `resource` in all namespaces, and in `namespace` if that is forbidden. `name` is reported as searched, and
-/// `filter` continues the query.
+/// Like [`each`], with one object in memory instead of two pages. The server cannot work ahead meanwhile.
+async fn streamed(
+    client: &Client,
+    path: &str,
+    visit: &mut (dyn FnMut(SecretBytes) -> Result<(), Error> + Send),
+) -> Result<(), Error> {
+    let mut next = path.to_owned();
+    loop {
+        let request = http::Request::get(next).body(Vec::new()).map_err(Error::HttpError)?;
+        let (mut body, mut splitter) = (Box::pin(client.request_stream(request).await?), Splitter::default());
+        while let mut chunk @ [_, ..] = body.fill_buf().await.map_err(|it| Error::Service(it.into()))? {
+            let length = chunk.len();
+            std::iter::from_fn(|| splitter.next(&mut chunk)).try_for_each(&mut *visit)?;
+            body.consume_unpin(length);
+        }
+        let Page { metadata, .. } = decode(splitter.finish().expose())?;
+        let Some(token) = filled(&metadata["continue"]) else { return Ok(()) };
+        next = format!("{path}&continue=");
+        percent_encode(token, &mut next);
+    }
+}
+
+/// Lists `resource` in the whole `scope`. `name` is reported as searched, and `filter` continues the query.
 pub(crate) async fn everywhere<T: DeserializeOwned>(
     client: &Client,
     name: &'static str,
     resource: &Resource,
-    namespace: &str,
+    scope: &Scope<'_>,
     filter: &str,
     visit: &mut (dyn FnMut(T) + Send),
 ) -> Vec<Search> {
-    let path = |namespace: &str| format!("{}?{PAGED}{filter}", resource.path(namespace, "", ""));
-    let mut searches = vec![Search::new(name, "", each(client, &path(""), visit).await)];
-    if searches[0].result == SearchResult::Forbidden && resource.namespaced && !namespace.is_empty() {
-        searches.push(Search::new(name, namespace, each(client, &path(namespace), visit).await));
+    let mut visit = |item: SecretBytes| decode(item.expose()).map(&mut *visit);
+    let mut searches = Vec::new();
+    while let Some(namespace) = scope.next(resource, &searches) {
+        let path = format!("{}?{PAGED}{filter}", resource.path(namespace, "", ""));
+        searches.push(Search::new(name, namespace, streamed(client, &path, &mut visit).await));
     }
+    searches.retain(|it| scope.covers(it));
     searches
 }
 

@@ -5,6 +5,8 @@ pub(crate) mod list;
 pub(crate) mod object;
 pub(crate) mod reduced;
 pub(crate) mod references;
+mod scope;
+mod splitter;
 pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -20,11 +22,12 @@ use self::list::Discovery;
 use self::object::Object;
 use self::reduced::{Reduced, Role};
 use self::references::{Mention, Push, Referrer, Usage};
+pub(crate) use self::scope::Scope;
 use crate::consumers::pod::Pod;
 use crate::restart::Controller;
 use crate::secret::Timeline;
 use crate::source::{self, External, Store};
-use crate::{Input, InputKind, Reference, Search, SearchResult};
+use crate::{Input, InputKind, Options, Reference, Search, SearchResult};
 
 /// Lists that run at once.
 const CONCURRENT: usize = 6;
@@ -37,6 +40,8 @@ pub(crate) struct Inventory {
     pub(crate) pods: Vec<Pod>,
     /// The kinds whose uses pods and the templates of controllers have. Without any, pods have those of Secrets.
     inputs: &'static [InputKind],
+    /// See [`Options::searched_namespaces`].
+    limit: Vec<String>,
     /// Indexes into `pods`.
     users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
     /// The same by workload. The pods of a Job are also under its CronJob.
@@ -76,6 +81,11 @@ impl Inventory {
         resources: &[Resource],
     ) -> Self {
         Self::default().fill(client, clock, namespace, resources).await
+    }
+
+    /// An empty inventory that will keep to the searched namespaces.
+    pub(crate) fn within(options: &Options) -> Self {
+        Self { limit: options.searched_namespaces.clone(), ..Self::default() }
     }
 
     /// An empty inventory that will keep the uses of ConfigMaps and of templates too.
@@ -125,8 +135,9 @@ impl Inventory {
         resources: &[Resource],
     ) -> Self {
         let discovery = Discovery::read(client).await.unwrap_or_default();
+        let limit = self.limit.clone();
         let inventory = Mutex::new(Self { now: discovery.now.unwrap_or_else(|| clock.now()), ..self });
-        let lister = Lister { client, discovery, inventory };
+        let lister = Lister { client, scope: Scope::new([namespace], &limit), discovery, inventory };
         let searches =
             futures::stream::iter(0..resources.len()).map(|at| lister.search(resources[at], namespace));
         let searched: Vec<Search> = searches.buffered(CONCURRENT).concat().await;
@@ -305,12 +316,13 @@ impl Inventory {
 
 struct Lister<'a> {
     client: &'a Client,
+    scope: Scope<'a>,
     discovery: Discovery,
     inventory: Mutex<Inventory>,
 }
 
 impl Lister<'_> {
-    /// Lists all namespaces where they matter, and falls back to `namespace` if that is forbidden.
+    /// Lists the whole scope where other namespaces matter.
     async fn search(&self, resource: Resource, namespace: &str) -> Vec<Search> {
         let scope = if kinds::crosses_namespaces(&resource) { "" } else { namespace };
         if self.discovery.lacks(resource.group) {
@@ -319,10 +331,14 @@ impl Lister<'_> {
                 ..Search::new(resource.plural, scope, Ok(()))
             }];
         }
-        let mut searches = vec![self.list(resource, scope).await];
-        if searches[0].result == SearchResult::Forbidden && resource.namespaced && scope != namespace {
+        if !scope.is_empty() {
+            return vec![self.list(resource, scope).await];
+        }
+        let mut searches = Vec::new();
+        while let Some(namespace) = self.scope.next(&resource, &searches) {
             searches.push(self.list(resource, namespace).await);
         }
+        searches.retain(|it| self.scope.covers(it));
         searches
     }
 

@@ -15,7 +15,7 @@ use super::scan::{self, HELM_RELEASE, Rest, Revisions};
 use super::values::{HIDDEN, Value};
 use super::views::{self, Views};
 use crate::cluster::object::{members, string};
-use crate::cluster::{Inventory, kinds};
+use crate::cluster::{Inventory, Scope, kinds};
 use crate::holders;
 use crate::holders::literals::{self, Parts};
 use crate::secret::Secret;
@@ -80,13 +80,14 @@ pub fn locate<'a>(
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
-        let mut searched = scan::each(client, namespace, Revisions::All, &mut visit, &mut |_, _| ()).await;
+        let scope = Scope::of(namespace, options);
+        let mut searched = scan::each(client, &scope, Revisions::All, &mut visit, &mut |_, _| ()).await;
         let mut custom = |reference: ObjectRef, object: &Json| {
             visit(&reference.kind, &as_secret(&reference, object), &|| {
                 Parts::new(&object["metadata"]["labels"], &Json::Null, [])
             })
         };
-        let custom = holders::each_custom(client, namespace, &options.reference_table, &mut custom).await;
+        let custom = holders::each_custom(client, &scope, &options.reference_table, &mut custom).await;
         unread.extend(judge::unsearched(&searched));
         unread.extend(custom.iter().any(Search::is_incomplete).then(|| "some custom resources".to_owned()));
         searched.extend(custom);

@@ -9,7 +9,7 @@ use kube::Client;
 use super::scan;
 use crate::cluster::object::{Object, items};
 use crate::cluster::references::{Destination, Usage};
-use crate::cluster::{Inventory, list};
+use crate::cluster::{Inventory, Scope, list};
 use crate::consumers::pod::Pod;
 use crate::gather::Subject;
 use crate::holders::{Confidence, Holds, Match, literals, words};
@@ -43,8 +43,7 @@ impl Readers {
         Self { paths: paths.map(|it| (it, BTreeMap::new())).collect(), ..Self::default() }
     }
 
-    /// Lists all namespaces, or `namespace` if that is forbidden.
-    pub(super) async fn read_classes(&mut self, client: &Client, namespace: &str) -> Vec<Search> {
+    pub(super) async fn read_classes(&mut self, client: &Client, scope: &Scope<'_>) -> Vec<Search> {
         if self.paths.is_empty() {
             return Vec::new();
         }
@@ -52,7 +51,7 @@ impl Readers {
             let paths = self.paths_in(literals::text(&spec["parameters"]).expose());
             self.classes.insert(ObjectKey::new(&metadata.namespace, &metadata.name), paths);
         };
-        list::everywhere(client, csi::CLASSES.plural, &csi::CLASSES, namespace, "", &mut add).await
+        list::everywhere(client, csi::CLASSES.plural, &csi::CLASSES, scope, "", &mut add).await
     }
 
     pub(super) fn add_pod(&mut self, pod: &Pod, object: &Object) {

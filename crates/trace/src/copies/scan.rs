@@ -1,4 +1,4 @@
-//! Reads every Secret, ConfigMap, pod spec and kind with settings, one page at a time, and keeps the names of those
+//! Reads every Secret, ConfigMap, pod spec and kind with settings, one object at a time, and keeps the names of those
 //! that contain a value.
 
 use std::cell::LazyCell;
@@ -20,7 +20,7 @@ use super::readers::Readers;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
 use crate::cluster::object::{Object, items, members, string};
-use crate::cluster::{kinds, list};
+use crate::cluster::{Scope, kinds, list};
 use crate::consumers::pod::Pod;
 use crate::gather::Subject;
 use crate::holders::literals::{self, Parts};
@@ -49,7 +49,7 @@ pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
 /// with that workload. Coffer's internal Secrets are left out.
 pub(super) async fn each(
     client: &Client,
-    namespace: &str,
+    scope: &Scope<'_>,
     revisions: Revisions,
     visit: &mut (dyn FnMut(&str, &Secret, Rest<'_>) + Send),
     visit_pod: &mut (dyn FnMut(&Object, &ObjectRef) + Send),
@@ -59,7 +59,7 @@ pub(super) async fn each(
             visit(SECRETS.kind, &secret, &|| metadata(&secret));
         }
     };
-    let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, namespace, "", &mut secret).await;
+    let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, scope, "", &mut secret).await;
     let mut config_map = |object: ConfigMap| {
         let texts = object.data.into_iter().flatten().map(|(key, text)| (key, SecretBytes::from(text)));
         let bytes = object.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0.into()));
@@ -67,9 +67,8 @@ pub(super) async fn each(
         let object = Secret { immutable: object.immutable, ..Secret::of(object.metadata, data) };
         visit(CONFIG_MAPS.kind, &object, &|| metadata(&object));
     };
-    searched.extend(
-        list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, namespace, "", &mut config_map).await,
-    );
+    searched
+        .extend(list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, scope, "", &mut config_map).await);
     // Deployments are listed before their ReplicaSets, and Jobs before their pods.
     let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
     for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS]) {
@@ -115,17 +114,15 @@ pub(super) async fn each(
                 visit_pod(&object, &workload);
             }
         };
-        searched
-            .extend(list::everywhere(client, resource.plural, &resource, namespace, "", &mut program).await);
+        searched.extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut program).await);
     }
     for resource in kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE) {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
             visit(resource.kind, &named(&object.reference(resource.kind), data), &|| whole(&object));
         };
-        searched.extend(
-            list::everywhere(client, resource.plural, &resource, namespace, "", &mut annotated).await,
-        );
+        searched
+            .extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut annotated).await);
     }
     searched
 }
@@ -217,12 +214,12 @@ struct Revision {
 impl Scan {
     pub(crate) async fn read(
         client: &Client,
-        namespace: &str,
+        scope: &Scope<'_>,
         options: &Options,
         needles: &[Needles],
         mut readers: Readers,
     ) -> Self {
-        let classes = readers.read_classes(client, namespace).await;
+        let classes = readers.read_classes(client, scope).await;
         let (table, mode) = (&*options.reference_table, options.mode());
         let reads_containers = mode.waits() && options.verify;
         let mut scan =
@@ -247,17 +244,18 @@ impl Scan {
             let entries = Views::of(&object.data);
             scan.cut.extend(entries.iter().any(|(_, views)| views.is_cut).then(reference));
             let rest = LazyCell::new(rest);
+            let rest = LazyCell::new(|| (Views::of(&rest.settings), Views::of(&rest.records)));
             for (index, (needles, contained)) in needles.iter().zip(&mut scan.contained).enumerate() {
                 let (mut found, mut names) = (needles.search(&entries), needles.search_names(&object.data));
                 names.retain(|it| is_input && !found.old.contains(it));
                 found.old.extend(names);
                 if found.old.is_empty() && needles.knows_old_value() {
-                    let settings = Views::of(&rest.settings);
+                    let (settings, records) = &*rest;
                     if settings.iter().any(|(_, views)| views.is_cut) {
                         scan.cut.insert(reference());
                     }
-                    found.old = needles.search(&settings).old;
-                    for part in needles.search(&Views::of(&rest.records)).old {
+                    found.old = needles.search(settings).old;
+                    for part in needles.search(records).old {
                         scan.records.insert((index, literals::find(reference(), &part, Holds::Record)));
                     }
                 }
@@ -281,7 +279,7 @@ impl Scan {
                 pods.push(pod);
             }
         };
-        let mut searched = each(client, namespace, Revisions::Active, &mut visit, &mut visit_pod).await;
+        let mut searched = each(client, scope, Revisions::Active, &mut visit, &mut visit_pod).await;
         searched.extend(classes);
         Self { searched, readers, pods, ..scan }
     }
@@ -292,7 +290,7 @@ impl Scan {
         client: &Client,
         namespace: &str,
         options: &Options,
-        subjects: &[Subject],
+        subjects: &[&Subject],
         now: i64,
     ) {
         let written = subjects.iter().filter_map(|it| it.secret.as_ref()?.version().parse().ok()).min();
@@ -369,6 +367,6 @@ impl Scan {
 
     /// Whether the Secrets of all namespaces were read.
     pub(super) fn has_all_secrets(&self) -> bool {
-        self.searched.first().is_some_and(|it| it.result == SearchResult::Searched)
+        self.searched.first().is_some_and(|it| it.result == SearchResult::Searched && it.namespace.is_empty())
     }
 }

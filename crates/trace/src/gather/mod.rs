@@ -1,5 +1,8 @@
 //! Gathers the evidence about named Secrets and ConfigMaps.
 
+mod pass;
+mod shared;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,21 +17,20 @@ use futures::{FutureExt as _, StreamExt as _};
 use kube::{Client, Error};
 use serde::Deserialize;
 
+use self::pass::Case;
+pub use self::shared::Passes;
 use crate::cluster::references::Usage;
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::{Evaluator, Holder};
 use crate::copies::containers::Containers;
-use crate::copies::follow::{self, Followed, Follower};
-use crate::copies::readers::Readers;
+use crate::copies::follow::{self, Followed};
 use crate::copies::scan::Scan;
 use crate::copies::values::{self, Needles};
 use crate::copies::{CopyKind, OtherCopy, manifests, remote};
 use crate::facts::Facts;
-use crate::holders::literals::OldValues;
 use crate::holders::unchecked::{self, Acknowledged};
 use crate::holders::{self, Holds, Match, Matches};
 use crate::judge::Judge;
-use crate::lifetimes::Lifetimes;
 use crate::losses::{self, Loss};
 use crate::mode::Mode;
 use crate::owner::OwnerStatus;
@@ -96,94 +98,11 @@ pub fn report<'a>(
 ) -> BoxFuture<'a, Result<Traces, Error>> {
     // Boxed, so that it is compiled here and not again in every caller.
     Box::pin(async move {
-        let (mut subjects, mut unread) = (Vec::new(), Vec::new());
+        let mut cases = Vec::new();
         for name in names {
-            let key = ObjectKey::new(namespace, name);
-            let mut subject = Subject::read_again(client, key, options.recent_reads.as_deref()).await?;
-            if let Some(secret) = &mut subject.secret {
-                secret.lifetimes = Lifetimes::read(client, secret).await?;
-            }
-            if options.value_search.is_some() {
-                unread.extend(options.copies.predecessors.fill(client, &mut subject).boxed().await);
-            }
-            subjects.push(subject);
+            cases.push(Case::read(client, ObjectKey::new(namespace, name), options).await?);
         }
-        options.copies.date_all(&mut subjects);
-        let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
-        for subject in &subjects {
-            subject.add_owner(client, &mut inventory).await;
-        }
-        let (table, mode) = (&*options.reference_table, options.mode());
-        let (needles, mut scan) = match &options.value_search {
-            Some(search) => {
-                let mut needles: Vec<Needles> = subjects.iter().map(|it| search.needles(it, table)).collect();
-                for (index, subject) in subjects.iter().enumerate().filter(|(_, it)| it.is_absent()) {
-                    let names = options.departed.get(&subject.key);
-                    let successors = subjects
-                        .iter()
-                        .zip(&needles)
-                        .filter(|(it, _)| names.is_some_and(|all| all.contains(&it.key.name)));
-                    let successors =
-                        successors.filter_map(|(it, needles)| Some((&it.secret.as_ref()?.data, needles)));
-                    needles[index] = needles[index].inherited_by(&Vec::from_iter(successors));
-                }
-                let readers =
-                    if mode == Mode::Revoke { Readers::new(&inventory) } else { Readers::default() };
-                let scan = Scan::read(client, namespace, options, &needles, readers).await;
-                (needles, scan)
-            }
-            None => Default::default(),
-        };
-        let mut copies = Vec::new();
-        for (index, subject) in subjects.iter().enumerate() {
-            copies.push(
-                Follower { client, options, inventory: &inventory, scan: &scan }
-                    .copies(subject, index)
-                    .boxed()
-                    .await,
-            );
-        }
-        options.copies.date_all(copies.iter_mut().flatten().filter_map(|it| it.subject.as_mut()));
-        if mode == Mode::Revoke {
-            scan.read_deletions(client, namespace, options, &subjects, inventory.now.as_second())
-                .boxed()
-                .await;
-        }
-        if mode.has_given_value() {
-            for subject in copies.iter_mut().flatten().filter_map(|it| it.subject.as_mut()) {
-                unread.extend(options.copies.predecessors.fill(client, subject).boxed().await);
-            }
-        }
-        scan.searched.append(&mut unread);
-        let followed = copies.iter().flatten().filter_map(|it| it.subject.as_ref()).filter(|_| mode.waits());
-        let wanted = subjects.iter().chain(followed).map(|it| it.key.clone()).collect();
-        let values = subjects.iter().map(|it| &it.key).zip(&needles);
-        let values = Vec::from_iter(values.map(|(key, needles)| OldValues {
-            key,
-            needles,
-            writers: inventory.writers(key),
-        }));
-        let matches = holders::search(client, namespace, options, &wanted, &values).await;
-        let tracer = Tracer {
-            client,
-            options,
-            inventory: &inventory,
-            matches: &matches,
-            scan: &scan,
-            needles: &needles,
-        };
-        let mut gathered = Vec::new();
-        for (index, (subject, copies)) in subjects.iter().zip(copies).enumerate() {
-            gathered.push(tracer.gather(subject, index, copies).boxed().await);
-        }
-        // A container of any of the Secrets can have a given value.
-        let has_unfound_value = options.value_search.as_ref().is_some_and(|it| it.has_unfound_value());
-        let traces = subjects.iter().zip(gathered).map(|(subject, facts)| {
-            let facts = Facts { has_unfound_value, ..facts };
-            let conclusion = Judge { subject, inventory: &inventory, options }.conclude(&facts);
-            Trace::new(subject, facts, conclusion).concealed(options.value_search.as_deref())
-        });
-        Ok(Traces::new(traces.collect()))
+        Ok(Traces::new(pass::run(client, cases).await))
     })
 }
 
@@ -380,7 +299,7 @@ impl Tracer<'_> {
             };
         }
         facts.origin = self.origin(subject, &mut facts.not_checked).await;
-        facts.matches = self.matches_of(subject);
+        facts.matches = self.matches_of(subject, !(facts.holders.is_empty() && facts.referrers.is_empty()));
         facts.acknowledged = Acknowledged::new(options, &key.namespace, secret);
         let followed = copies.iter().filter(|it| !facts.acknowledged.ignores(&it.copy.object));
         let followed =
@@ -464,6 +383,15 @@ impl Tracer<'_> {
             }
         }
         facts.searched_widely = [matches.searched.as_slice(), &scan.searched].concat();
+        if let Some(start) = options.rotation_start {
+            facts.searched_widely.retain(|it| {
+                let was_down = matches.outages.get(it.resource).is_some_and(|it| *it <= start.as_second());
+                if was_down {
+                    tracing::warn!(secret = %key, group = it.resource, "an unavailable API is not searched for holders");
+                }
+                !was_down
+            });
+        }
         facts
             .not_checked
             .extend(unsearched_values(needles, scan, mode).into_iter().chain(matches.gaps.clone()));
@@ -542,11 +470,14 @@ impl Tracer<'_> {
         if timeline.is_some_and(|secret| secret.immutable) && facts.holders.iter().any(inferred) {
             facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
-        facts.holders = facts
-            .holders
-            .into_iter()
-            .map(|it| it.with_mark(local).with_health(local, self.options))
-            .collect();
+        if let (Some(record), Some(secret), Some(_)) = (&record, secret, self.options.rotation_start) {
+            facts.broken = record.broken_before(secret);
+        }
+        let rated = std::mem::take(&mut facts.holders).into_iter().map(|it| match facts.was_broken(it.pod) {
+            true => it.with_mark(local),
+            false => it.with_mark(local).with_health(local, self.options),
+        });
+        facts.holders = rated.collect();
         facts.losses = self.losses(subject, local, &facts);
         facts.vacancies = vacancy::find(subject.kind, &key.name, timeline, local, &facts.referrers);
         let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
@@ -595,9 +526,9 @@ impl Tracer<'_> {
         losses
     }
 
-    fn matches_of(&self, subject: &Subject) -> Vec<Match> {
+    fn matches_of(&self, subject: &Subject, is_used: bool) -> Vec<Match> {
         let implied = subject.secret.as_ref().map(|it| holders::implied(it, &self.options.reference_table));
-        self.matches.of(&subject.key, implied.unwrap_or_default())
+        self.matches.of(&subject.key, implied.unwrap_or_default(), is_used)
     }
 
     /// The objects that may hold a value from a copy, if copies are followed.
@@ -607,7 +538,7 @@ impl Tracer<'_> {
             _ if !self.options.mode().waits() => Vec::new(),
             Some(subject) => {
                 let referrers = self.inventory.references(&subject.key, subject.timeline.as_ref());
-                unchecked::among(&referrers).chain(self.matches_of(subject)).map(through).collect()
+                unchecked::among(&referrers).chain(self.matches_of(subject, true)).map(through).collect()
             }
             None => Vec::new(),
         }
@@ -719,7 +650,7 @@ impl Tracer<'_> {
             copy.is_flawed = true;
             copy.add(Verdict::Unknown, &format!("key {key} had an old value, and lacks a current one"));
         }
-        let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::default() };
+        let mut local = if is_config_map { Inventory::with_all_uses() } else { Inventory::within(options) };
         let is_deleted = subject.is_absent();
         if options.mode().waits() {
             let resources = match is_deleted && !is_config_map {
@@ -749,7 +680,7 @@ impl Tracer<'_> {
         if is_deleted && copy.kind == CopyKind::SameValue && is_forgotten {
             // Such an object may write it again or start a pod with it. The others are holders already.
             if let Some(Match { object, usage, .. }) =
-                self.matches_of(&subject).iter().find(|it| it.holds == Holds::Nothing && !is_config_map)
+                self.matches_of(&subject, true).iter().find(|it| it.holds <= Holds::Passed && !is_config_map)
             {
                 copy.add(Verdict::Unknown, &format!("it was deleted, and {object} still names it ({usage})"));
             }

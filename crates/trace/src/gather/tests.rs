@@ -73,3 +73,49 @@ async fn a_given_value_that_only_a_container_has_was_found() {
         }
     }
 }
+
+#[tokio::test]
+async fn waiting_traces_share_a_pass_and_a_later_one_gets_the_next() {
+    let (lists, mut listing) = tokio::sync::mpsc::unbounded_channel();
+    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let (lists, path) = (lists.clone(), request.uri().path().to_owned());
+        async move {
+            let secret = |name: &str, owner: &str| {
+                let data = json!({"a": STANDARD.encode(format!("value-of-{owner}"))});
+                json!({"metadata": {"namespace": owner, "name": name, "resourceVersion": "1"}, "data": data})
+            };
+            let (code, body) = match Vec::from_iter(path.split('/'))[..] {
+                [.., "v1", "secrets"] => {
+                    let (reply, owner) = tokio::sync::oneshot::channel::<&'static str>();
+                    lists.send(reply).unwrap();
+                    let owner = owner.await.unwrap();
+                    (200, json!({"metadata": {}, "items": [secret("copy", owner)]}))
+                }
+                [.., "denied", "secrets", "db"] => (403, json!({"status": "Failure", "code": 403})),
+                [.., namespace, "secrets", "db"] => (200, secret("db", namespace)),
+                _ => (404, json!({"status": "Failure", "code": 404, "reason": "NotFound"})),
+            };
+            http::Response::builder()
+                .status(code)
+                .body(kube::client::Body::from(body.to_string().into_bytes()))
+        }
+    });
+    let clock = Arc::new(SystemClock::new());
+    let passes = Passes::start(Client::new(service, "ns"), clock.clone());
+    let copies = |namespace: &str| {
+        let options = Options { value_search: Some(Arc::default()), ..Options::new(clock.clone()) };
+        passes
+            .trace(ObjectKey::new(namespace, "db"), options)
+            .map(|it| it.ok().map(|it| it.life.copies.len()))
+    };
+    let late = async {
+        let first = listing.recv().await.unwrap();
+        let server = async {
+            first.send("two").unwrap();
+            listing.recv().await.unwrap().send("one").unwrap();
+        };
+        futures::join!(copies("one"), server).0
+    };
+    let found = futures::join!(copies("one"), copies("denied"), copies("two"), late);
+    assert_eq!(found, (Some(0), None, Some(1), Some(1)));
+}

@@ -56,6 +56,8 @@ pub(super) struct Candidate<'a> {
     steps: Vec<Step>,
     shape: Shape,
     rule: Option<&'a FieldRule>,
+    /// Whether it is below a field with [`Role::Passes`].
+    is_passed: bool,
 }
 
 /// `rules` are those of the object's kind; a later one overrides an earlier one.
@@ -128,7 +130,15 @@ impl Walk<'_, '_> {
         {
             let (object, steps) = (self.object.clone(), self.steps.clone());
             let shape = Shape::Embedded;
-            self.found.push(Candidate { object, namespace, name, steps, shape, rule: None });
+            self.found.push(Candidate {
+                object,
+                namespace,
+                name,
+                steps,
+                shape,
+                rule: None,
+                is_passed: false,
+            });
         }
     }
 
@@ -175,6 +185,7 @@ impl Walk<'_, '_> {
                     steps: self.steps.clone(),
                     shape: shape(field, parent),
                     rule,
+                    is_passed: self.rules.iter().any(|it| it.passes(&path)),
                 });
             }
         }
@@ -218,16 +229,20 @@ impl Candidate<'_> {
     pub(super) fn rate(&self, schema: &Json) -> Option<Match> {
         let (confidence, role) = match self.rule {
             Some(rule) => (Confidence::Certain, rule.role),
-            None => (self.guess(schema)?, Role::Reads),
+            None => (self.guess(schema)?, if self.is_passed { Role::Passes } else { Role::Reads }),
         };
         let usage = match role {
-            Role::Reads => path(&self.steps),
+            Role::Reads | Role::Passes => path(&self.steps),
             Role::Writes => format!("writes it: {}", path(&self.steps)),
             Role::None => return None,
         };
         let reaches_pods =
             !matches!(self.shape, Shape::Embedded) && self.fields().any(|field| POD_FIELDS.contains(&field));
-        let holds = if role == Role::Reads && !reaches_pods { Holds::Possibly } else { Holds::Nothing };
+        let holds = match role {
+            Role::Reads if !reaches_pods => Holds::Possibly,
+            Role::Passes if !reaches_pods => Holds::Passed,
+            _ => Holds::Nothing,
+        };
         Some(Match { object: self.object.clone(), usage, confidence, holds })
     }
 
@@ -345,6 +360,29 @@ mod tests {
             assert_eq!(rated("other", spec, Json::Null).len(), 1);
         }
         assert_eq!(rated("other", json!({"secretName": "db"}), Json::Null), [""; 0]);
+    }
+
+    #[test]
+    fn a_deployment_tool_is_a_holder_only_if_it_reads_the_secret_or_no_user_is_seen() {
+        let flux = Resource::namespaced("helm.toolkit.fluxcd.io", "v2", "helmreleases", "HelmRelease");
+        let argo = Resource::namespaced("argoproj.io", "v1alpha1", "applications", "Application");
+        let (values, key) = (json!({"auth": {"existingSecret": "db"}}), ObjectKey::new("ns", "db"));
+        let (table, wanted) = (crate::ReferenceTable::built_in(), Wanted::from_iter([key.clone()]));
+        for (resource, spec, is_used, expected) in [
+            (flux, json!({"values": values}), true, Holds::Passed),
+            (flux, json!({"values": values}), false, Holds::Possibly),
+            (flux, json!({"valuesFrom": [{"kind": "Secret", "name": "db"}]}), true, Holds::Possibly),
+            (argo, json!({"sources": [{"helm": {"valuesObject": values}}]}), true, Holds::Passed),
+        ] {
+            let object = json!({"metadata": {"name": "web", "namespace": "ns"}, "spec": spec});
+            let found = candidates(&resource, &object, &table.fields_of(&resource), &wanted);
+            let rated = found.iter().filter_map(|it| it.rate(&Json::Null)).collect();
+            assert_eq!(
+                crate::holders::Matches::default().of(&key, rated, is_used)[0].holds,
+                expected,
+                "{spec}"
+            );
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The requests of the search: discovery, one list for each kind, and the schemas of the kinds with a candidate.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
@@ -17,8 +17,8 @@ use super::mentions::Texts;
 use super::rbac::Grants;
 use super::table::ReferenceTable;
 use super::{Holds, Match, Matches, Wanted, arguments, fields};
-use crate::cluster::object::{Object, items, string};
-use crate::cluster::{kinds, list};
+use crate::cluster::object::{Object, items, second, string};
+use crate::cluster::{Scope, kinds, list};
 use crate::{Options, Search};
 
 /// Requests that run at once.
@@ -35,10 +35,10 @@ const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-re
 const DEFINITIONS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
 
-/// Searches all namespaces for references to `wanted`, and custom resources for the old `values` of each Secret. What may not be listed there is listed in `namespace`.
+/// Searches for references to `wanted`, and custom resources for the old `values` of each Secret.
 pub(crate) fn search<'a>(
     client: &'a Client,
-    namespace: &'a str,
+    scope: &'a Scope<'a>,
     options: &'a Options,
     wanted: &'a Wanted,
     values: &'a [OldValues<'a>],
@@ -47,7 +47,7 @@ pub(crate) fn search<'a>(
         let table = &*options.reference_table;
         let searcher = Searcher {
             client,
-            namespace,
+            scope,
             table,
             wanted,
             values,
@@ -57,6 +57,7 @@ pub(crate) fn search<'a>(
             mentions: Mutex::default(),
         };
         let (mut custom, undiscovered) = discover(client, table).await;
+        let outages = if undiscovered.is_empty() { BTreeMap::new() } else { outages(client).await };
         let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
         custom.retain(|it| knows_old_value || !has_known_references(it));
         let annotated = kinds::ANNOTATED.into_iter().filter(|_| searcher.revokes);
@@ -86,7 +87,8 @@ pub(crate) fn search<'a>(
             gaps.extend(schemas.first().map(|_| format!("the schemas of {group}")));
             searched.extend(results);
         }
-        let mut matches = Matches { searched, gaps, ..searcher.matches.into_inner() };
+        gaps.extend(options.searched_namespaces.first().map(|_| "other namespaces".to_owned()));
+        let mut matches = Matches { searched, gaps, outages, ..searcher.matches.into_inner() };
         let grants = searcher.grants.into_inner();
         grants.resolve(wanted, &mut matches);
         matches.add_mentions(searcher.mentions.into_inner());
@@ -94,19 +96,18 @@ pub(crate) fn search<'a>(
     })
 }
 
-/// Passes every custom resource to `visit`. What may not be listed in all namespaces is listed in `namespace`.
+/// Passes every custom resource to `visit`.
 pub(crate) async fn each_custom(
     client: &Client,
-    namespace: &str,
+    scope: &Scope<'_>,
     table: &ReferenceTable,
     visit: &mut (dyn FnMut(ObjectRef, &Json) + Send),
 ) -> Vec<Search> {
     let (resources, mut searched) = discover(client, table).await;
     for resource in resources {
         let mut visit = |object: Json| visit(fields::reference(&resource, &object), &object);
-        searched.extend(
-            list::everywhere(client, full_name(&resource), &resource, namespace, "", &mut visit).await,
-        );
+        searched
+            .extend(list::everywhere(client, full_name(&resource), &resource, scope, "", &mut visit).await);
     }
     searched
 }
@@ -167,6 +168,19 @@ async fn discover(client: &Client, table: &ReferenceTable) -> (Vec<Resource>, Ve
     (resources, failures)
 }
 
+/// See [`Matches::outages`]. After a failed request, no group counts as one.
+async fn outages(client: &Client) -> BTreeMap<String, i64> {
+    let path = format!("/apis/apiregistration.k8s.io/v1/apiservices?{}", list::PAGED);
+    let mut all = BTreeMap::<String, i64>::new();
+    let mut visit = |service: Object| {
+        let available = service.condition("Available");
+        let since = second(&available["lastTransitionTime"]).filter(|_| available["status"] == "False");
+        let latest = all.entry(string(&service.spec["group"]).to_owned()).or_default();
+        *latest = since.unwrap_or(i64::MAX).max(*latest);
+    };
+    if list::each(client, &path, &mut visit).await.is_ok() { all } else { BTreeMap::new() }
+}
+
 async fn kinds_of(
     client: &Client,
     table: &ReferenceTable,
@@ -193,7 +207,7 @@ async fn kinds_of(
 
 struct Searcher<'a> {
     client: &'a Client,
-    namespace: &'a str,
+    scope: &'a Scope<'a>,
     table: &'a ReferenceTable,
     wanted: &'a Wanted,
     values: &'a [OldValues<'a>],
@@ -222,15 +236,17 @@ impl Searcher<'_> {
                 }
             }
         };
-        let mut searches =
-            list::everywhere(self.client, name, &resource, self.namespace, "", &mut visit).await;
+        let mut searches = list::everywhere(self.client, name, &resource, self.scope, "", &mut visit).await;
         let mut definition = Json::Null;
         if found.iter().any(fields::Candidate::needs_schema) {
             // The server's cache has the definition of a kind that it serves, and costs it a third of a read from etcd.
             let path = DEFINITIONS.path("", name, "") + "?resourceVersion=0";
             let read = list::get(self.client, &path).await.map(|it| definition = it);
             // An aggregated API has no definition.
-            searches.extend(Some(Search::new(DEFINITIONS.plural, "", read)).filter(Search::is_incomplete));
+            searches.extend(
+                Some(Search::new(DEFINITIONS.plural, "", read))
+                    .filter(|it| it.is_incomplete() && self.scope.covers(it)),
+            );
         }
         let version = items(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version);
         let schema = version.map_or(&Json::Null, |it| &it["schema"]["openAPIV3Schema"]);
@@ -267,7 +283,7 @@ impl Searcher<'_> {
             intern(&format!("arguments of {}", resource.plural)),
             if resource == kinds::PODS { OTHER_PODS } else { "" },
         );
-        list::everywhere(self.client, name, &resource, self.namespace, filter, &mut visit).await
+        list::everywhere(self.client, name, &resource, self.scope, filter, &mut visit).await
     }
 
     async fn annotations(&self, resource: Resource) -> Vec<Search> {
@@ -275,7 +291,7 @@ impl Searcher<'_> {
             let texts = Texts::of_annotations(&object.metadata.annotations);
             self.note_mentions(&object.reference(resource.kind), &texts);
         };
-        list::everywhere(self.client, resource.plural, &resource, self.namespace, "", &mut visit).await
+        list::everywhere(self.client, resource.plural, &resource, self.scope, "", &mut visit).await
     }
 
     fn note_mentions(&self, object: &ObjectRef, texts: &Texts<'_>) {
@@ -285,6 +301,6 @@ impl Searcher<'_> {
 
     async fn grants(&self, resource: Resource) -> Vec<Search> {
         let mut visit = |object: Json| self.grants.lock().add(resource.kind, &object, self.wanted);
-        list::everywhere(self.client, resource.plural, &resource, self.namespace, "", &mut visit).await
+        list::everywhere(self.client, resource.plural, &resource, self.scope, "", &mut visit).await
     }
 }

@@ -65,6 +65,8 @@ pub(crate) struct Match {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holds {
     Nothing,
+    /// A deployment tool passes the name on to the objects that it creates.
+    Passed,
     /// An old value was found where normally nothing reads it.
     Record,
     Possibly,
@@ -124,6 +126,8 @@ pub(crate) struct Matches {
     pub(crate) searched: Vec<Search>,
     /// The groups of objects that were not searched completely.
     pub(crate) gaps: Vec<String>,
+    /// Since when each API group has been unavailable in all its versions, in Unix seconds, or else `i64::MAX`.
+    pub(crate) outages: BTreeMap<String, i64>,
 }
 
 impl Matches {
@@ -154,9 +158,15 @@ impl Matches {
     }
 
     /// The matches of a Secret, with the `implied` ones, in order.
-    pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>) -> Vec<Match> {
+    ///
+    /// It `is_used` if the inventory has a user. Without any, a deployment tool has passed it to one that is not seen.
+    pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>, is_used: bool) -> Vec<Match> {
         let found = self.by_secret.get(key).into_iter().flatten().cloned();
-        found.chain(implied).collect::<BTreeSet<_>>().into_iter().collect()
+        let mut all = Vec::from_iter(BTreeSet::from_iter(found.chain(implied)));
+        if !is_used && all.iter().all(|it| it.holds < Holds::Possibly) {
+            all.iter_mut().filter(|it| it.holds == Holds::Passed).for_each(|it| it.holds = Holds::Possibly);
+        }
+        all
     }
 }
 

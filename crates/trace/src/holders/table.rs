@@ -51,6 +51,13 @@ pub(super) struct FieldRule {
 }
 
 impl FieldRule {
+    pub(super) fn passes(&self, path: &str) -> bool {
+        self.role == Role::Passes
+            && path
+                .strip_prefix(&self.path)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+    }
+
     pub(super) fn secret_name(&self, value: &str) -> String {
         [&self.prefix, value, &self.suffix].concat()
     }
@@ -62,6 +69,8 @@ pub(super) enum Role {
     #[default]
     Reads,
     Writes,
+    /// The names anywhere below the field are passed on to other objects.
+    Passes,
     /// The field does not name a Secret.
     None,
 }

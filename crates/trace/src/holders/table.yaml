@@ -17,6 +17,13 @@ fields:
 - {group: ceph.rook.io, kind: CephObjectStore, path: spec.gateway.sslCertificateRef}
 - {group: keda.sh, kind: TriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
 - {group: keda.sh, kind: ClusterTriggerAuthentication, path: "spec.azureKeyVault.secrets[].name", role: none}
+# Deployment tools put these names into other objects, and read no Secret for them.
+- {group: helm.toolkit.fluxcd.io, kind: HelmRelease, path: spec.values, role: passes}
+- {group: kustomize.toolkit.fluxcd.io, kind: Kustomization, path: spec.postBuild.substitute, role: passes}
+- {group: argoproj.io, kind: Application, path: spec.source, role: passes}
+- {group: argoproj.io, kind: Application, path: spec.sources, role: passes}
+- {group: argoproj.io, kind: Application, path: status, role: passes}
+- {group: argoproj.io, kind: ApplicationSet, path: spec.template, role: passes}
 
 secrets:
 - {controller: argo-cd, label: argocd.argoproj.io/secret-type}

@@ -141,7 +141,9 @@ impl Engine {
 
     /// A command that has nothing to do creates no record.
     async fn save(&mut self, stored: &mut Stored, plan: &Plan) -> Result<(), ApiError> {
-        let is_empty = |it: &Record| !it.is_active() && it.attempts.is_empty();
+        let is_empty = |it: &Record| {
+            !it.is_active() && it.attempts.is_empty() && it.inputs.values().all(|it| it.broken.is_empty())
+        };
         if self.policy.asked_at.is_some()
             && stored.version.is_none()
             && is_empty(&stored.record)
@@ -192,11 +194,13 @@ impl Engine {
         record: &Record,
     ) -> Result<Startable<'a>, Status> {
         let method = if let Status::Start(method) = action { *method } else { Method::Eviction };
-        let proof =
+        let mut proof =
             requirements::check(self.api.client(), member, method, record).await.map_err(|it| match it {
                 (Hindrance::Unanswered, why) => Status::Waiting(Wait::Retry(why)),
                 (hindrance, why) => Status::Stuck(hindrance, why),
             })?;
+        // The target of a rotation is never immutable, so no node has frozen a credential that will be revoked.
+        proof.skipped.recreated.retain(|_| !self.policy.is_rotation);
         // A workload whose budget refuses the first eviction must not take the turn of others.
         let opened = record.attempts.iter().rfind(|it| it.is_of(&member.name) && it.state == State::Starting);
         if let Some(restart) =

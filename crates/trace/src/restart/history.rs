@@ -26,6 +26,9 @@ pub(super) struct History {
     /// Whether a pod may still lack a change.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) is_undelivered: bool,
+    /// The workloads that were failing before its last change, and have not worked since. Only a rotation adds one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) broken: BTreeSet<String>,
     /// Its creation, if it is immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     immutable: Option<Time>,
@@ -102,6 +105,7 @@ impl Record {
             let version = Version::new(&self.key, input, &key, entry, dated.unwrap_or(now));
             if versions.last().is_none_or(|it| !it.is_same(&version)) {
                 history.is_undelivered |= last.is_some();
+                history.broken.clear();
                 versions.push(version);
                 // A command that is still running queues its workloads again. A halted one awaits this correction.
                 if let Some(queue) = self.queues.get_mut(input) {
@@ -151,6 +155,17 @@ impl Record {
                 .retain(|_, all| all.last().is_some_and(|it| !it.is_absent || now < it.since + MEMORY));
             is_used(input) && history.deleted.is_none_or(|it| now < it.0 + MEMORY)
         });
+    }
+
+    /// The workloads that were failing before `object` got its present values.
+    pub(crate) fn broken_before(&self, object: &Secret) -> BTreeSet<String> {
+        let input = Input::new(object.kind, object.key().name);
+        let history = self.inputs.get(&input).filter(|_| self.agrees(&input, &Content::new(object)));
+        history.map(|it| it.broken.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn was_broken(&self, input: &Input, workload: &str) -> bool {
+        self.inputs.get(input).is_some_and(|it| it.broken.contains(workload))
     }
 
     /// Whether the last version on record has exactly these values.

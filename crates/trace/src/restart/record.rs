@@ -26,6 +26,9 @@ pub(crate) struct Record {
     pub(super) attempts: Vec<Attempt>,
     /// The workloads of each unfinished change, as of the last round. No decision depends on it.
     pub(super) queues: BTreeMap<Input, BTreeMap<String, Queued>>,
+    /// The probation of the last restart among them, in seconds, for reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) probation: Option<u64>,
 }
 
 /// The random key of a record's fingerprints.

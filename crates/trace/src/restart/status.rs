@@ -1,6 +1,7 @@
 //! The changes that are under way. It makes the decisions of a round, and carries none of them out.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coffer_runtime::api::{Api, SECRETS};
 use futures::future::BoxFuture;
@@ -117,6 +118,8 @@ pub fn status<'a>(
         let snapshots = Vec::from_iter(all.iter().map(select));
         engine.introduce(&snapshots);
         let changes = snapshots.iter().flat_map(|snapshot| {
+            engine.policy.probation =
+                snapshot.observed.record.probation.map_or(PROBATION, Duration::from_secs);
             let plan = engine.decide(&snapshot.observed.record, snapshot, false);
             Vec::from_iter(
                 plan.record.queues.keys().filter_map(|input| change(snapshot, &plan, input, options)),

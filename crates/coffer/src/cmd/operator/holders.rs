@@ -7,10 +7,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Rotations, Sighting};
 use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_trace::gather::Passes;
 use coffer_trace::restart::{self, Action, Reports, Request};
 use coffer_trace::text::printable;
 use coffer_trace::{
-    Finding, Input, InputKind, Options, Part, Severity, Trace, ValueSearch, Verdict, gather, target, wait,
+    Acknowledgement, Finding, Input, InputKind, Options, Outlook, Part, Severity, Trace, ValueSearch,
+    Verdict, gather, target, wait,
 };
 use coffer_types::time::Clock;
 use kube::Client;
@@ -20,14 +22,44 @@ use crate::cli::rotate::RetireFlags;
 
 /// If more workloads fail, the cause is the new value.
 const URGENT_TOLERANCE: usize = 2;
+/// A trouble that may pass by itself needs a person once it has lasted so long.
+const LASTING: Duration = Duration::from_secs(120);
 
 /// Traces and restarts with one client.
+#[derive(Clone)]
 struct Tracer {
     client: Client,
     clock: Arc<dyn Clock>,
+    passes: Passes,
     kubelet_sync_period: Duration,
+    acknowledged: Vec<Acknowledgement>,
+    /// None stands for all.
+    searched_namespaces: Vec<String>,
     /// Without a namespace and inputs.
     request: Request,
+}
+
+impl Tracer {
+    fn new(client: Client, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            passes: Passes::start(client.clone(), clock.clone()),
+            kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
+            acknowledged: Vec::new(),
+            searched_namespaces: Vec::new(),
+            request: Request::default(),
+            client,
+            clock,
+        }
+    }
+
+    /// Options that remember no copy yet.
+    fn options(&self) -> Options {
+        let mut options = Options::new(self.clock.clone());
+        options.kubelet_sync_period = self.kubelet_sync_period;
+        options.acknowledged.clone_from(&self.acknowledged);
+        options.searched_namespaces.clone_from(&self.searched_namespaces);
+        options
+    }
 }
 
 /// `None` unless the flags name a namespace.
@@ -37,16 +69,16 @@ pub(super) fn rotations(
     flags: &RetireFlags,
     restarts: &RestartFlags,
 ) -> Option<Rotations> {
-    let mut request = Request::default();
+    let mut tracer = Tracer::new(client.clone(), clock.clone());
+    let request = &mut tracer.request;
     (request.evict, request.max_parallel) = (restarts.restart_evict, restarts.restart_max_parallel);
     request.probation = restarts.restart_probation;
-    let kubelet_sync_period = flags.rotation_kubelet_sync_period;
-    let mut rotations = Rotations::new(Arc::new(Tracer {
-        client: client.clone(),
-        clock: clock.clone(),
-        kubelet_sync_period,
-        request,
-    }));
+    tracer.kubelet_sync_period = flags.rotation_kubelet_sync_period;
+    tracer.acknowledged.clone_from(&flags.rotation_acknowledged_holders);
+    if flags.rotation_limit_search && flags.rotation_namespaces.iter().all(|it| it != "*") {
+        tracer.searched_namespaces.clone_from(&flags.rotation_namespaces);
+    }
+    let mut rotations = Rotations::new(Arc::new(tracer));
     rotations.namespaces.clone_from(&flags.rotation_namespaces);
     rotations.settling_time = flags.rotation_settling_time;
     Some(rotations).filter(|it| !it.namespaces.is_empty())
@@ -54,9 +86,7 @@ pub(super) fn rotations(
 
 /// For the demo, whose node reports what it has delivered, so that a short settling time is enough.
 pub(crate) fn of_demo(client: Client, clock: Arc<dyn Clock>) -> Rotations {
-    let kubelet_sync_period = Options::new(clock.clone()).kubelet_sync_period;
-    let mut rotations =
-        Rotations::new(Arc::new(Tracer { client, clock, kubelet_sync_period, request: Request::default() }));
+    let mut rotations = Rotations::new(Arc::new(Tracer::new(client, clock)));
     rotations.settling_time = Duration::from_secs(1);
     rotations
 }
@@ -78,10 +108,10 @@ impl Holders for Tracer {
     }
 
     async fn has_copies(&self, secret: &ObjectKey) -> bool {
-        let options = searching(Options::new(self.clock.clone()), &secret.name, false);
-        let traces =
-            gather::report(&self.client, &secret.namespace, std::slice::from_ref(&secret.name), &options)
-                .await;
+        let mut options = searching(self.options(), &secret.name, false);
+        // An acknowledged holder takes a new value by itself, but here it gets none.
+        options.acknowledged.clear();
+        let trace = self.passes.trace(secret.clone(), options).await;
         let is_doubt = |it: &Finding| {
             it.severity != Severity::Warning && matches!(it.part, Part::Secret | Part::Elsewhere)
         };
@@ -94,10 +124,7 @@ impl Holders for Tracer {
                 .map(|it| printable(&it.message).to_string());
             finding.or_else(|| (!trace.life.copies.is_empty()).then(|| "it has copies".to_owned()))
         };
-        let why = match traces {
-            Ok(traces) => traces.items.first().map_or_else(|| Some("it was not traced".to_owned()), doubt),
-            Err(error) => Some(ApiError::from(error).message),
-        };
+        let why = trace.map_or_else(|error| Some(error.message), |it| doubt(&it));
         why.inspect(
             |why| tracing::warn!(%secret, why, "a credential stays valid, because it may have a copy"),
         )
@@ -105,9 +132,8 @@ impl Holders for Tracer {
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
-        let mut options = Options::new(self.clock.clone());
-        options.kubelet_sync_period = self.kubelet_sync_period;
-        let options = searching(options, &inquiry.secret.name, inquiry.rereads_files);
+        let mut options = searching(self.options(), &inquiry.secret.name, inquiry.rereads_files);
+        options.rotation_start = Some(inquiry.since);
         let mut request = self.request.clone();
         request.inputs = Some(vec![Input::new(InputKind::Secret, &inquiry.secret.name)]);
         (request.namespace, request.wait) = (inquiry.secret.namespace, true);
@@ -116,18 +142,20 @@ impl Holders for Tracer {
             (request.max_parallel, request.keeps_windows) = (0, false);
         }
         Box::new(Case {
-            client: self.client.clone(),
+            tracer: self.clone(),
             name: inquiry.secret.name,
             options,
             request,
             known: inquiry.known,
             tolerance: if inquiry.is_urgent { URGENT_TOLERANCE } else { 0 },
+            searches: Trouble::default(),
+            restarts: Trouble::default(),
         })
     }
 }
 
 struct Case {
-    client: Client,
+    tracer: Tracer,
     name: String,
     /// They remember the copies that earlier searches have found.
     options: Options,
@@ -136,14 +164,27 @@ struct Case {
     known: Vec<String>,
     /// The failed workloads that the restarts go past.
     tolerance: usize,
+    searches: Trouble,
+    restarts: Trouble,
+}
+
+/// Since when every attempt has met an obstacle that is not known to pass, by the monotonic clock.
+#[derive(Default)]
+struct Trouble(Option<Duration>);
+
+impl Trouble {
+    /// Notes the outlook of one more attempt.
+    fn is_stuck(&mut self, outlook: Outlook, now: Duration) -> bool {
+        self.0 = self.0.or(Some(now)).filter(|_| outlook != Outlook::Passing);
+        outlook == Outlook::NeedsPerson || self.0.is_some_and(|since| since + LASTING <= now)
+    }
 }
 
 impl Case {
     /// The first of those that is a copy with a pod that may still have its earlier values. The others are forgotten.
     async fn former_copy(&mut self) -> Option<String> {
-        let mut options = Options::new(self.options.clock.clone());
-        (options.files_read_once, options.kubelet_sync_period) =
-            (self.options.files_read_once, self.options.kubelet_sync_period);
+        let mut options = self.tracer.options();
+        options.files_read_once = self.options.files_read_once;
         while let Some(name) = self.known.last() {
             let Some((namespace, input)) = as_copy(name) else {
                 self.known.pop();
@@ -151,7 +192,7 @@ impl Case {
             };
             (options.follow_copies, options.awaited) = (true, vec![input.name.clone()]);
             let namespace = namespace.unwrap_or(&self.request.namespace);
-            let obstacle = match gather::report_on(&self.client, namespace, &[input], &options).await {
+            let obstacle = match gather::report_on(&self.tracer.client, namespace, &[input], &options).await {
                 Ok(traces) => {
                     let mut findings = traces.items.iter().flat_map(|it| &it.life.findings);
                     let of_pods = |it: &&Finding| {
@@ -168,55 +209,28 @@ impl Case {
         }
         None
     }
-}
 
-#[async_trait]
-impl Inspection for Case {
-    async fn search(&mut self) -> Sighting {
-        let names = std::slice::from_ref(&self.name);
-        let failed = |obstacle: String| Sighting::Holders { obstacle, names: Vec::new() };
-        let found = match gather::report(&self.client, &self.request.namespace, names, &self.options).await {
-            Ok(traces) => {
-                // The trace judges the copies that it lists, and knows their acknowledgements.
-                let listed = Vec::from_iter(traces.items.iter().flat_map(|it| holders(it, |_| true)));
-                self.known.retain(|name| !listed.contains(name));
-                traces.items.first().map_or_else(|| failed("no report".to_owned()), sighting)
-            }
-            Err(error) => failed(format!("the holders are unknown: {}", ApiError::from(error).message)),
-        };
-        let (obstacle, mut names) = match found {
-            Sighting::Holders { obstacle, names } => (obstacle, names),
-            found => match self.former_copy().await {
-                Some(obstacle) => (obstacle, Vec::new()),
-                None => return found,
-            },
-        };
-        let is_copy = |name: &&String| as_copy(name).is_some();
-        names.extend(Vec::from_iter(
-            self.known.iter().filter(is_copy).filter(|it| !names.contains(it)).cloned(),
-        ));
-        Sighting::Holders { obstacle, names }
-    }
-
-    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
+    async fn roll(&self, progress: &mut (dyn FnMut(&str) + Send)) -> (Rollout, Outlook) {
         let mut options = Options::new(self.options.clock.clone());
-        options.files_read_once = self.options.files_read_once;
+        (options.files_read_once, options.rotation_start) =
+            (self.options.files_read_once, self.options.rotation_start);
         let (mut request, mut failure) = (self.request.clone(), None);
         loop {
-            let mut reports = match restart::roll(&self.client, &request, &options, progress).await {
+            let mut reports = match restart::roll(&self.tracer.client, &request, &options, progress).await {
                 Ok(reports) => reports,
-                Err(error) => return Rollout::Incomplete(ApiError::from(error).message),
+                Err(error) => return (Rollout::Incomplete(ApiError::from(error).message), Outlook::Open),
             };
             reports.culprits.retain(|it| !request.excluded.contains(it));
             let is_tolerated =
                 0 < self.tolerance && request.excluded.len() + reports.culprits.len() <= self.tolerance;
-            match rollout(&reports) {
-                Rollout::Complete => return failure.map_or(Rollout::Complete, Rollout::Failed),
+            let (rollout, outlook) = rollout(&reports);
+            match rollout {
+                Rollout::Complete => return (failure.map_or(Rollout::Complete, Rollout::Failed), outlook),
                 // A halt would end the restarts for good.
                 Rollout::Failed(why) if is_tolerated && reports.culprits.is_empty() => {
-                    return Rollout::Incomplete(why);
+                    return (Rollout::Incomplete(why), outlook);
                 }
-                rollout if !is_tolerated || reports.culprits.is_empty() => return rollout,
+                rollout if !is_tolerated || reports.culprits.is_empty() => return (rollout, outlook),
                 Rollout::Failed(why) => failure = failure.or(Some(why)),
                 _ => {}
             }
@@ -225,43 +239,94 @@ impl Inspection for Case {
     }
 }
 
-fn rollout(reports: &Reports) -> Rollout {
+#[async_trait]
+impl Inspection for Case {
+    async fn search(&mut self) -> Sighting {
+        let secret = ObjectKey::new(&self.request.namespace, &self.name);
+        let ((obstacle, outlook), mut names) = match self
+            .tracer
+            .passes
+            .trace(secret, self.options.clone())
+            .await
+        {
+            Ok(trace) => {
+                // The trace judges the copies that it lists, and knows their acknowledgements.
+                let listed = holders(&trace, |_| true);
+                self.known.retain(|name| !listed.contains(name));
+                if let Some(obstacle) = obstacle(&trace) {
+                    (obstacle, holders(&trace, |verdict| verdict != Verdict::Current))
+                } else if let Some(obstacle) = self.former_copy().await {
+                    ((obstacle, Outlook::Open), Vec::new())
+                } else {
+                    self.searches = Trouble::default();
+                    let is_in_use = trace.is_in_use;
+                    return if trace.is_untried { Sighting::Untried } else { Sighting::Nobody { is_in_use } };
+                }
+            }
+            Err(error) => {
+                ((format!("the holders are unknown: {}", error.message), Outlook::Open), Vec::new())
+            }
+        };
+        let is_copy = |name: &&String| as_copy(name).is_some();
+        names.extend(Vec::from_iter(
+            self.known.iter().filter(is_copy).filter(|it| !names.contains(it)).cloned(),
+        ));
+        match self.searches.is_stuck(outlook, self.tracer.clock.monotonic()) {
+            true => Sighting::Stuck { obstacle, names },
+            false => Sighting::Holders { obstacle, names },
+        }
+    }
+
+    async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
+        let begun = self.tracer.clock.monotonic();
+        let (rollout, outlook) = self.roll(progress).await;
+        let now = self.tracer.clock.monotonic();
+        // New pods are expected to be unready while a restart waits for them.
+        self.searches.0 = self.searches.0.map(|since| since + now.saturating_sub(begun));
+        match (rollout, self.restarts.is_stuck(outlook, now)) {
+            (Rollout::Incomplete(why), true) => Rollout::Stuck(why),
+            (rollout, _) => rollout,
+        }
+    }
+}
+
+fn rollout(reports: &Reports) -> (Rollout, Outlook) {
     let step = |actions: &[Action]| {
         let step =
             reports.items.iter().flat_map(|it| &it.workloads).find(|it| actions.contains(&it.action))?;
         Some(printable(&format!("{}: {}", step.name, step.message)))
     };
     let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
-    match step(&[Action::Failed]).or(problem).or_else(|| step(&[Action::Manual, Action::Blocked])) {
-        Some(why) if reports.has_failed => Rollout::Failed(why),
-        why => why.map_or(Rollout::Complete, Rollout::Incomplete),
+    let obstacles = [
+        (step(&[Action::Failed]).or(problem), Outlook::Open),
+        (step(&[Action::Manual]), Outlook::NeedsPerson),
+        (reports.hindrance.as_deref().map(printable), Outlook::Open),
+        (step(&[Action::Blocked]), Outlook::Passing),
+    ];
+    match obstacles.into_iter().find_map(|(why, outlook)| Some((why?, outlook))) {
+        Some((why, outlook)) if reports.has_failed => (Rollout::Failed(why), outlook),
+        Some((why, outlook)) => (Rollout::Incomplete(why), outlook),
+        None => (Rollout::Complete, Outlook::Passing),
     }
 }
 
-fn sighting(trace: &Trace) -> Sighting {
+/// The first of the findings that are least likely to pass.
+fn obstacle(Trace { life, outlooks, .. }: &Trace) -> Option<(String, Outlook)> {
     // The operator knows the state of the sync itself, and encryption at rest keeps no credential in use.
-    let counts = |it: &&Finding| !matches!(it.part, Part::Store | Part::Sync | Part::AtRest);
-    let life = &trace.life;
-    let first =
-        life.findings_of(Severity::Problem).chain(life.findings_of(Severity::Undetermined)).find(counts);
-    let Some(finding) = first else {
-        return if trace.is_untried {
-            Sighting::Untried
-        } else {
-            Sighting::Nobody { is_in_use: trace.is_in_use }
-        };
+    let counts = |it: &Finding| {
+        it.severity != Severity::Warning && !matches!(it.part, Part::Store | Part::Sync | Part::AtRest)
     };
+    let findings = life.findings.iter().zip(outlooks).filter(|(it, _)| counts(it));
+    let (finding, outlook) =
+        findings.rev().max_by_key(|(it, outlook)| (**outlook, it.severity == Severity::Problem))?;
     let obstacle = match finding.fix.strip_prefix("--acknowledge ") {
         Some(name) => format!(
-            "{}; to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}",
+            "{}; to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}, or to the operator's --rotation-acknowledged-holders",
             finding.message, life.name
         ),
         None => finding.message.clone(),
     };
-    Sighting::Holders {
-        obstacle: printable(&obstacle),
-        names: holders(trace, |verdict| verdict != Verdict::Current),
-    }
+    Some((printable(&obstacle), *outlook))
 }
 
 /// The workloads and copies whose verdict `counts`, and the holders that cannot be checked.
@@ -282,4 +347,25 @@ pub(crate) fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String>
 fn as_copy(name: &str) -> Option<(Option<&str>, Input)> {
     let (namespace, object) = name.split_once(':').map_or((None, name), |(it, object)| (Some(it), object));
     Some((namespace, target::parse(&[object.to_owned()]).ok()?.first()?.input()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rotation_is_stuck_if_it_needs_a_person_or_keeps_failing() {
+        let mut trouble = Trouble::default();
+        for (second, outlook, expected) in [
+            (0, Outlook::Passing, false),
+            (1000, Outlook::Open, false),
+            (1119, Outlook::Open, false),
+            (1120, Outlook::Open, true),
+            (1121, Outlook::Passing, false),
+            (1122, Outlook::Open, false),
+            (1123, Outlook::NeedsPerson, true),
+        ] {
+            assert_eq!(trouble.is_stuck(outlook, Duration::from_secs(second)), expected, "at {second}");
+        }
+    }
 }

@@ -100,6 +100,9 @@ pub struct Reports {
     /// The workloads whose failure has kept others from their restart. In one namespace, they can be excluded.
     #[serde(skip)]
     pub culprits: Vec<Target>,
+    /// Describes the first workload that is blocked or halted. A closed restart window does not count.
+    #[serde(skip)]
+    pub hindrance: Option<String>,
     /// What the caller should know, although it does not affect the verdict.
     #[serde(skip)]
     pub warnings: Vec<String>,
@@ -108,7 +111,14 @@ pub struct Reports {
 impl Reports {
     fn new(items: Vec<Report>) -> Self {
         let verdict = items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current);
-        Self { verdict, items, has_failed: false, culprits: Vec::new(), warnings: Vec::new() }
+        Self {
+            verdict,
+            items,
+            has_failed: false,
+            culprits: Vec::new(),
+            hindrance: None,
+            warnings: Vec::new(),
+        }
     }
 
     fn refusal(namespace: &str, problem: String) -> Self {
@@ -207,6 +217,7 @@ impl Command<'_> {
             excluded: request.excluded.clone(),
             keeps_windows: request.keeps_windows,
             awaits_all: request.wait && request.inputs.is_some(),
+            is_rotation: self.options.rotation_start.is_some(),
             is_dry_run: request.dry_run,
             evict: request.evict,
             max_parallel: request.max_parallel,

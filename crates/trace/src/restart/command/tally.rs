@@ -256,6 +256,8 @@ impl<'a> Tally<'a> {
         }
         let mut culprits =
             BTreeSet::from_iter(self.decisions().filter(|it| it.has_failed).map(|it| it.workload.clone()));
+        let hindered = self.decisions().find(|it| it.phase().needs_person());
+        let hindrance = hindered.map(|it| format!("{}: {}", it.workload, it.describe()));
         let mut has_failed = !culprits.is_empty();
         for outcome in self.outcomes.values_mut() {
             for decision in &outcome.decisions {
@@ -302,7 +304,13 @@ impl<'a> Tally<'a> {
             )
         };
         let culprits = culprits.iter().flat_map(|it| target::parse(&[it.to_string()])).flatten().collect();
-        Reports { has_failed, culprits, warnings: self.refusal.into_iter().map(warning).collect(), ..reports }
+        Reports {
+            has_failed,
+            culprits,
+            hindrance,
+            warnings: self.refusal.into_iter().map(warning).collect(),
+            ..reports
+        }
     }
 }
 

@@ -105,7 +105,9 @@ pub(super) fn open(
         implied: implied(member, &values),
         values,
         restart: Some(Restart { method, resumed: None, wanted, inputs: inputs.clone() }),
-        is_ignored: !is_repair && was_broken(member, inputs),
+        is_ignored: !is_repair
+            && (was_broken(member, inputs)
+                || inputs.iter().any(|it| facts.record.was_broken(it, &member.name))),
         ..Attempt::default()
     }
 }
@@ -212,6 +214,7 @@ fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
         }
         // A pod that was failing already says nothing about a value, unless that may be the correction.
         let is_excused = match troubled.is_empty() {
+            _ if facts.record.was_broken(read.input, &member.name) => true,
             true => {
                 read.pod.created < read.present.since
                     && read.pod.health.has_images()

@@ -14,9 +14,11 @@ use super::content::Digest;
 use super::decision::{Decision, Status, Wait};
 use super::member::Member;
 use super::observe::Snapshot;
+use super::onset::was_failing;
 use super::reads::Read;
 use super::record::{Queued, Record, State, Value, Values};
 use super::status::Phase;
+use super::symptoms;
 use crate::Input;
 use crate::target::Target;
 
@@ -30,6 +32,8 @@ pub(super) struct Policy {
     pub(super) keeps_windows: bool,
     /// Whether the pods that have a change must work even if no other pod lacks it.
     pub(super) awaits_all: bool,
+    /// Whether it delivers the value of a rotation.
+    pub(super) is_rotation: bool,
     /// Whether nothing is written, and every restart is presumed to succeed.
     pub(super) is_dry_run: bool,
     pub(super) evict: bool,
@@ -106,6 +110,7 @@ pub(super) fn decide(
     attempts.retain(|it| it.namespace.is_none() || it.state == State::Failed);
     let mut record = Record { attempts, ..record.clone() };
     note_progress(&mut record, snapshot, &decisions, policy);
+    members.iter().for_each(|it| note_broken(&mut record, it, policy));
     Plan { namespace: namespace.clone(), record, decisions, working }
 }
 
@@ -146,6 +151,26 @@ fn digests(record: &Record, snapshot: &Snapshot<'_>) -> BTreeMap<Value, Digest> 
     all
 }
 
+/// Records a failure from before a rotation, because its evidence fades with each crash and ends with the pod.
+fn note_broken(record: &mut Record, member: &Member<'_>, policy: &Policy) {
+    // The failure on an earlier value may be that of this one too.
+    let is_blamed =
+        record.attempts.iter().any(|it| it.is_of(&member.name) && it.trouble.is_some() && !it.is_ignored);
+    for input in &member.triggers {
+        let Some(history) = record.inputs.get_mut(input) else { continue };
+        let (changed, now) = (history.last_change(), member.now);
+        if member.live().any(|pod| symptoms::unproven(pod, policy.probation, now).is_none()) {
+            history.broken.remove(&member.name);
+        } else if policy.is_rotation
+            && !is_blamed
+            && member.live().next().is_some()
+            && member.live().all(|pod| pod.created < changed && was_failing(pod, changed, now))
+        {
+            history.broken.insert(member.name.clone());
+        }
+    }
+}
+
 /// Notes which changes are unfinished, for the next controller and for reports.
 fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Decision], policy: &Policy) {
     for (member, decision) in snapshot.members.iter().zip(decisions) {
@@ -176,6 +201,9 @@ fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Deci
         queue.retain(|name, _| exists(name));
         queue.values().any(|it| it.phase != Phase::Done)
     });
+    let has_start = decisions.iter().any(|it| it.status.is_action());
+    let probation = has_start.then_some(policy.probation.as_secs()).or(record.probation);
+    record.probation = probation.filter(|_| record.is_active());
     let reads = snapshot.members.iter().flat_map(|it| &it.reads);
     let lacked = BTreeSet::from_iter(reads.filter(|it| it.lacks()).map(|it| it.input));
     for (input, history) in &mut record.inputs {

@@ -1,0 +1,79 @@
+//! Cuts the items out of a list while its JSON arrives, because one page of Secrets can have 700 MB. Pure.
+//!
+//! It only follows strings and brackets. The caller decodes each item and the rest, which checks them.
+
+use coffer_types::SecretBytes;
+use memchr::memchr2;
+
+/// The brackets that are open around an item.
+const ITEMS: &[u8] = b"{[";
+
+#[derive(Default)]
+pub(super) struct Splitter {
+    /// The list so far. A `0` stands for each complete item.
+    text: Vec<u8>,
+    /// Where the last item starts in `text`.
+    start: usize,
+    open: Vec<u8>,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Splitter {
+    /// Consumes `input` up to the end of the next item, or all of it.
+    pub(super) fn next(&mut self, input: &mut &[u8]) -> Option<SecretBytes> {
+        let (mut at, mut is_complete) = (0, false);
+        while at < input.len() && !is_complete {
+            match input[at] {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' => self.is_escaped = true,
+                b'"' => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string => {
+                    at += memchr2(b'"', b'\\', &input[at..]).unwrap_or(input.len() - at);
+                    continue;
+                }
+                bracket @ (b'{' | b'[') => {
+                    if self.open == ITEMS {
+                        self.start = self.text.len() + at;
+                    }
+                    self.open.push(bracket);
+                }
+                b'}' | b']' => is_complete = self.open.pop().is_some() && self.open == ITEMS,
+                _ => {}
+            }
+            at += 1;
+        }
+        self.text.extend_from_slice(&input[..at]);
+        *input = &input[at..];
+        is_complete.then(|| {
+            let item = self.text.split_off(self.start);
+            self.text.push(b'0');
+            item.into()
+        })
+    }
+
+    /// The list without its items.
+    pub(super) fn finish(self) -> SecretBytes {
+        self.text.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_items_do_not_depend_on_the_chunks() {
+        let items = [r#"{"a":"}]\"\\","b":[{"c":[]}]}"#, "{}", r#"{"\\\"{":"é"}"#];
+        let list = |items: &str| format!(r#"{{"kind":"[{{","items":[{items}],"metadata":{{"a":[{{}}]}}}}"#);
+        let whole = list(&items.join(", "));
+        for size in 1..=whole.len() {
+            let (mut splitter, mut found) = (Splitter::default(), Vec::new());
+            for mut chunk in whole.as_bytes().chunks(size) {
+                found.extend(std::iter::from_fn(|| splitter.next(&mut chunk)).map(|it| it.expose().to_vec()));
+            }
+            assert_eq!(found, items.map(str::as_bytes), "{size}");
+            assert_eq!(splitter.finish().expose(), list("0, 0, 0").as_bytes());
+        }
+    }
+}

@@ -124,8 +124,12 @@ restarts:
 
 # Restarts holders and revokes credentials for `coffer rotate`. `restarts.evict`, `maxParallel` and `probation` apply.
 rotations:
-  # The namespaces that may use it, or ["*"]. With any, the operator may list every kind.
+  # The namespaces that may use it, or ["*"]. Each has to exist, and gets a Role that allows restarts.
   namespaces: []
+  # Searches only those namespaces for holders. Otherwise the operator may list every kind in the cluster.
+  limitSearch: false
+  # Kinds whose controllers take a new value by themselves, such as Ingress or GitRepository.source.toolkit.fluxcd.io.
+  acknowledgedHolders: []
   # These default to 30s and 1m.
   settlingTime: ""
   kubeletSyncPeriod: ""

@@ -27,11 +27,11 @@ fn helm(line: &str) -> Output {
 }
 
 /// Without the CRDs, unless `flags` ask for them.
-fn template(flags: &str) -> Output {
+pub(crate) fn template(flags: &str) -> Output {
     helm(&format!("template coffer {CHART} --namespace=coffer --set=installCRDs=false {flags}"))
 }
 
-fn succeeds(output: Output) -> String {
+pub(crate) fn succeeds(output: Output) -> String {
     assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
     output.stdout
 }

@@ -100,6 +100,12 @@ subjects:
 {{- end }}
 {{- end -}}
 
+{{/* Not empty if each namespace of rotations gets its own Role. */}}
+{{- define "coffer.hasRotationRoles" -}}
+{{- $namespaces := .Values.rotations.namespaces | default list -}}
+{{- if and $namespaces (not .Values.scopedRBAC) (not (has "*" $namespaces)) }}true{{ end -}}
+{{- end -}}
+
 {{/* The requests that the operator makes. */}}
 {{- define "coffer.operatorRules" -}}
 {{- $v := .Values -}}
@@ -148,15 +154,20 @@ subjects:
 - {apiGroups: [{{ toJson .apiGroup }}], resources: {{ toJson .resources }}, verbs: {{ toJson .verbs }}}
 {{- end }}
 {{- end }}
+{{- $local := include "coffer.hasRotationRoles" . }}
 {{- if $v.rotations.namespaces }}
+{{- if and $local $v.rotations.limitSearch }}
+- {apiGroups: [apiregistration.k8s.io], resources: [apiservices], verbs: [list]}
+{{- else }}
 - {apiGroups: ["*"], resources: ["*"], verbs: [list]}
+{{- end }}
 - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], verbs: [get]}
 {{- end }}
-{{- if or $v.restarts.enabled $v.rotations.namespaces }}
+{{- if or $v.restarts.enabled (and $v.rotations.namespaces (not $local)) }}
 {{ include "coffer.restartRules" $v.restarts }}
-{{- if $wide }}
-- {apiGroups: [""], resources: [nodes], verbs: [list]}
 {{- end }}
+{{- if and $wide (or $v.restarts.enabled $v.rotations.namespaces) }}
+- {apiGroups: [""], resources: [nodes], verbs: [list]}
 {{- end }}
 {{- range $v.rbac.extraRules }}
 - {{ toJson . }}

@@ -61,7 +61,9 @@
 {{- with $v.rotations.namespaces -}}
 {{- $_ := merge $flags (dict "rotation-namespaces" (join "," .) "rotation-settling-time" $v.rotations.settlingTime
   "rotation-kubelet-sync-period" $v.rotations.kubeletSyncPeriod "restart-probation" $v.restarts.probation
+  "rotation-acknowledged-holders" (join "," $v.rotations.acknowledgedHolders)
   "restart-max-parallel" (int $v.restarts.maxParallel | toString)) -}}
+{{- if $v.rotations.limitSearch }}{{ $_ := set $flags "rotation-limit-search" true }}{{ end -}}
 {{- if $v.restarts.evict }}{{ $_ := set $flags "restart-evict" true }}{{ end -}}
 {{- end -}}
 
@@ -82,6 +84,11 @@
 {{- if $v.rbac.create -}}
 {{- $rules := include "coffer.operatorRules" . | fromYamlArray -}}
 {{- include "coffer.role" (list $c (dict "ending" "-controller" "cluster" (not $v.scopedRBAC) "namespace" $scope "rules" $rules)) -}}
+{{- if include "coffer.hasRotationRoles" . -}}
+{{- $search := dict "apiGroups" (list "*") "resources" (list "*") "verbs" (list "list") -}}
+{{- $rules := append (include "coffer.restartRules" $v.restarts | fromYamlArray) $search -}}
+{{- range uniq $v.rotations.namespaces }}{{ include "coffer.role" (list $c (dict "ending" "-rotations" "namespace" . "rules" $rules)) }}{{ end -}}
+{{- end -}}
 {{- if $v.scopedRBAC }}{{ include "coffer.markerRole" $c }}{{ end -}}
 {{- if or $elect (hasKey $extra "enable-leader-election") -}}
 {{- include "coffer.leaseRole" (list $c (get $extra "leader-election-id" | default ($elect | ternary $lease "external-secrets-controller"))) -}}

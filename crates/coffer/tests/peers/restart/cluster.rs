@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Another project's kind, without its schema and its controller.
-    fn install(&self, api_version: &str, plural: &str, kind: &str, subresources: &Value) {
+    pub(super) fn install(&self, api_version: &str, plural: &str, kind: &str, subresources: &Value) {
         let (group, version) = api_version.split_once('/').expect("GROUP/VERSION");
         let schema =
             json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});

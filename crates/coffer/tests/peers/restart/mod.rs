@@ -10,6 +10,7 @@ mod kubelet;
 mod layers;
 mod mixed;
 mod namespace;
+mod neighbours;
 mod programs;
 mod rotate;
 mod twins;

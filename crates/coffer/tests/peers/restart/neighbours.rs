@@ -1,0 +1,169 @@
+//! Rotations beside ordinary neighbours, by an operator with the chart's flags and roles.
+
+use coffer_sim::peers::{Process, run, until};
+use http::Method;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::cluster::{Cluster, text};
+use super::command::{DB, crash};
+use super::namespace::{NEW, Namespace, OLD, next_second};
+use crate::chart::{succeeds, template};
+
+const ACCOUNT: &str = "system:serviceaccount:coffer:coffer";
+const FLUX: &str = "helm.toolkit.fluxcd.io/v2";
+const QUICK: &str = "--set=webhook.create=false,rotations.settlingTime=1s,restarts.probation=0s";
+
+fn is_allowed(cluster: &Cluster, request: &str) -> bool {
+    let line = format!("auth can-i {request} --as={ACCOUNT}");
+    cluster.server.kubectl().run(&Vec::from_iter(line.split(' '))).code == 0
+}
+
+/// `is_limited` is the value `rotations.limitSearch`.
+fn install(cluster: &Cluster, namespaces: &str, is_limited: bool, home: &TempDir) -> Process {
+    let manifests = succeeds(template(&format!(
+        "{QUICK},rotations.namespaces={{{namespaces}}},rotations.limitSearch={is_limited},rotations.acknowledgedHolders={{Ingress}}"
+    )));
+    // The stand-in for the kubelet must not get the operator's pod.
+    let access = manifests.split("\n---").filter(|it| !it.contains("\nkind: Deployment"));
+    cluster.server.kubectl().apply(&Vec::from_iter(access).join("\n---"));
+    until("the roles", || (is_allowed(cluster, "list pods -n tenant") != is_limited).then_some(()));
+    assert!(!is_allowed(cluster, "patch deployments -n tenant"));
+    let flags = manifests
+        .split([' ', '\n', '"', '\''])
+        .filter(|it| it.starts_with("--rotation-") || it.starts_with("--restart-"));
+    let (pki, mut command) = (cluster.server.pki(), crate::quiet());
+    pki.certificate("operator", ACCOUNT, &[], &[]);
+    command.args(["operator", "--live-addr=0", "--metrics-addr=0"]).args(flags);
+    Process::start(
+        "operator",
+        command.env("KUBECONFIG", pki.kubeconfig("operator", cluster.server.url())),
+        home.path(),
+    )
+}
+
+impl Namespace<'_> {
+    fn custom(&self, api_version: &str, plural: &str, kind: &str, name: &str, spec: &Value) {
+        let metadata = json!({"name": name, "annotations": {"coffer.dev/retire": "when-unused"}});
+        let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
+        self.cluster.send(
+            Method::POST,
+            &format!("/apis/{api_version}/namespaces/{}/{plural}", self.name),
+            &object,
+        );
+    }
+
+    /// Creates the ExternalSecret `db`, whose value no other namespace has.
+    fn credential(&self) {
+        let group = "external-secrets.io/v1";
+        for name in [OLD, NEW] {
+            let value = format!("{name}-of-{}", self.name);
+            let spec = json!({"provider": {"fake": {"data": [{"key": "db", "value": value}]}}});
+            self.custom(group, "secretstores", "SecretStore", name, &spec);
+        }
+        let source = json!({"secretKey": "a", "remoteRef": {"key": "db"}});
+        self.custom(
+            group,
+            "externalsecrets",
+            "ExternalSecret",
+            "db",
+            &json!({"secretStoreRef": {"name": OLD}, "data": [source]}),
+        );
+        self.wait_for_rotation(|it| it["stage"] == "finished");
+    }
+
+    fn replace_credential(&self) {
+        self.delete(&format!("secretstores/{OLD}"));
+        self.patch("externalsecrets/db", &json!({"spec": {"secretStoreRef": {"name": NEW}}}));
+    }
+
+    fn wait_for_rotation(&self, test: impl Fn(&Value) -> bool) -> Value {
+        until(&format!("the rotation in {}", self.name), || {
+            let list = self.get("secrets?fieldSelector=metadata.name=db.previous");
+            serde_json::from_str(text(&list["items"][0]["metadata"]["annotations"]["coffer.dev/rotation"]))
+                .ok()
+                .filter(&test)
+        })
+    }
+
+    #[track_caller]
+    fn assert_finishes(&self) {
+        let record = self.wait_for_rotation(|it| it["verified"] == 2 || it["stuck"] == true);
+        assert!(
+            record["verified"] == 2 && record["generations"][1]["failed"].is_null(),
+            "{}: {record}",
+            self.name
+        );
+    }
+}
+
+#[test]
+fn only_evidence_about_its_credential_holds_a_rotation() {
+    let (cluster, home) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
+    cluster.install(FLUX, "helmreleases", "HelmRelease", &Value::Null);
+    let [_, tenant, shop, reader, lone, limited] =
+        ["coffer", "tenant", "shop", "reader", "lone", "limited"].map(|it| Namespace::create(&cluster, it));
+    let mut operator = install(&cluster, "shop,reader,lone,limited", false, &home);
+    [&shop, &reader, &lone, &limited].iter().for_each(|it| it.credential());
+    let bystanders = [(&shop, "secrets/smtp"), (&tenant, "secrets/db")];
+    bystanders.iter().for_each(|(ns, secret)| ns.input(secret));
+    next_second();
+    for (ns, name) in [(&shop, "web"), (&shop, "audit"), (&lone, "audit"), (&limited, "web")] {
+        ns.workload(&format!("deployments/{name}"), DB, json!({}));
+    }
+    for (ns, secret) in bystanders {
+        ns.workload("deployments/bystander", &[&format!("{secret}/a")], json!({}));
+        ns.settle();
+        ns.change(secret, &[("a", NEW)]);
+    }
+    shop.custom(
+        FLUX,
+        "helmreleases",
+        "HelmRelease",
+        "web",
+        &json!({"values": {"database": {"existingSecret": "db"}}}),
+    );
+    reader.custom(
+        FLUX,
+        "helmreleases",
+        "HelmRelease",
+        "web",
+        &json!({"valuesFrom": [{"kind": "Secret", "name": "db"}]}),
+    );
+    let ingress = json!({"rules": [{"host": "shop.example.com"}], "tls": [{"secretName": "db"}]});
+    shop.custom("networking.k8s.io/v1", "ingresses", "Ingress", "web", &ingress);
+    // Its Service does not exist, so nothing is contacted.
+    let (services, name) = ("/apis/apiregistration.k8s.io/v1/apiservices", "v1.acme.example.com");
+    let spec = json!({"group": "acme.example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
+        "insecureSkipTLSVerify": true, "service": {"namespace": "default", "name": "absent"}});
+    cluster.send(Method::POST, services, &json!({"metadata": {"name": name}, "spec": spec}));
+    until("the outage", || {
+        let service = cluster.send(Method::GET, &format!("{services}/{name}"), &Value::Null);
+        (service["status"]["conditions"][0]["status"] == "False").then_some(())
+    });
+    lone.settle();
+    [&shop, &lone].iter().for_each(|it| crash(it, "audit", 2));
+    next_second();
+
+    [&shop, &reader, &lone].iter().for_each(|it| it.replace_credential());
+    until("the restart", || (shop.restarted() == ["web"]).then_some(()));
+    // The next crash erases the evidence that it was failing before.
+    crash(&shop, "audit", 3);
+    shop.assert_finishes();
+    lone.wait_for_rotation(|it| text(&it["obstacle"]).contains("no pod has worked"));
+    reader.wait_for_rotation(|it| it["stuck"] == true);
+    let trace = run(crate::quiet()
+        .args(["trace", "secret/db", "-n", "reader"])
+        .env("KUBECONFIG", &reader.kubeconfig));
+    assert!(trace.code == 1 && trace.stdout.contains("rotation stuck"), "{}", trace.stdout);
+
+    operator.kill();
+    let _operator = install(&cluster, "shop,limited", true, &home);
+    for ns in [&shop, &tenant] {
+        ns.add("secrets/copy", json!({"data": limited.get("secrets/db")["data"]}));
+    }
+    limited.replace_credential();
+    limited.wait_for_rotation(|it| it["holders"] == json!(["shop:Secret/copy"]));
+    shop.delete("secrets/copy");
+    limited.assert_finishes();
+}

@@ -38,6 +38,7 @@ def scenarios(stage: Stage) -> None:
         health.the_overview_shows_health_and_sorts(stage)
         health.a_secret_shows_health_first_and_collapses_the_rest(stage)
         health.other_holders_are_listed(stage)
+        rotation.the_overview_shows_rotations(stage)
         pages.etcd_is_audited(stage)
     pages.one_namespace_is_enough(stage)
     pages.outages_are_marked_and_end(stage)

@@ -4,7 +4,8 @@ import json
 import re
 import urllib.request
 
-from cluster import next_second, variable, volume
+from cluster import Json, next_second, variable, volume
+from pages import LONG_AGO
 from playwright.sync_api import expect
 from stage import CANARY, Stage
 
@@ -110,3 +111,24 @@ def follow(stage: Stage) -> None:
     expect(page.locator("#findings")).to_have_count(0)
     assert stage.shell(stage.copy("coffer trace").replace("--verify", "--kubelet-sync-period=1s")).count("key_3") == 1
     stage.shot("current")
+
+
+def the_overview_shows_rotations(stage: Stage) -> None:
+    page, cluster = stage.page, stage.cluster
+    cluster.create("", "namespaces", "billing")
+    rows: list[tuple[str, int, Json]] = [
+        ("cache", 1, {"stage": "finished"}),
+        ("db", 7, {"stage": "finished"}),
+        ("ledger", 3, {"stage": "rolling", "obstacle": "Deployment/ledger: restarting"}),
+        ("token", 2, {"stage": "verifying", "stuck": True, "obstacle": "Ingress/pay may hold an old value"}),
+    ]
+    for name, number, state in rows:
+        record = {"target": name, "generations": [{"number": number, "delivered": LONG_AGO}], **state}
+        metadata = {"annotations": {"coffer.dev/rotation": json.dumps(record)}}
+        cluster.create("billing", "secrets", name, stringData={"password": CANARY})
+        cluster.create("billing", "secrets", f"{name}.previous", metadata, type="coffer.dev/previous-values")
+    stage.go("/?namespace=billing&sort=rotation")
+    cells = ["verifying, stuck", "rolling", "first value", "rotated .* ago"]
+    expect(page.locator('td[data-label="Rotation"]')).to_have_text([re.compile(it) for it in cells])
+    expect(page.locator("#changes")).to_contain_text("billing/token · rotation stuck")
+    stage.shot("overview-rotations")

@@ -36,6 +36,7 @@ const COLUMNS = [
   { id: "findings", name: "Findings", cell: findings },
   { id: "owner", name: "Owner", cell: (row) => row.owner },
   { id: "sync", name: "Sync", kind: "short", cell: sync },
+  { id: "rotation", name: "Rotation", kind: "short", cell: rotation },
   { id: "pods", name: "Current pods", kind: "number", cell: pods },
   { id: "changed", name: "Changed", kind: "number", cell: (row) => time(row.changed) },
   { id: "age", name: "Age", kind: "number", cell: (row) => age(row.created) },
@@ -230,6 +231,15 @@ function findings(row) {
 /** @param {Row} row */
 function sync({ sync }) {
   return sync === "synced" ? muted(sync) : sync && badge("stale", sync);
+}
+
+/** @param {Row} row */
+function rotation({ rotation }) {
+  if (!rotation) return null;
+  const { stage, stuck, generation, delivered } = rotation;
+  if (stuck) return badge("stale", `${stage}, stuck`);
+  if (stage !== "finished") return badge("inProgress", stage);
+  return generation > 1 ? h("span", {}, "rotated ", time(delivered)) : muted("first value");
 }
 
 /** @param {Row} row */

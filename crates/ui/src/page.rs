@@ -13,11 +13,14 @@ const CHANGES: usize = 10;
 const NAMESPACES: usize = 1000;
 
 /// The columns that can be sorted, with each row's value, or `None` for an empty cell.
-const COLUMNS: [(&str, Cell); 7] = [
+const COLUMNS: [(&str, Cell); 8] = [
     ("name", |it| Some(Value::Name(&it.row.namespace, &it.row.name))),
     ("findings", |it| text(it.row.findings.first()?).map(Value::Text)),
     ("owner", |it| text(&it.owner).map(Value::Text)),
     ("sync", |it| text(it.row.sync).map(Value::Text)),
+    ("rotation", |it| {
+        it.rotation.as_ref().map(|it| Value::Rotation(!it.stuck, it.stage as u8, &it.delivered))
+    }),
     ("pods", |it| (0 < it.row.pods).then_some(Value::Number(it.row.pods))),
     ("changed", |it| text(&it.changed).map(|time| Value::Age(Reverse(time)))),
     ("age", |it| text(&it.created).map(|time| Value::Age(Reverse(time)))),
@@ -30,6 +33,8 @@ enum Value<'a> {
     Name(&'a str, &'a str),
     Text(&'a str),
     Number(usize),
+    /// The stuck ones come first, and of the finished ones the oldest.
+    Rotation(bool, u8, &'a str),
     /// The reports' times are in UTC, so their text has their order.
     Age(Reverse<&'a str>),
 }

@@ -242,6 +242,8 @@ pub(crate) enum Bench {
     Transform,
     /// Compare a whole template render with External Secrets' engine
     Template,
+    /// Measure eight concurrent rotations beside 60 Secrets of 700 kB
+    Rotations,
     /// Compare trace -A with kubectl; measure the search by value and the monitor
     Trace {
         /// Numbers of Secrets and pods; defaults to 1000 and 10000
@@ -356,6 +358,7 @@ impl Bench {
             Self::Authorization { bindings } => bench::authorization(bindings),
             Self::Transform => bench::transform(),
             Self::Template => templates::bench(),
+            Self::Rotations => trace::bench_rotations(),
             Self::Trace { sizes } => trace::bench(&sizes),
             Self::Restart { sizes } => restart::bench(&sizes),
             Self::Cel => bench::cel(),

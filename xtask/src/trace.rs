@@ -1,4 +1,4 @@
-//! `cargo xtask conformance trace` and `cargo xtask bench trace`. The scripts are in `peers/trace`.
+//! `cargo xtask conformance trace`, `bench trace` and `bench rotations`. The scripts are in `peers/trace`.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -42,4 +42,14 @@ pub(crate) fn bench(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
         planes.push(plane);
     }
     run(command.env("KUBECACHEDIR", directory.path().join("cache")))
+}
+
+/// Measures the operator during concurrent rotations beside large Secrets.
+pub(crate) fn bench_rotations() -> anyhow::Result<()> {
+    install(&["etcd", "kube-apiserver", "kubectl"])?;
+    let (coffer, home) = (crate::bench::binary()?, tempfile::tempdir()?);
+    let plane = ControlPlane::start(home.path(), &Options { upstream: true, ..Options::default() })?;
+    let mut command = Command::new("python3");
+    command.args([root().join("peers/trace/rotations_bench.py"), coffer]).arg(plane.port.to_string());
+    run(command.arg(plane.pki.path("")).arg(&plane.kubeconfig))
 }

@@ -69,7 +69,6 @@ pub struct ListedSecret {
     /// Its unfinished rotations and restarts.
     pub under_way: Vec<UnderWay>,
     /// Its latest rotation, also a finished one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Box<ListedRotation>>,
     /// The number of the stale pods that are only possibly stale.
     pub possibly_stale_pods: usize,

@@ -51,7 +51,7 @@ export interface Row {
   updatingPods: number;
   standing: Standing | null;
   underWay: UnderWay[];
-  rotation?: { stage: string; stuck: boolean; generation: number; delivered: string };
+  rotation: null | { stage: string; stuck: boolean; generation: number; delivered: string };
   created: string;
   changed: string;
   owner: string;

@@ -115,7 +115,7 @@ def follow(stage: Stage) -> None:
 
 def the_overview_shows_rotations(stage: Stage) -> None:
     page, cluster = stage.page, stage.cluster
-    cluster.create("", "namespaces", "billing")
+    cluster.create("", "namespaces", "treasury")
     rows: list[tuple[str, int, Json]] = [
         ("cache", 1, {"stage": "finished"}),
         ("db", 7, {"stage": "finished"}),
@@ -125,10 +125,10 @@ def the_overview_shows_rotations(stage: Stage) -> None:
     for name, number, state in rows:
         record = {"target": name, "generations": [{"number": number, "delivered": LONG_AGO}], **state}
         metadata = {"annotations": {"coffer.dev/rotation": json.dumps(record)}}
-        cluster.create("billing", "secrets", name, stringData={"password": CANARY})
-        cluster.create("billing", "secrets", f"{name}.previous", metadata, type="coffer.dev/previous-values")
-    stage.go("/?namespace=billing&sort=rotation")
+        cluster.create("treasury", "secrets", name, stringData={"password": CANARY})
+        cluster.create("treasury", "secrets", f"{name}.previous", metadata, type="coffer.dev/previous-values")
+    stage.go("/?namespace=treasury&sort=rotation")
     cells = ["verifying, stuck", "rolling", "first value", "rotated .* ago"]
     expect(page.locator('td[data-label="Rotation"]')).to_have_text([re.compile(it) for it in cells])
-    expect(page.locator("#changes")).to_contain_text("billing/token · rotation stuck")
+    expect(page.locator("#changes")).to_contain_text("treasury/token · rotation stuck")
     stage.shot("overview-rotations")

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::COMPANION_TYPE;
+use coffer_runtime::api::ObjectKey;
 
 use crate::Severity::{Problem, Undetermined, Warning};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Holder;
-use crate::copies::CopyKind;
+use crate::copies::{CopyKind, OtherCopy};
 use crate::csi::Mount;
 use crate::facts::Facts;
 use crate::gather::Subject;
@@ -569,7 +570,7 @@ impl Judge<'_> {
                 }
                 (Verdict::Unknown, _) => found.skipped("some copies"),
             }
-            if copy.awaits_refresh() {
+            if self.awaits_refresh(copy, facts) {
                 found.expect(known, Outlook::Passing);
             }
             if !counts && !copy.kind.is_record() {
@@ -579,6 +580,21 @@ impl Judge<'_> {
                 });
             }
         }
+    }
+
+    /// Whether a periodic refresh of a working ExternalSecret or PushSecret will bring `copy` the value.
+    fn awaits_refresh(&self, copy: &OtherCopy, facts: &Facts<'_>) -> bool {
+        // Only an object with an interval ever becomes overdue.
+        let later = self.inventory.now + jiff::SignedDuration::from_hours(30 * 24);
+        let is_pushed = facts.referrers.iter().filter(|it| *it.object == copy.object && !it.is_former).any(|it| {
+            matches!(it.usage, Usage::Pushed(push) if push.ready && push.replaces && push.is_overdue(later))
+        });
+        let writers = self.inventory.writers(&ObjectKey::new(copy.namespace(), &copy.object.name));
+        let is_pulled =
+            matches!(copy.kind, CopyKind::SameRemoteKey | CopyKind::KubernetesProvider | CopyKind::Pushed)
+                && !copy.keys.is_empty()
+                && writers.iter().any(|it| it.source.ready && it.is_overdue(later));
+        is_pushed || is_pulled
     }
 
     fn unchecked(&self, facts: &Facts<'_>, found: &mut Findings) {

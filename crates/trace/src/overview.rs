@@ -107,7 +107,7 @@ pub fn listing<'a>(
             let Some((implied, acknowledged)) = own.remove(&key) else { continue };
             let whole = options.selector.is_none().then_some(namespace);
             mirrors.lag(&key, whole).iter().for_each(|lag| listed.note_lag(lag));
-            let found = matches.of(&key, implied, 0 < listed.row.pods + listed.row.references);
+            let found = matches.of(&key, implied, inventory.has_consumer(&key));
             listed.row.references += found.len();
             listed.unchecked_holders =
                 acknowledged.holders(unchecked::among(&inventory.references(&key, None)).chain(found));

@@ -254,6 +254,18 @@ impl Inventory {
         self.users_of(InputKind::Secret, secret)
     }
 
+    /// Whether a pod, a pod template or a controller uses a Secret. An object that only copies it does not.
+    pub(crate) fn has_consumer(&self, secret: &ObjectKey) -> bool {
+        let referrers = self.references(secret, None);
+        !self.users(secret).is_empty()
+            || referrers.iter().any(|it| {
+                matches!(
+                    it.usage,
+                    Usage::PodTemplate(_) | Usage::Certificate | Usage::Credential(_) | Usage::Field(_)
+                )
+            })
+    }
+
     pub(crate) fn users_of(&self, kind: InputKind, key: &ObjectKey) -> Vec<&Pod> {
         self.users.get(&(kind, key.clone())).into_iter().flatten().map(|index| &self.pods[*index]).collect()
     }

@@ -107,12 +107,6 @@ impl OtherCopy {
         self.object.namespace.as_deref().unwrap_or_default()
     }
 
-    /// Whether the next refresh of an ExternalSecret or PushSecret brings it the value.
-    pub(crate) fn awaits_refresh(&self) -> bool {
-        matches!(self.kind, CopyKind::SameRemoteKey | CopyKind::KubernetesProvider | CopyKind::Pushed)
-            && (!self.keys.is_empty() || self.object.kind != SECRETS.kind && self.verdict == Verdict::Unknown)
-    }
-
     /// Puts its connection with the traced Secret before the evidence.
     fn explain(&mut self, connection: String) {
         let known = std::mem::replace(&mut self.message, connection);

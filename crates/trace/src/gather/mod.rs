@@ -299,7 +299,7 @@ impl Tracer<'_> {
             };
         }
         facts.origin = self.origin(subject, &mut facts.not_checked).await;
-        facts.matches = self.matches_of(subject, !(facts.holders.is_empty() && facts.referrers.is_empty()));
+        facts.matches = self.matches_of(subject);
         facts.acknowledged = Acknowledged::new(options, &key.namespace, secret);
         let followed = copies.iter().filter(|it| !facts.acknowledged.ignores(&it.copy.object));
         let followed =
@@ -526,9 +526,9 @@ impl Tracer<'_> {
         losses
     }
 
-    fn matches_of(&self, subject: &Subject, is_used: bool) -> Vec<Match> {
+    fn matches_of(&self, subject: &Subject) -> Vec<Match> {
         let implied = subject.secret.as_ref().map(|it| holders::implied(it, &self.options.reference_table));
-        self.matches.of(&subject.key, implied.unwrap_or_default(), is_used)
+        self.matches.of(&subject.key, implied.unwrap_or_default(), self.inventory.has_consumer(&subject.key))
     }
 
     /// The objects that may hold a value from a copy, if copies are followed.
@@ -538,7 +538,7 @@ impl Tracer<'_> {
             _ if !self.options.mode().waits() => Vec::new(),
             Some(subject) => {
                 let referrers = self.inventory.references(&subject.key, subject.timeline.as_ref());
-                unchecked::among(&referrers).chain(self.matches_of(subject, true)).map(through).collect()
+                unchecked::among(&referrers).chain(self.matches_of(subject)).map(through).collect()
             }
             None => Vec::new(),
         }
@@ -680,7 +680,7 @@ impl Tracer<'_> {
         if is_deleted && copy.kind == CopyKind::SameValue && is_forgotten {
             // Such an object may write it again or start a pod with it. The others are holders already.
             if let Some(Match { object, usage, .. }) =
-                self.matches_of(&subject, true).iter().find(|it| it.holds <= Holds::Passed && !is_config_map)
+                self.matches_of(&subject).iter().find(|it| it.holds <= Holds::Passed && !is_config_map)
             {
                 copy.add(Verdict::Unknown, &format!("it was deleted, and {object} still names it ({usage})"));
             }

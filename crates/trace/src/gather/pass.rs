@@ -14,7 +14,7 @@ use crate::copies::scan::Scan;
 use crate::copies::values::Needles;
 use crate::facts::Facts;
 use crate::holders::literals::OldValues;
-use crate::judge::Judge;
+use crate::judge::{self, Judge};
 use crate::lifetimes::Lifetimes;
 use crate::mode::Mode;
 use crate::{Options, Search, Trace, holders};
@@ -72,7 +72,6 @@ pub(super) async fn run(client: &Client, mut cases: Vec<Case<'_>>) -> Vec<Trace>
                 unread.extend(options.copies.predecessors.fill(client, subject).boxed().await);
             }
         }
-        scan.searched.append(unread);
         copies.push(found);
     }
     let subjects = Vec::from_iter(cases.iter().map(|it| &it.subject));
@@ -105,7 +104,9 @@ pub(super) async fn run(client: &Client, mut cases: Vec<Case<'_>>) -> Vec<Trace>
         let (subject, Tracer { options, inventory, .. }) = (subjects[index], tracers[index]);
         // A container of any of the Secrets can have a given value.
         let has_unfound_value = options.value_search.as_ref().is_some_and(|it| it.has_unfound_value());
-        let facts = Facts { has_unfound_value, ..facts };
+        let mut facts = Facts { has_unfound_value, ..facts };
+        facts.searched_widely.extend_from_slice(&cases[index].unread);
+        facts.not_checked.extend(judge::unsearched(&cases[index].unread));
         let conclusion = Judge { subject, inventory, options }.conclude(&facts);
         Trace::new(subject, facts, conclusion).concealed(options.value_search.as_deref())
     });

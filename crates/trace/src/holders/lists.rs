@@ -178,7 +178,9 @@ async fn outages(client: &Client) -> BTreeMap<String, i64> {
         let latest = all.entry(string(&service.spec["group"]).to_owned()).or_default();
         *latest = since.unwrap_or(i64::MAX).max(*latest);
     };
-    if list::each(client, &path, &mut visit).await.is_ok() { all } else { BTreeMap::new() }
+    let is_complete = list::each(client, &path, &mut visit).await.is_ok();
+    all.retain(|_, since| is_complete && *since < i64::MAX);
+    all
 }
 
 async fn kinds_of(

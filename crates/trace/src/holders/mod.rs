@@ -126,7 +126,7 @@ pub(crate) struct Matches {
     pub(crate) searched: Vec<Search>,
     /// The groups of objects that were not searched completely.
     pub(crate) gaps: Vec<String>,
-    /// Since when each API group has been unavailable in all its versions, in Unix seconds, or else `i64::MAX`.
+    /// Since when each API group has been unavailable in all its versions, in Unix seconds.
     pub(crate) outages: BTreeMap<String, i64>,
 }
 
@@ -159,7 +159,7 @@ impl Matches {
 
     /// The matches of a Secret, with the `implied` ones, in order.
     ///
-    /// It `is_used` if the inventory has a user. Without any, a deployment tool has passed it to one that is not seen.
+    /// It `is_used` if the inventory has a consumer. Without any, a deployment tool has passed it to one that is not seen.
     pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>, is_used: bool) -> Vec<Match> {
         let found = self.by_secret.get(key).into_iter().flatten().cloned();
         let mut all = Vec::from_iter(BTreeSet::from_iter(found.chain(implied)));

@@ -24,7 +24,7 @@ pub(super) struct Decision {
     pub(super) has_failed: bool,
     /// Whether its restart follows a failure.
     pub(super) is_repair: bool,
-    /// Whether it holds a value that its server rejects.
+    /// Whether it is stale for a Secret whose earlier login the server rejects.
     pub(super) is_cut_over: bool,
     /// Whether Coffer has stale pods left to replace, by evictions or by another restart.
     pub(super) has_work: bool,

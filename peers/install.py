@@ -8,7 +8,7 @@ The cache is $COFFER_PEERS, or coffer-peers below $XDG_CACHE_HOME or ~/.cache.
 What is there already and still matches its sources and versions is reused.
 Needed: Python 3 with venv, and Go on PATH. Without one, or with one that is older than the modules
 want, Go comes from PyPI.
-SoftHSM, PostgreSQL and the oldest etcd come from Debian with apt-get, and are only unpacked.
+SoftHSM, PostgreSQL, MariaDB and the oldest etcd come from Debian with apt-get, and are only unpacked.
 """
 
 import fnmatch
@@ -80,6 +80,8 @@ DEBS = {
 # conda-forge packages, installed with micromamba: name -> (requirement, program in the environment).
 CONDA = {
     "actionlint": ("actionlint=1.7.12", "bin/actionlint"),
+    "mysqld": ("mysql-server=8.4.2", "bin/mysqld"),
+    "postgres-18": ("postgresql=18.6", "bin/postgres"),
     "vault": ("vault=2.0.1", "bin/vault"),
     "kube-apiserver-1.30": ("kubernetes-server=1.30.3", "bin/kube-apiserver"),
     "kube-apiserver-1.34": ("kubernetes-server=1.34.3", "bin/kube-apiserver"),
@@ -153,7 +155,7 @@ BY_NAME = {
     *CONDA,
     *RELEASES,
     *CRATES,
-    *("slapd", "zig", "cargo-zigbuild"),
+    *("mariadb", "slapd", "zig", "cargo-zigbuild"),
     *("etcd-3.4", "etcd-3.5", "etcd-3.6", "containerd", "docker-registry"),
     *("external-secrets", "external-secrets.test", "reloader"),
     *SDKS,
@@ -166,7 +168,8 @@ for folder in sorted((HERE / "go").iterdir()):
 
 
 def main(arguments):
-    names = [*WHEELS, *CARRIED, *DEBS, "chromium", "postgres", *CONDA, *RELEASES, *CRATES, *SDKS, *FILES, *PROGRAMS]
+    debian = [*DEBS, "chromium", "mariadb", "postgres"]
+    names = [*WHEELS, *CARRIED, *debian, *CONDA, *RELEASES, *CRATES, *SDKS, *FILES, *PROGRAMS]
     if "--list" in arguments:
         print("\n".join(names))
         return 0
@@ -195,6 +198,8 @@ def main(arguments):
             install_debs(name)
         if name == "chromium":
             install_chromium()
+        if name == "mariadb":
+            install_mariadb()
         if name == "postgres":
             install_postgres()
         if name in CONDA:
@@ -373,6 +378,17 @@ def install_postgres() -> None:
     (BIN / "postgres").unlink(missing_ok=True)
     (BIN / "postgres").symlink_to(folder)
     stamp("postgres", " ".join(packages))
+
+
+def install_mariadb() -> None:
+    """Unpacks Debian's MariaDB. `mariadbd` is its server, and `mariadb` its client."""
+    packages, folder = ["mariadb-server-core", "mariadb-client-core", "libmariadb3"], CACHE / "deb" / "mariadb"
+    if stamped("mariadb", " ".join(packages), BIN / "mariadb"):
+        return
+    libraries = unpack_with_dependencies(folder, packages, r"lib(?!.*perl)")
+    write_launcher("mariadbd", folder / "usr/sbin/mariadbd", libraries)
+    write_launcher("mariadb", folder / "usr/bin/mariadb", libraries)
+    stamp("mariadb", " ".join(packages))
 
 
 def install_file(name):

@@ -10,8 +10,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from cluster import COFFER, SYNC, TIMEOUT, get, kubectl, printed, start, until
-from servers import DATABASE, IMAGE, OpenBao, Postgres, User, free_port
+from cluster import COFFER, SYNC, get, kubectl
+from processes import TIMEOUT, free_port, printed, start, until
+from servers import DATABASE, IMAGE, OpenBao, Postgres, User
 
 RETIRE = {"coffer.dev/retire": "when-unused"}
 # Of a lease and of the login that owns it, in seconds. Most credentials are in use for longer.

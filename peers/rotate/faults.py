@@ -5,7 +5,8 @@ import subprocess
 import time
 
 from case import HOUR, LIFETIME, RETIRE, SETTLING, Case
-from cluster import COFFER, kubectl, until
+from cluster import COFFER, kubectl
+from processes import until
 from servers import CREATE, POLICY
 
 DEADLINE = "coffer_rotation_deadline_timestamp_seconds"

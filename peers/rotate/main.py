@@ -1,4 +1,4 @@
-"""Rotates PostgreSQL users from OpenBao under pods that log in. Run by `cargo xtask conformance rotate`.
+"""Rotates database users under pods that log in. Run by `cargo xtask conformance rotate`.
 
     main.py ROTATIONS [PART | CASE ...]
 
@@ -15,10 +15,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import faults
+import logins
 import measure
+import pools
 import tutorial
 from case import Case
-from cluster import COFFER, printed, start
+from cluster import COFFER
+from databases import SERVERS
+from processes import printed, start
 from servers import Postgres, import_image
 
 Scenario = Callable[[Case], None]
@@ -47,7 +51,7 @@ def install_crds(log: Path) -> None:
 
 
 def main(rotations: str, *chosen: str) -> None:
-    known = {"tutorial", *PARTS, *(name(it) for part in PARTS.values() for it in part)}
+    known = {"tutorial", "logins", "pools", *PARTS, *(name(it) for part in PARTS.values() for it in part)}
     if unknown := set(chosen) - known:
         sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")
     logs = Path(tempfile.mkdtemp(prefix="rotate-"))
@@ -74,6 +78,11 @@ def main(rotations: str, *chosen: str) -> None:
         for part, scenarios in PARTS.items():
             with ThreadPoolExecutor(PARALLEL) as pool:
                 list(pool.map(run, [it for it in scenarios if not chosen or {part, name(it)} & set(chosen)]))
+    if not chosen or "pools" in chosen:
+        pools.run(logs, int(rotations))
+    if not chosen or "logins" in chosen:
+        for server in SERVERS:
+            logins.run(server, logs, list(logins.CASES))
     if failed:
         sys.exit(f"failed: {', '.join(failed)}; see {logs}")
     shutil.rmtree(logs)

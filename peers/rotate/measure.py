@@ -6,7 +6,7 @@ from itertools import pairwise
 from statistics import median
 
 from case import LIFETIME, RETIRE, Case
-from cluster import until
+from processes import until
 
 
 def deploy(case: Case, annotations: dict[str, str]) -> None:

@@ -3,8 +3,8 @@
 #
 #     postgres.sh FILES DIRECTORY ADDRESS PORT
 #
-# FILES is the peer `postgres`, and DIRECTORY an empty temporary directory. The log has each login and each change
-# of a role, after the Unix time and the user.
+# FILES is the root of an installation, and DIRECTORY an empty temporary directory. The log has each login and each
+# change of a role, after the Unix time and the user.
 set -eu
 files=$1 directory=$2 address=$3 port=$4 user=
 printf administrator >"$directory/password"
@@ -15,7 +15,7 @@ if [ "$(id -u)" = 0 ]; then
     files=$directory/files user="setpriv --reuid=nobody --regid=nogroup --clear-groups"
 fi
 cd "$directory"
-programs=$(echo "$files"/usr/lib/postgresql/*/bin)
+programs=$(dirname "$(find "$files/" -name initdb)")
 LD_LIBRARY_PATH=$(printf %s: "$files"/usr/lib/*-linux-gnu "$files"/lib/*-linux-gnu)
 export LD_LIBRARY_PATH="${LD_LIBRARY_PATH%:}" LC_ALL=C
 $user "$programs/initdb" --no-sync --username=postgres --pwfile=password --auth=scram-sha-256 data >/dev/null

@@ -1,10 +1,9 @@
-"""PostgreSQL, an image with its client, and OpenBao."""
+"""PostgreSQL, an image with SQL clients, and OpenBao."""
 
 import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -14,7 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cluster import CLUSTER, printed, start
+from cluster import CLUSTER
+from processes import free_port, printed, start
 
 HERE = Path(__file__).resolve().parent
 PEERS = Path(str(shutil.which("psql"))).parent
@@ -31,17 +31,19 @@ path "auth/token/renew-accessor"              { capabilities = ["update"] }
 
 
 def import_image() -> None:
-    """Gives containerd an image with busybox and psql."""
+    """Gives containerd an image with busybox, psql and mariadb."""
     sys.path.append(str(HERE.parent / "node"))
     from images import Layer, image
 
-    layer, files = Layer(PEERS.parent / "deb/containerd"), PEERS / "postgres"
-    (psql,) = files.glob("usr/lib/postgresql/*/bin/psql")
-    layer.file("bin/psql", psql)
-    libraries = ":".join(map(str, files.glob("**/lib/*-linux-gnu")))
-    needed = subprocess.check_output(["ldd", psql], env=os.environ | {"LD_LIBRARY_PATH": libraries}, text=True)
-    for library in map(Path, re.findall(r"(?<=\s)/\S+", needed)):
-        layer.file(str(library)[1:] if library.name.startswith("ld-") else f"usr/lib/{library.name}", library)
+    layer, needed = Layer(PEERS.parent / "deb/containerd"), ""
+    for peer, pattern in [("postgres", "usr/lib/postgresql/*/bin/psql"), ("mariadb", "usr/bin/mariadb")]:
+        files = PEERS.parent / "deb" / peer
+        (client,) = files.glob(pattern)
+        layer.file(f"bin/{client.name}", client)
+        libraries = ":".join(map(str, files.glob("**/lib/*-linux-gnu")))
+        needed += subprocess.check_output(["ldd", client], env=os.environ | {"LD_LIBRARY_PATH": libraries}, text=True)
+    for name, library in {it.name: it for it in map(Path, re.findall(r"(?<=\s)/\S+", needed))}.items():
+        layer.file(str(library)[1:] if name.startswith("ld-") else f"usr/lib/{name}", library)
     image(CLUSTER / "images/postgres.tar", [IMAGE], layer, command=["sh"])
     subprocess.run(["ctr", "images", "import", CLUSTER / "images/postgres.tar"], check=True, stdout=subprocess.DEVNULL)
 
@@ -88,13 +90,6 @@ class Postgres:
             elif name.startswith(prefix) and "connection authorized" in message:
                 users[name].logins.append(float(time))
         return list(users.values())
-
-
-def free_port() -> int:
-    """A connection that is closing keeps the kernel from giving the port to another client."""
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
-        server.accept()[0].close()
-        return int(server.getsockname()[1])
 
 
 class OpenBao:

@@ -7,16 +7,17 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from cluster import COFFER, TIMEOUT
+from cluster import COFFER
+from processes import TIMEOUT
 from servers import ADMINISTRATOR, HERE, Postgres
 
 SEPARATOR = "--- the next command ---"
 
 
 def stable(output: str) -> list[str]:
-    """The lines without generated users and durations, and without the progress, which depends on timing."""
+    """The lines without durations, and without the progress, which depends on timing."""
     output = re.sub(r"^  (issuing|delivering|rolling|verifying|retiring) .*|^Found .*", "", output, flags=re.MULTILINE)
-    output = re.sub(r"\b\d+ (s|min|h)\b", "DURATION", re.sub(r"\bv-approle-\S+", "USER", output))
+    output = re.sub(r"\b\d+ (s|min|h)\b", "DURATION", output)
     return [" ".join(line.split()) for line in output.splitlines() if line.strip()]
 
 
@@ -43,12 +44,7 @@ def run(postgres: Postgres, logs: Path) -> None:
     assert code == 0, f"{steps[len(outputs) - 1][0]} ended with {code}:\n{outputs[-1]}"
     for (line, shown), output in zip(steps, outputs, strict=True):
         assert not shown or stable(shown) == stable(output), f"the page does not have the output of {line}:\n{output}"
-    users = postgres.history("v-approle-")
-    assert len(users) == 3, f"two rotations should take three users: {users}"
-    assert all(user.logins and not user.failures for user in users), "a login has failed"
-    assert "permission denied" not in postgres.log.read_text(), "a user could not use the table"
-    # The comparison with the page ignores which user it is.
-    lists = [output.split() for (line, _), output in zip(steps, outputs, strict=True) if "SELECT usename" in line]
-    assert lists == [[users[0].name], [users[2].name]], f"the old users should be gone: {lists}"
-    assert f"{users[2].name} sees the rows of 3 users" in "".join(outputs), "the last user has not read the table"
+    log = postgres.log.read_text()
+    assert not re.search(r"\[app\w*\] FATAL", log), "a login has failed"
+    assert "permission denied" not in log, "a user could not use the table"
     print(f"passed: tutorial: {len(steps)} commands, two rotations, and no failed login", flush=True)

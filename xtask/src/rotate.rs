@@ -7,15 +7,18 @@ use crate::peers::install;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run only these parts (steady, baseline, faults, tutorial) or cases of peers/rotate/main.py
+    /// Run only these parts (steady, baseline, faults, logins, pools, tutorial) or cases of peers/rotate/main.py
     parts: Vec<String>,
-    /// How many rotations `steady` and `baseline` measure
+    /// How many rotations `steady`, `baseline` and `pools` measure
     #[arg(long, default_value = "20")]
     rotations: NonZeroU32,
 }
 
 pub(crate) fn conformance(arguments: &Arguments) -> anyhow::Result<()> {
-    install(&["bao", "postgres"])?;
+    install(&["bao", "mariadb", "openssl", "postgres"])?;
+    if arguments.parts.is_empty() || arguments.parts.iter().any(|part| part == "logins") {
+        install(&["mysqld", "postgres-18"])?;
+    }
     let rotations = arguments.rotations.to_string();
     let mut command = vec!["python3", "peers/rotate/main.py", &rotations];
     command.extend(arguments.parts.iter().map(String::as_str));

@@ -6,6 +6,7 @@ mod arrivals;
 mod automatic;
 mod cluster;
 mod command;
+mod database_login;
 mod kubelet;
 mod layers;
 mod mixed;

@@ -1,0 +1,25 @@
+//! The short cases of `peers/rotate/logins.py` on PostgreSQL. `cargo xtask conformance rotate logins` has all cases
+//! and servers.
+
+use std::process::Command;
+
+use coffer_sim::pages;
+use coffer_sim::peers::program;
+
+use super::cluster::Cluster;
+
+#[test]
+fn two_logins_take_turns_and_no_other_is_changed() {
+    let (cluster, psql) = (Cluster::start(), program("psql"));
+    let path = format!("{}:{}", psql.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let output = Command::new("python3")
+        .arg("-B")
+        .arg(pages::path("peers/rotate/logins.py"))
+        .args(["postgres", "turns", "untraced", "held", "tenants"])
+        .env("PATH", path)
+        .env("KUBECONFIG", cluster.server.kubeconfig())
+        .env("COFFER_BINARY", crate::quiet().get_program())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}

@@ -1,0 +1,231 @@
+"""Tests DatabaseLogin on a real database, in a cluster that has Coffer's CRDs and a garbage collector.
+
+    logins.py SERVER CASE ...
+
+`cargo xtask conformance rotate logins` runs every case on every server. A failed run keeps its logs.
+"""
+
+import itertools
+import shutil
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from databases import MANAGER, SERVERS, Server, certify
+from processes import until
+from relay import Relay
+from team import Team, start_api
+
+
+def release(team: Team, spec: dict[str, object]) -> None:
+    """Has the operator release the credential of a GeneratorState with this spec."""
+    team.create("GeneratorState", "late", spec=spec | {"garbageCollectionDeadline": "2000-01-01T00:00:00Z"})
+
+
+def turns(api: str, server: Server) -> None:
+    """The logins alternate and share their tables, whatever their names. A late release changes nothing."""
+    with Team(api, server, "turns", " '\"`;-- 店ü") as team:
+        team.add_external_secret()
+        first, (state,) = team.settle(), team.states()
+        uri = urlsplit(first["uri"])
+        assert [unquote(str(it)) for it in (uri.username, uri.path)] == [f"{team.role}_a", f"/{team.role}"]
+        server.query("CREATE TABLE t (x int); INSERT INTO t VALUES (7); CREATE VIEW v AS SELECT x FROM t", first)
+        team.rotate("--wait")
+        second = team.settle()
+        assert second["username"] == f"{team.role}_b"
+        assert server.query("ALTER TABLE t ADD y int; SELECT x FROM v", second) == ["7"]
+        team.rotate("--wait")
+        release(team, state["spec"])
+        assert team.settle()["username"] == first["username"] and not server.accepts(first)
+        team.send("DELETE", "ExternalSecret", "db")
+        until("the last release", lambda: not team.states())
+        assert not team.enabled()
+        team.check_secrecy()
+
+
+def untraced(api: str, server: Server) -> None:
+    """Without `coffer.dev/retire`, the previous login works until its place is needed."""
+    with Team(api, server, "untraced") as team:
+        team.add_external_secret(is_traced=False)
+        logins = [team.next_login({})]
+        team.add_external_secret("second")
+        team.reports('is in use by "ExternalSecret/db"')
+        team.send("DELETE", "ExternalSecret", "second")
+        for _ in range(3):
+            team.refresh()
+            logins.append(team.next_login(logins[-1]))
+        assert [server.accepts(it) for it in logins] == [False, False, True, True]
+        team.send("DELETE", "Secret", "db")
+        assert team.next_login({}) == logins[-1]
+        team.send("PATCH", "ExternalSecret", "db", {"spec": {"target": {"name": "renamed"}}})
+        until("the renamed target", lambda: team.send("GET", "Secret", "renamed"))
+        assert server.accepts(logins[-1])
+        team.check_secrecy()
+
+
+def recreated(api: str, server: Server) -> None:
+    for is_traced in [True, False]:
+        with Team(api, server, f"recreated{is_traced:d}") as team:
+            team.add_external_secret(is_traced=is_traced)
+            login = team.settle() if is_traced else team.next_login({})
+            for _ in range(3):
+                team.send("DELETE", "ExternalSecret", "db")
+                until("the deletion", lambda: not team.send("GET", "ExternalSecret", "db"))
+                team.add_external_secret(is_traced=is_traced)
+                login = team.next_login(login)
+                assert server.accepts(team.settle() if is_traced else login)
+
+
+def held(api: str, server: Server) -> None:
+    """While a copy holds the old login, an undo restores it, and an emergency ends both logins and their sessions."""
+    with Team(api, server, "held") as team:
+        team.add_external_secret()
+        first = team.settle()
+        team.create("Secret", "copy", stringData={"password": first["password"]})
+        team.rotate()
+        assert team.next_login(first) and len(team.enabled()) == 2
+        team.rotate("--undo", "--wait")
+        assert team.settle() == first
+        team.rotate()
+        second, pipe, sessions = team.next_login(first), subprocess.PIPE, []
+        for login in [first, second]:
+            session = team.enter_context(
+                subprocess.Popen(server.client(login), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
+            )
+            assert session.stdin and session.stdout
+            session.stdin.write(b"SELECT 1;\n")
+            assert session.stdout.readline() == b"1\n"
+            sessions.append(session)
+        team.rotate("--emergency")
+        third = team.next_login(second)
+        until("the revocations", lambda: len(team.states()) == 1)
+        assert [server.accepts(it) for it in [first, second, third]] == [False, False, True]
+        assert [it.communicate(b"SELECT 1;\n")[0] for it in sessions] == [b"", b""]
+        team.check_secrecy()
+
+
+def tenants(api: str, server: Server) -> None:
+    """Wrong manifests get a clear error and change no login. The corrected one works."""
+    with Team(api, server, "owner") as owner, Team(api, server, "tenant") as team:
+        owner.add_external_secret()
+        login, (state,) = owner.settle(), owner.states()
+        owner.create("Secret", "private", stringData=MANAGER)
+        team.create("Secret", "wrong", stringData=MANAGER | {"password": "wrong"})
+        team.create("Secret", "plaintext", stringData=MANAGER | {"username": "plaintext"})
+        other = certify(Path(team.enter_context(tempfile.TemporaryDirectory())), server.host)
+        team.create("ConfigMap", "other", data={"ca.crt": other})
+        server.query("CREATE USER legacy_b")
+        before, right = sorted(server.enabled()), team.send("GET", "DatabaseLogin", "db")["spec"]
+        mistakes: dict[str, dict[str, object]] = {
+            f'"{owner.role}_a" exists, and Coffer did not create it': {"role": owner.role},
+            '"legacy_b" exists, and Coffer did not create it': {"role": "legacy"},
+            f'"private" from namespace "{team.name}"': {"adminSecretRef": {"name": "private", "namespace": owner.name}},
+            "the user or password is wrong": {"adminSecretRef": {"name": "wrong"}},
+            "certificate": {"tls": {"caProvider": {"type": "ConfigMap", "name": "other", "key": "ca.crt"}}},
+            "role must have": {"role": 31 * "ü"},
+        }
+        if server.engine == "postgresql":
+            mistakes["a plaintext password"] = {"adminSecretRef": {"name": "plaintext"}, "tls": {"mode": "disable"}}
+            mistakes['role "absent" does not exist'] = {"role": "absent"}
+        for index, (error, spec) in enumerate(mistakes.items()):
+            team.configure(**right | spec)
+            (team.refresh if index else team.add_external_secret)()
+            team.reports(error)
+        assert sorted(server.enabled()) == before and not team.login()
+        team.configure(**right | {"tls": {"mode": "require", "caProvider": None}})
+        team.refresh()
+        team.settle()
+        release(team, state["spec"])
+        team.reports("lacks the mark of this namespace")
+        assert owner.settle() == login
+        team.check_secrecy()
+
+
+def survive(team: Team, earlier: dict[str, str]) -> dict[str, str]:
+    """Waits for the successor of `earlier`. After a kill, checks what the operator has left, and starts it again."""
+
+    def is_over() -> bool:
+        if team.operator.poll() is not None:
+            assert team.enabled() <= {it["spec"]["state"]["username"] for it in team.states()}, "a login is unrecorded"
+            assert not earlier or team.server.accepts(team.login()), "the target does not work"
+            team.start_operator()
+        return team.login() != earlier and team.is_finished()
+
+    until("the rotation", is_over)
+    team.check_secrecy()
+    return team.settle()
+
+
+def killed(api: str, server: Server) -> None:
+    """The operator is killed before and after each statement of a rotation."""
+    with Team(api, server, "killed") as team:
+        relay = Relay(team)
+        team.configure(tls={"mode": "disable"})
+        team.add_external_secret()
+        login = team.settle()
+        for point in itertools.count():
+            relay.arm(kill=point)
+            team.refresh()
+            login = survive(team, login)
+            if not relay.has_struck:
+                break
+    assert point > 10
+    print(f"{server.name}: {point} kills in a rotation", flush=True)
+
+
+def killed_first(api: str, server: Server) -> None:
+    """Likewise for the first login, which has no target yet."""
+    for point in itertools.count():
+        with Team(api, server, f"first{point}") as team:
+            relay = Relay(team)
+            relay.arm(kill=point)
+            team.configure(tls={"mode": "disable"})
+            team.add_external_secret()
+            survive(team, {})
+            if not relay.has_struck:
+                break
+    assert point > 10
+    print(f"{server.name}: {point} kills in a first issue", flush=True)
+
+
+def away(api: str, server: Server) -> None:
+    """The server is away for a minute from each connection of a rotation on. Each stage has its own connection."""
+
+    def strikes(connection: int) -> bool:
+        with Team(api, server, f"away{connection}") as team:
+            relay = Relay(team)
+            team.add_external_secret()
+            login = team.settle()
+            relay.arm(outage=connection)
+            team.refresh()
+            until("the outage", lambda: relay.has_struck or team.login() != login and team.is_finished())
+            assert server.accepts(team.login())
+            survive(team, login)
+            return relay.has_struck
+
+    with ThreadPoolExecutor(8) as pool:
+        outages = sum(pool.map(strikes, range(8)))
+    assert 3 <= outages < 8
+    print(f"{server.name}: {outages} outages", flush=True)
+
+
+CASES = {it.__name__: it for it in [turns, untraced, recreated, held, tenants, killed, killed_first, away]}
+
+
+def run(name: str, logs: Path, cases: list[str]) -> None:
+    with ExitStack() as stack:
+        api, server = start_api(stack, logs / f"{name}-api.log"), SERVERS[name](stack, name, logs)
+        for case in cases:
+            CASES[case](api, server)
+            print(f"passed: {name}: {case}", flush=True)
+
+
+if __name__ == "__main__":
+    directory = Path(tempfile.mkdtemp(prefix="logins-"))
+    print(f"the logs are in {directory}", flush=True)
+    run(sys.argv[1], directory, sys.argv[2:])
+    shutil.rmtree(directory)

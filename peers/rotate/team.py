@@ -1,0 +1,135 @@
+"""A namespace with its own operator, database and DatabaseLogin. It needs no node."""
+
+import base64
+import json
+import os
+import re
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from databases import MANAGER, Server
+from processes import TIMEOUT, printed, start, until
+
+COFFER = os.environ["COFFER_BINARY"]
+GROUPS = {
+    "DatabaseLogin": "generators.coffer.dev/v1alpha1",
+    "Deployment": "apps/v1",
+    "ExternalSecret": "external-secrets.io/v1",
+    "GeneratorState": "generators.external-secrets.io/v1alpha1",
+}
+
+
+def start_api(stack: ExitStack, log: Path) -> str:
+    """The URL of a proxy to the cluster. A kubectl for each request would take most of the CPU."""
+    printed(start(stack, log, "kubectl", "proxy", "--port=0"), log, "\n")
+    return "http://" + str(re.findall(r"serve on (\S+)", log.read_text())[0])
+
+
+class Team(ExitStack):
+    def __init__(self, api: str, server: Server, name: str, suffix: str = "") -> None:
+        """The names of its role and database end with `suffix`."""
+        super().__init__()
+        self.api, self.server, self.name, self.role = api, server, f"{server.name}-{name}", f"{name}_db{suffix}"
+        self.log, self.starts = server.log.with_name(f"{self.name}.log"), 0
+        self.passwords = {MANAGER["password"][-15:]}
+        server.add_application(self.role, self.role)
+        self.request("POST", "api/v1/namespaces", {"metadata": {"name": self.name}})
+        self.create("Secret", "admin", stringData=MANAGER)
+        self.create("ConfigMap", "ca", data={"ca.crt": server.authority})
+        spec = {
+            "engine": server.engine,
+            "host": server.host,
+            "port": server.port,
+            "database": self.role,
+            "role": self.role,
+            "adminSecretRef": {"name": "admin"},
+            "tls": {"caProvider": {"type": "ConfigMap", "name": "ca", "key": "ca.crt"}},
+        }
+        self.create("DatabaseLogin", "db", spec=spec)
+        self.start_operator()
+
+    def start_operator(self) -> None:
+        flags = [f"--namespace={self.name}", f"--rotation-namespaces={self.name}", "--rotation-settling-time=1s"]
+        flags += ["--restart-probation=2s", "--metrics-addr=0", "--live-addr=0", "-vvv"]
+        self.operator = start(self, self.log, COFFER, "operator", *flags)
+        self.starts += 1
+        printed(self.operator, self.log, "until Ctrl-C", self.starts)
+
+    def request(self, method: str, path: str, body: Any) -> Any:
+        headers = {"Content-Type": "application/merge-patch+json" if method == "PATCH" else "application/json"}
+        request = urllib.request.Request(
+            f"{self.api}/{path}", body and json.dumps(body).encode(), headers, method=method
+        )
+        try:
+            with urllib.request.urlopen(request) as response:
+                return json.load(response)
+        except urllib.error.HTTPError as error:
+            assert (method, error.code) == ("GET", 404), f"{method} {path}: {error.read().decode()}"
+            return None
+
+    def send(self, method: str, kind: str, name: str = "", body: Any = None) -> Any:
+        group = f"apis/{GROUPS[kind]}" if kind in GROUPS else "api/v1"
+        return self.request(method, f"{group}/namespaces/{self.name}/{kind.lower()}s/{name}".rstrip("/"), body)
+
+    def create(self, kind: str, name: str, annotations: Any = None, **fields: Any) -> None:
+        metadata = {"name": name, "annotations": annotations}
+        self.send(
+            "POST", kind, "", {"apiVersion": GROUPS.get(kind, "v1"), "kind": kind, "metadata": metadata, **fields}
+        )
+
+    def configure(self, **spec: Any) -> None:
+        self.send("PATCH", "DatabaseLogin", "db", {"spec": spec})
+
+    def add_external_secret(self, name: str = "db", is_traced: bool = True) -> None:
+        reference = {"apiVersion": GROUPS["DatabaseLogin"], "kind": "DatabaseLogin", "name": "db"}
+        spec = {"refreshInterval": "24h", "dataFrom": [{"sourceRef": {"generatorRef": reference}}]}
+        self.create("ExternalSecret", name, {"coffer.dev/retire": "when-unused"} if is_traced else None, spec=spec)
+
+    def refresh(self) -> None:
+        self.send("PATCH", "ExternalSecret", "db", {"metadata": {"annotations": {"force-sync": str(time.time())}}})
+
+    def login(self) -> dict[str, str]:
+        """The values of the target, if it exists."""
+        data = (self.send("GET", "Secret", "db") or {}).get("data", {})
+        login = {key: base64.b64decode(value).decode() for key, value in data.items()}
+        self.passwords |= {login["password"]} if login else set()
+        return login
+
+    def next_login(self, earlier: dict[str, str]) -> dict[str, str]:
+        return until("the next login", lambda: login if (login := self.login()) != earlier else None)
+
+    def enabled(self) -> set[str]:
+        return set(self.server.enabled()) & {f"{self.role}_a", f"{self.role}_b"}
+
+    def states(self) -> list[Any]:
+        return list(self.send("GET", "GeneratorState")["items"])
+
+    def is_finished(self) -> bool:
+        companion = self.send("GET", "Secret", "db.previous")
+        record = json.loads(companion["metadata"]["annotations"]["coffer.dev/rotation"]) if companion else {}
+        return record.get("stage") == "finished" and len(self.states()) == 1
+
+    def settle(self) -> dict[str, str]:
+        """Waits for the end of the rotation, and returns the only login that is enabled."""
+        until("the end of the rotation", self.is_finished)
+        login = until("the target", self.login)
+        assert self.enabled() == {login["username"]} and self.server.accepts(login), self.enabled()
+        return login
+
+    def rotate(self, *flags: str) -> None:
+        command = [COFFER, "rotate", "es/db", "-n", self.name, f"--timeout={TIMEOUT}s", *flags]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr + done.stdout
+
+    def reports(self, text: str) -> None:
+        until(f"an event with {text}", lambda: any(text in it["message"] for it in self.send("GET", "Event")["items"]))
+
+    def check_secrecy(self) -> None:
+        places = {it.name: it.read_text(errors="replace") for it in [self.log, self.server.log]}
+        places |= {kind: str(self.send("GET", kind)) for kind in ["Event", "ExternalSecret", "GeneratorState"]}
+        assert not (found := [name for name, text in places.items() if any(it in text for it in self.passwords)]), found

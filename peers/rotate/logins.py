@@ -5,7 +5,8 @@
 `cargo xtask conformance rotate logins` runs every case on every server. A failed run keeps its logs.
 """
 
-import itertools
+import json
+import re
 import shutil
 import subprocess
 import sys
@@ -18,12 +19,21 @@ from urllib.parse import unquote, urlsplit
 from databases import MANAGER, SERVERS, Server, certify
 from processes import until
 from relay import Relay
-from team import Team, start_api
+from team import GENERATOR, Team, start_api
 
 
 def release(team: Team, spec: dict[str, object]) -> None:
     """Has the operator release the credential of a GeneratorState with this spec."""
     team.create("GeneratorState", "late", spec=spec | {"garbageCollectionDeadline": "2000-01-01T00:00:00Z"})
+
+
+def open_session(team: Team, login: dict[str, str]) -> subprocess.Popen[bytes]:
+    command, pipe = team.server.client(login), subprocess.PIPE
+    session = team.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0))
+    assert session.stdin and session.stdout
+    session.stdin.write(b"SELECT 1;\n")
+    assert session.stdout.readline() == b"1\n"
+    return session
 
 
 def turns(api: str, server: Server) -> None:
@@ -91,21 +101,54 @@ def held(api: str, server: Server) -> None:
         team.rotate("--undo", "--wait")
         assert team.settle() == first
         team.rotate()
-        second, pipe, sessions = team.next_login(first), subprocess.PIPE, []
-        for login in [first, second]:
-            session = team.enter_context(
-                subprocess.Popen(server.client(login), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
-            )
-            assert session.stdin and session.stdout
-            session.stdin.write(b"SELECT 1;\n")
-            assert session.stdout.readline() == b"1\n"
-            sessions.append(session)
+        second = team.next_login(first)
+        sessions = [open_session(team, it) for it in [first, second]]
         team.rotate("--emergency")
         third = team.next_login(second)
         until("the revocations", lambda: len(team.states()) == 1)
         assert [server.accepts(it) for it in [first, second, third]] == [False, False, True]
         assert [it.communicate(b"SELECT 1;\n")[0] for it in sessions] == [b"", b""]
         team.check_secrecy()
+
+
+def sessions(api: str, server: Server) -> None:
+    """A session of the old login delays a rotation, also that of another namespace which reads it from a store."""
+    with Team(api, server, "sessions") as team, Team(api, server, "reader") as reader:
+
+        def store(login: dict[str, str]) -> dict[str, object]:
+            return {"provider": {"fake": {"data": [{"key": "db", "value": json.dumps(login)}]}}}
+
+        team.configure(tls={"mode": "require"})
+        team.add_external_secret()
+        first = team.settle()
+        url = re.sub("//.*@", "//", first["uri"])
+        annotations = {"coffer.dev/retire": "when-unused", "coffer.dev/check-login": url}
+        reader.create("SecretStore", "team", spec=store(first))
+        spec = {"secretStoreRef": {"name": "team"}, "dataFrom": [{"extract": {"key": "db"}}]}
+        reader.create("ExternalSecret", "db", annotations, spec=spec)
+        until("the reader", lambda: reader.record().get("stage") == "finished")
+        session = open_session(team, first)
+        team.rotate()
+        reader.send("PATCH", "SecretStore", "team", {"spec": store(team.login())})
+        reader.refresh()
+        until("the delays", lambda: all("sessions: 1" in it.record().get("obstacle", "") for it in [team, reader]))
+        session.communicate()
+        team.settle()
+
+
+def pushed(api: str, server: Server) -> None:
+    """A PushSecret can use the generator directly."""
+    with Team(api, server, "pushed") as team:
+        team.create("SecretStore", "team", spec={"provider": {"fake": {"data": []}}})
+        data = [{"match": {"secretKey": "uri", "remoteRef": {"remoteKey": "db"}}}]
+        spec = {"secretStoreRefs": [{"name": "team"}], "selector": {"generatorRef": GENERATOR}, "data": data}
+        team.create("PushSecret", "db", spec=spec | {"refreshInterval": "3s", "deletionPolicy": "Delete"})
+        issues: set[str] = set()
+        for _ in range(4):
+            issues.update(until("an issue", lambda: {it["spec"]["state"]["id"] for it in team.states()} - issues))
+        team.send("DELETE", "PushSecret", "db")
+        until("the releases", lambda: not team.states())
+        assert not team.enabled()
 
 
 def tenants(api: str, server: Server) -> None:
@@ -148,48 +191,29 @@ def tenants(api: str, server: Server) -> None:
 def survive(team: Team, earlier: dict[str, str]) -> dict[str, str]:
     """Waits for the successor of `earlier`. After a kill, checks what the operator has left, and starts it again."""
 
-    def is_over() -> bool:
-        if team.operator.poll() is not None:
-            assert team.enabled() <= {it["spec"]["state"]["username"] for it in team.states()}, "a login is unrecorded"
-            assert not earlier or team.server.accepts(team.login()), "the target does not work"
-            team.start_operator()
-        return team.login() != earlier and team.is_finished()
-
-    until("the rotation", is_over)
+    while True:
+        until("the rotation", lambda: team.operator.poll() or team.login() != earlier and team.is_finished())
+        if team.operator.poll() is None:
+            break
+        assert team.enabled() <= {it["spec"]["state"]["username"] for it in team.states()}, "a login is unrecorded"
+        assert not earlier or team.server.accepts(team.login()), "the target does not work"
+        team.start_operator()
     team.check_secrecy()
     return team.settle()
 
 
 def killed(api: str, server: Server) -> None:
-    """The operator is killed before and after each statement of a rotation."""
+    """The operator is killed before and after each statement of the first issue and of two rotations."""
     with Team(api, server, "killed") as team:
-        relay = Relay(team)
+        Relay(team).is_killing = True
         team.configure(tls={"mode": "disable"})
         team.add_external_secret()
-        login = team.settle()
-        for point in itertools.count():
-            relay.arm(kill=point)
+        login = survive(team, {})
+        for _ in range(2):
             team.refresh()
             login = survive(team, login)
-            if not relay.has_struck:
-                break
-    assert point > 10
-    print(f"{server.name}: {point} kills in a rotation", flush=True)
-
-
-def killed_first(api: str, server: Server) -> None:
-    """Likewise for the first login, which has no target yet."""
-    for point in itertools.count():
-        with Team(api, server, f"first{point}") as team:
-            relay = Relay(team)
-            relay.arm(kill=point)
-            team.configure(tls={"mode": "disable"})
-            team.add_external_secret()
-            survive(team, {})
-            if not relay.has_struck:
-                break
-    assert point > 10
-    print(f"{server.name}: {point} kills in a first issue", flush=True)
+    assert team.starts > 20
+    print(f"{server.name}: {team.starts - 1} kills", flush=True)
 
 
 def away(api: str, server: Server) -> None:
@@ -200,20 +224,20 @@ def away(api: str, server: Server) -> None:
             relay = Relay(team)
             team.add_external_secret()
             login = team.settle()
-            relay.arm(outage=connection)
+            relay.leave_at(connection)
             team.refresh()
             until("the outage", lambda: relay.has_struck or team.login() != login and team.is_finished())
             assert server.accepts(team.login())
             survive(team, login)
             return relay.has_struck
 
-    with ThreadPoolExecutor(8) as pool:
-        outages = sum(pool.map(strikes, range(8)))
-    assert 3 <= outages < 8
+    with ThreadPoolExecutor(7) as pool:
+        outages = sum(pool.map(strikes, range(7)))
+    assert outages >= 5, "choosing, enabling, checking, counting sessions and disabling"
     print(f"{server.name}: {outages} outages", flush=True)
 
 
-CASES = {it.__name__: it for it in [turns, untraced, recreated, held, tenants, killed, killed_first, away]}
+CASES = {it.__name__: it for it in [turns, untraced, recreated, held, sessions, pushed, tenants, killed, away]}
 
 
 def run(name: str, logs: Path, cases: list[str]) -> None:

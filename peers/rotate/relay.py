@@ -1,6 +1,7 @@
 """A TCP relay in front of a database, which interrupts the operator at a chosen point."""
 
 import itertools
+import re
 import select
 import socket
 import socketserver
@@ -20,23 +21,25 @@ class Relay(socketserver.ThreadingTCPServer):
     def __init__(self, team: Team) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.team, self.back_at = team, 0.0
-        self.arm()
+        self.connections, self.has_struck, self.is_killing = itertools.count(1), False, False
+        self.passed: set[object] = set()
         threading.Thread(target=self.serve_forever, daemon=True).start()
         team.enter_context(self)
         team.callback(self.shutdown)
         team.configure(port=self.server_address[1])
 
-    def arm(self, kill: int = -1, outage: int = -1) -> None:
-        """Kills the operator at the point `kill`, or is away from the connection `outage` on. Both count from 0.
+    def leave_at(self, connection: int) -> None:
+        """Begins an outage after that many more connections."""
+        self.connections = itertools.count(-connection)
 
-        Each unencrypted statement has two points: before the server gets it, and before the operator gets its result.
-        """
-        self.points, self.connections, self.has_struck = itertools.count(-kill), itertools.count(-outage), False
-
-    def kills(self) -> bool:
-        if next(self.points):
+    def kills(self, statement: bytes, has_run: bool) -> bool:
+        """Kills the operator once before and once after each unencrypted statement, for each value of the target."""
+        if not self.is_killing:
             return False
-        self.has_struck = True
+        point = (self.team.login().get("password"), re.sub(rb"'SCRAM.*?'", b"", statement), has_run)
+        if point in self.passed:
+            return False
+        self.passed.add(point)
         self.team.operator.kill()
         self.team.operator.wait()
         return True
@@ -46,11 +49,11 @@ class Relay(socketserver.ThreadingTCPServer):
             self.has_struck, self.back_at = True, time.monotonic() + OUTAGE
         if time.monotonic() < self.back_at:
             return
-        server, is_running = self.team.server, False
+        server, running = self.team.server, b""
         with suppress(ConnectionError), socket.create_connection((server.host, server.port)) as upstream:
             while packet := (source := select.select([request, upstream], [], [])[0][0]).recv(65536):
-                is_statement = source is request and server.is_statement(packet)
-                if (is_statement or is_running) and self.kills():
+                statement = packet if source is request and server.is_statement(packet) else b""
+                if (statement or running) and self.kills(statement or running, not statement):
                     return
-                is_running = is_statement
+                running = statement
                 (upstream if source is request else request).sendall(packet)

@@ -21,7 +21,10 @@ GROUPS = {
     "Deployment": "apps/v1",
     "ExternalSecret": "external-secrets.io/v1",
     "GeneratorState": "generators.external-secrets.io/v1alpha1",
+    "PushSecret": "external-secrets.io/v1alpha1",
+    "SecretStore": "external-secrets.io/v1",
 }
+GENERATOR = {"apiVersion": GROUPS["DatabaseLogin"], "kind": "DatabaseLogin", "name": "db"}
 
 
 def start_api(stack: ExitStack, log: Path) -> str:
@@ -52,13 +55,13 @@ class Team(ExitStack):
         }
         self.create("DatabaseLogin", "db", spec=spec)
         self.start_operator()
+        printed(self.operator, self.log, "until Ctrl-C")
 
     def start_operator(self) -> None:
         flags = [f"--namespace={self.name}", f"--rotation-namespaces={self.name}", "--rotation-settling-time=1s"]
         flags += ["--restart-probation=2s", "--metrics-addr=0", "--live-addr=0", "-vvv"]
         self.operator = start(self, self.log, COFFER, "operator", *flags)
         self.starts += 1
-        printed(self.operator, self.log, "until Ctrl-C", self.starts)
 
     def request(self, method: str, path: str, body: Any) -> Any:
         headers = {"Content-Type": "application/merge-patch+json" if method == "PATCH" else "application/json"}
@@ -86,8 +89,7 @@ class Team(ExitStack):
         self.send("PATCH", "DatabaseLogin", "db", {"spec": spec})
 
     def add_external_secret(self, name: str = "db", is_traced: bool = True) -> None:
-        reference = {"apiVersion": GROUPS["DatabaseLogin"], "kind": "DatabaseLogin", "name": "db"}
-        spec = {"refreshInterval": "24h", "dataFrom": [{"sourceRef": {"generatorRef": reference}}]}
+        spec = {"refreshInterval": "24h", "dataFrom": [{"sourceRef": {"generatorRef": GENERATOR}}]}
         self.create("ExternalSecret", name, {"coffer.dev/retire": "when-unused"} if is_traced else None, spec=spec)
 
     def refresh(self) -> None:
@@ -109,10 +111,12 @@ class Team(ExitStack):
     def states(self) -> list[Any]:
         return list(self.send("GET", "GeneratorState")["items"])
 
-    def is_finished(self) -> bool:
+    def record(self) -> Any:
         companion = self.send("GET", "Secret", "db.previous")
-        record = json.loads(companion["metadata"]["annotations"]["coffer.dev/rotation"]) if companion else {}
-        return record.get("stage") == "finished" and len(self.states()) == 1
+        return json.loads(companion["metadata"]["annotations"]["coffer.dev/rotation"]) if companion else {}
+
+    def is_finished(self) -> bool:
+        return self.record().get("stage") == "finished" and len(self.states()) == 1
 
     def settle(self) -> dict[str, str]:
         """Waits for the end of the rotation, and returns the only login that is enabled."""

@@ -58,20 +58,26 @@ def turns(api: str, server: Server) -> None:
 
 
 def untraced(api: str, server: Server) -> None:
-    """Without `coffer.dev/retire`, the previous login works until its place is needed."""
+    """Without `coffer.dev/retire`, the previous login works for an interval, and until its place is needed."""
     with Team(api, server, "untraced") as team:
         team.add_external_secret(is_traced=False)
         logins = [team.next_login({})]
         team.add_external_secret("second")
         team.reports('is in use by "ExternalSecret/db"')
         team.send("DELETE", "ExternalSecret", "second")
-        for _ in range(3):
-            team.refresh()
-            logins.append(team.next_login(logins[-1]))
+        team.refresh()
+        logins.append(team.next_login(logins[-1]))
+        team.refresh()
+        team.reports("no credential is free until")
+        assert server.accepts(logins[0])
+        team.send("PATCH", "ExternalSecret", "db", {"spec": {"refreshPolicy": "OnChange"}})
+        logins.append(team.next_login(logins[-1]))
+        team.refresh()
+        logins.append(team.next_login(logins[-1]))
         assert [server.accepts(it) for it in logins] == [False, False, True, True]
         team.send("DELETE", "Secret", "db")
         assert team.next_login({}) == logins[-1]
-        team.send("PATCH", "ExternalSecret", "db", {"spec": {"target": {"name": "renamed"}}})
+        team.send("PATCH", "ExternalSecret", "db", {"spec": {"refreshPolicy": None, "target": {"name": "renamed"}}})
         until("the renamed target", lambda: team.send("GET", "Secret", "renamed"))
         assert server.accepts(logins[-1])
         team.check_secrecy()

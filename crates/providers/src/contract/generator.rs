@@ -46,7 +46,7 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     }
 
     /// See [`Generator::prepare`].
-    async fn reserve(_spec: Self::Spec, _claim: &Claim, _context: &ProviderContext) -> Result<Prepared> {
+    async fn choose(_spec: Self::Spec, _claim: &Claim, _context: &ProviderContext) -> Result<Prepared> {
         Err(config("this generator prepares no values"))
     }
 
@@ -283,7 +283,7 @@ impl<B: GeneratorBackend> Generator for B {
     }
 
     async fn prepare(&self, spec: &Json, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
-        B::reserve(parse_spec(spec)?, claim, context).await
+        B::choose(parse_spec(spec)?, claim, context).await
     }
 
     async fn activate(&self, spec: &Json, prepared: &Generated, context: &ProviderContext) -> Result<()> {

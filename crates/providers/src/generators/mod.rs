@@ -7,7 +7,7 @@ pub mod beyondtrust_dynamic_secret;
 #[cfg(feature = "cloudsmith")]
 pub mod cloudsmith;
 #[cfg(feature = "database-login")]
-pub mod database_login;
+pub(crate) mod database_login;
 #[cfg(feature = "ecr")]
 pub mod ecr;
 #[cfg(feature = "fake")]

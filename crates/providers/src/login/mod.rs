@@ -133,7 +133,7 @@ impl Target {
     pub async fn sessions(&self, credential: &Credential, context: &ProviderContext) -> Option<Sessions> {
         let Service::Sql(database) = &self.0 else { return None };
         let count = async { database.connect(credential, context).await?.sessions(None).await };
-        Some(Sessions::of(database.limited(context, count).await))
+        Some(Sessions::of(database.with_deadline(context, count).await))
     }
 }
 

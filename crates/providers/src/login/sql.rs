@@ -69,6 +69,7 @@ pub(crate) trait Connection: Send {
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64>;
 
     /// Keeps other connections from changing the logins of `role` until this one has made its change.
+    /// On PostgreSQL, it begins the transaction that [`Self::enable`] or [`Self::disable`] commits.
     async fn lock(&mut self, role: &str) -> Result<()>;
 
     async fn account(&mut self, username: &str) -> Result<Option<Account>>;
@@ -114,10 +115,10 @@ impl Database {
     }
 
     pub(crate) async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
-        Outcome::of(self.limited(context, self.connect(credential, context)).await)
+        Outcome::of(self.with_deadline(context, self.connect(credential, context)).await)
     }
 
-    /// A refusal of `credential` is [`ProviderError::Auth`]. Call it within [`Self::limited`].
+    /// A refusal of `credential` is [`ProviderError::Auth`]. Call it within [`Self::with_deadline`].
     pub(crate) async fn connect(
         &self,
         credential: &Credential,
@@ -138,7 +139,7 @@ impl Database {
     }
 
     /// Gives `work` a deadline, and its error the address. A client may panic on a response that it does not support.
-    pub(crate) async fn limited<T>(
+    pub(crate) async fn with_deadline<T>(
         &self,
         context: &ProviderContext,
         work: impl Future<Output = Result<T>>,

@@ -8,7 +8,9 @@ use crate::contract::{Result, config};
 
 pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
     let url = url.trim();
-    let (engine, rest) = match url.split_once("://") {
+    // A scheme can name a driver, as in `postgresql+asyncpg`.
+    let parts = url.split_once("://").and_then(|(scheme, rest)| Some((scheme.split('+').next()?, rest)));
+    let (engine, rest) = match parts {
         Some(("postgresql" | "postgres", rest)) => (Engine::Postgresql, rest),
         Some(("mysql" | "mysql2" | "mariadb", rest)) => (Engine::Mysql, rest),
         Some(("https", _)) => {
@@ -36,7 +38,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         if matches!(&*key, "sslmode" | "ssl-mode" | "sslMode") {
             database.tls = match &*value.to_ascii_lowercase() {
                 "verify-full" | "verify_identity" | "verify-ca" | "verify_ca" => TlsMode::VerifyFull,
-                "require" | "required" => TlsMode::Require,
+                "require" | "required" | "prefer" | "preferred" => TlsMode::Require,
                 "disable" | "disabled" => TlsMode::Disable,
                 _ => return Err(config("the URL's sslmode must be verify-full, require or disable")),
             };

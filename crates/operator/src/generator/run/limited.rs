@@ -7,6 +7,7 @@ use coffer_model::Object;
 use coffer_model::annotations::credentials::{Credential, Credentials};
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Claim, Generated, Prepared, ProviderContext, ProviderError, SecretMap};
+use coffer_providers::login::Outcome;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -17,8 +18,8 @@ use super::{Issued, Run};
 use crate::generator::readers::Lag;
 use crate::generator::{Resolved, is_emergency};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, State};
-use crate::internal;
 use crate::push_secret::Copies;
+use crate::{expiry, internal};
 
 /// The value of the Secret's label.
 const PREPARED: &str = "prepared";
@@ -35,6 +36,8 @@ pub(super) enum Error {
     Generator(#[from] ProviderError),
     #[error("this generator needs GeneratorStates, which are disabled")]
     Unrecordable,
+    #[error("the new credential has not logged in: {0}")]
+    Untried(String),
     #[error(
         "no credential is free until that of GeneratorState {0} is retired. To revoke it now, set its \
          spec.garbageCollectionDeadline to a past time"
@@ -95,6 +98,13 @@ impl Run {
         self.revocable.insert(key.to_owned());
         self.supersede(key);
         resolved.generator().activate(resolved.spec(), &prepared, &context).await?;
+        // An ExternalSecret makes this check itself.
+        if self.holder == Holder::Stores
+            && let Some(Outcome::Rejected(why) | Outcome::Unreachable(why)) =
+                resolved.generator().check(resolved.spec(), &prepared.data, &context).await?
+        {
+            return Err(Error::Untried(why));
+        }
         Ok(prepared.data)
     }
 
@@ -176,9 +186,18 @@ impl Run {
         found.sort_by_key(|(is_current, state, ..)| {
             (*is_current, !is_doomed(state), state.confirmed, state.issued)
         });
+        // As for other tokens, no request shortens the interval of a replaced one, unless the target is missing.
+        let wait = self.spared.saturating_sub(self.shared.settings.generator_gc_grace_period);
+        let is_early = found.last().is_some_and(|(is_current, successor, ..)| {
+            (*is_current || secret_of(&self.holder).is_none())
+                && successor.holder.as_ref() == Some(&self.holder)
+                && successor.issued.is_some_and(|issued| expiry::span(issued, now) < wait)
+        });
         let (is_current, state, name, credential) = found.into_iter().next().ok_or(Error::Foreign)?;
         let is_urgent = is_emergency(&self.shared, &ObjectKey::new(namespace, &name), &state);
-        if is_current || !(is_urgent || is_doomed(&state) || self.is_spare(&name, &state).await?) {
+        if is_current
+            || !(is_urgent || is_doomed(&state) || !is_early && self.is_spare(&name, &state).await?)
+        {
             return Err(Error::Held(name));
         }
         // The deadline comes first, because it rules out an undo.

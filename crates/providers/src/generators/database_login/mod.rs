@@ -17,7 +17,7 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-pub use self::spec::Spec;
+use self::spec::Spec;
 use crate::contract::{
     Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError, Result, SecretMap, config,
     parse,
@@ -26,7 +26,7 @@ use crate::login::sql::{Account, Connection, Database, Grant};
 use crate::login::{Credential, Outcome, Sessions};
 
 /// The `DatabaseLogin` generator.
-pub struct DatabaseLogin;
+pub(crate) struct DatabaseLogin;
 
 /// One issue of a login.
 #[derive(Serialize, Deserialize)]
@@ -70,7 +70,7 @@ async fn logins(
             None => Login::Absent,
             Some((_, None)) => {
                 return Err(config(format!(
-                    "the login {name:?} exists, and Coffer did not create it for this namespace. Choose another role"
+                    "the login {name:?} exists, and Coffer did not create it for this namespace. Drop it once nothing uses it"
                 )));
             }
             Some((false, _)) => Login::Disabled,
@@ -78,7 +78,7 @@ async fn logins(
                 if other.owner != claim.owner && other.target != claim.target =>
             {
                 return Err(config(format!(
-                    "the login {name:?} is in use by {:?}, which needs both logins. Use its Secret, or choose another role",
+                    "the login {name:?} is in use by {:?}, which needs both logins. Use its Secret",
                     other.owner
                 )));
             }
@@ -100,7 +100,7 @@ async fn administer<T, F: Future<Output = Result<T>>>(
         let server = database.connect(&administrator, context).await;
         work(server.map_err(|error| error.context("cannot log in as the administrator"))?).await
     };
-    database.limited(context, connected).await
+    database.with_deadline(context, connected).await
 }
 
 async fn disable(spec: &Spec, state: &Json, ends_sessions: bool, context: &ProviderContext) -> Result<()> {
@@ -158,7 +158,7 @@ impl GeneratorBackend for DatabaseLogin {
         Err(config("a database login has to be prepared and recorded before it is activated"))
     }
 
-    async fn reserve(spec: Spec, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
+    async fn choose(spec: Spec, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
         let (spec, namespace, mut valid) = (&spec, context.namespace(None)?, Vec::new());
         let found = administer(spec, context, |mut server| async move {
             logins(&mut *server, spec, namespace, claim).await

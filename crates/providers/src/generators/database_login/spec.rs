@@ -12,7 +12,7 @@ use crate::references::{NAME_PATTERN, SecretKeySelector};
 /// Alternates between two logins of a PostgreSQL, MySQL or MariaDB database.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+pub(crate) struct Spec {
     /// The kind of server. `mysql` includes MariaDB.
     engine: Engine,
     /// DNS name or IP address of the primary server.

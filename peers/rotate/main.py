@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
+import database_login
 import faults
-import logins
 import measure
 import pools
 import tutorial
@@ -51,7 +51,7 @@ def install_crds(log: Path) -> None:
 
 
 def main(rotations: str, *chosen: str) -> None:
-    known = {"tutorial", "logins", "pools", *PARTS, *(name(it) for part in PARTS.values() for it in part)}
+    known = {"tutorial", "databases", "pools", *PARTS, *(name(it) for part in PARTS.values() for it in part)}
     if unknown := set(chosen) - known:
         sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")
     logs = Path(tempfile.mkdtemp(prefix="rotate-"))
@@ -80,9 +80,9 @@ def main(rotations: str, *chosen: str) -> None:
                 list(pool.map(run, [it for it in scenarios if not chosen or {part, name(it)} & set(chosen)]))
     if not chosen or "pools" in chosen:
         pools.run(logs, int(rotations))
-    if not chosen or "logins" in chosen:
+    if not chosen or "databases" in chosen:
         for server in SERVERS:
-            logins.run(server, logs, list(logins.CASES))
+            database_login.run(server, logs, list(database_login.CASES))
     if failed:
         sys.exit(f"failed: {', '.join(failed)}; see {logs}")
     shutil.rmtree(logs)

@@ -1,5 +1,5 @@
-//! The short cases of `peers/rotate/logins.py` on PostgreSQL. `cargo xtask conformance rotate logins` has all cases
-//! and servers.
+//! The short cases of `peers/rotate/database_login.py` on PostgreSQL. `cargo xtask conformance rotate databases` has
+//! all cases and servers.
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ fn two_logins_take_turns_and_no_other_is_changed() {
     let path = format!("{}:{}", psql.parent().unwrap().display(), std::env::var("PATH").unwrap());
     let output = Command::new("python3")
         .arg("-B")
-        .arg(pages::path("peers/rotate/logins.py"))
+        .arg(pages::path("peers/rotate/database_login.py"))
         .args(["postgres", "turns", "untraced", "held", "tenants"])
         .env("PATH", path)
         .env("KUBECONFIG", cluster.server.kubeconfig())

@@ -1,8 +1,8 @@
 """Tests DatabaseLogin on a real database, in a cluster that has Coffer's CRDs and a garbage collector.
 
-    logins.py SERVER CASE ...
+    database_login.py SERVER CASE ...
 
-`cargo xtask conformance rotate logins` runs every case on every server. A failed run keeps its logs.
+`cargo xtask conformance rotate databases` runs every case on every server. A failed run keeps its logs.
 """
 
 import json

@@ -7,7 +7,8 @@ import time
 from typing import Any
 
 from case import HOUR, RETIRE, Case
-from cluster import COFFER, until
+from cluster import COFFER
+from processes import until
 from servers import CREATE, DATABASE
 
 CHECK = {"coffer.dev/check-login": f"postgresql://{DATABASE['PGHOST']}/postgres?sslmode=disable"}

@@ -80,6 +80,7 @@ pub trait GeneratorBackend: Send + Sync + 'static {
 }
 
 /// The result of [`Generator::prepare`].
+#[non_exhaustive]
 pub enum Prepared {
     /// Values that are not valid yet.
     Ready(Generated),

@@ -60,6 +60,7 @@ impl Credential {
 
 /// The result of one attempt to log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Outcome {
     /// The credential works.
     Accepted,
@@ -82,6 +83,7 @@ impl Outcome {
 
 /// The open sessions of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Sessions {
     /// Zero is no proof of disuse, because a client may connect only briefly.
     Count(u64),

@@ -44,6 +44,7 @@ impl Case<'_> {
                         Sessions::Unknown(why) => {
                             Some(format!("the sessions of generation {number} are unknown: {why}"))
                         }
+                        _ => Some("its sessions are unknown".to_owned()),
                     },
                 ));
         }

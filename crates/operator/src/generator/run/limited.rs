@@ -159,10 +159,11 @@ impl Run {
         let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),
             Prepared::Full(valid) => self.make_room(resolved, &valid, context).await?,
+            _ => return Err(Error::Foreign),
         };
         match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => Ok(prepared),
-            Prepared::Full(_) => Err(Error::Held(released)),
+            _ => Err(Error::Held(released)),
         }
     }
 

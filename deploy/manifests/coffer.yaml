@@ -168,6 +168,13 @@ rules:
     verbs:
     - get
   - apiGroups:
+    - generators.coffer.dev
+    resources:
+    - databaselogins
+    - httpcredentials
+    verbs:
+    - get
+  - apiGroups:
     - generators.external-secrets.io
     resources:
     - generatorstates
@@ -277,6 +284,17 @@ rules:
     - patch
     - delete
     - deletecollection
+  - apiGroups:
+    - generators.coffer.dev
+    resources:
+    - databaselogins
+    - httpcredentials
+    verbs:
+    - create
+    - update
+    - patch
+    - delete
+    - deletecollection
 ---
 # Source: coffer/templates/user-roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -324,6 +342,15 @@ rules:
     - vaultdynamicsecrets
     - webhooks
     - generatorstates
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - generators.coffer.dev
+    resources:
+    - databaselogins
+    - httpcredentials
     verbs:
     - get
     - list

@@ -63,7 +63,7 @@ impl Machine {
         let (id, request) = pending(view)?;
         let reject = |why: &str| Some(acknowledge(view, id, Some(why.to_owned())));
         let (target, cause) = match request {
-            _ if view.policy.paused => return reject("rotation is paused; run: coffer keys resume"),
+            _ if view.policy.paused => return None,
             _ if view.policy.strategy == Strategy::Plaintext => return reject("spec.type is identity"),
             Request::Rotate if view.state.rollback().is_some() => return None,
             Request::Rotate if view.state.target.is_some() => return Some(acknowledge(view, id, None)),

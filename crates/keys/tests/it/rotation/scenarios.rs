@@ -189,6 +189,15 @@ fn a_cancelled_rotation_postpones_the_next_only_if_that_is_due() {
 }
 
 #[test]
+fn a_request_outlasts_a_pause() {
+    let mut site = installed(Strategy::Random);
+    site.policy.paused = true;
+    expect(&mut site, Some(Request::Rotate), "Paused", "key_1 aescbc/key1");
+    site.policy.paused = false;
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+}
+
+#[test]
 fn weeks_of_pause_cause_one_rotation() {
     let mut site = installed(Strategy::Random);
     (site.policy.paused, site.wall_offset) = (true, 50 * DAY);

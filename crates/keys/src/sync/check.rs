@@ -191,6 +191,10 @@ impl Differences {
                 "Orphaned objects have no owner left. Delete them on the Standby, or ignore them with a rule.",
             ),
             (
+                self.problem.is_none() && 0 < self.missed.count,
+                "If missed keys were deleted on the Standby, restart `coffer sync run` to copy them again.",
+            ),
+            (
                 self.problem.is_none() && 0 < self.different.count + self.surplus.count,
                 "`coffer sync plan` shows how to overwrite different keys and, with --prune, delete surplus keys.\n\
                  To keep the Standby's version of a key, add the key to ignore-equal.txt.",

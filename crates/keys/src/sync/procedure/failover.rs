@@ -10,7 +10,7 @@ use serde_json::json;
 use super::coverage::Coverage;
 use super::decide::{self, Departure, Facts, Past, Response};
 use super::secrets::Secrets;
-use super::site::{HANDOVER, Site, marker, standby_report};
+use super::site::{HANDOVER, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::rotation::control;
@@ -255,10 +255,7 @@ impl Procedure for Failover {
                 entry.notes.push("Stop replicators of an earlier release yourself.".to_owned())
             }
             (Step::AwaitPromotion, _) => {
-                let command = self.standby.manager_command();
-                entry
-                    .notes
-                    .push(format!("It exits within a minute. Unless it is supervised, restart: {command}"));
+                entry.notes.push(RESTART_MANAGER.to_owned());
             }
             _ => {}
         }

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::coverage::Coverage;
 use super::decide::{self, PairState};
 use super::secrets::Secrets;
-use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, standby_report};
+use super::site::{HANDOVER, MANAGER, PAIRING, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, quote, stores};
 use crate::rotation::agent::create_private;
@@ -189,7 +189,8 @@ impl<'a> Pairing<'a> {
             names.push("NODE");
         }
         for name in names.into_iter().filter(|name| !has_reported(name)) {
-            let (flags, name) = (&site.flags, quote(name));
+            // A server without an agent is listed as `HOST (DETAIL)`.
+            let (flags, name) = (&site.flags, quote(name.split_once(" (").map_or(name, |(host, _)| host)));
             entry.commands.push(format!("coffer keys agent {flags} --node-name {name} --config FILE"));
             entry.notes = vec!["Run an agent on each node. FILE is its --encryption-provider-config.".into()];
         }
@@ -321,10 +322,7 @@ impl Procedure for Pairing<'_> {
         match step {
             Step::AwaitServices(role) => self.describe_services(self.site(*role), &mut entry).await?,
             Step::AwaitRole(role) if self.site(*role).report().await?.is_some_and(|it| it.role.is_some()) => {
-                let command = self.site(*role).manager_command();
-                entry
-                    .notes
-                    .push(format!("It exits within a minute. Unless it is supervised, restart: {command}"));
+                entry.notes.push(RESTART_MANAGER.to_owned());
             }
             Step::AwaitReplicator => self.describe_replicator(&mut entry).await?,
             Step::Review => {

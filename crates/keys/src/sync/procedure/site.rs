@@ -19,6 +19,9 @@ pub(super) const MANAGER: &str = "coffer-sync";
 pub(super) const PAIRING: &str = "coffer.dev/pairing";
 /// On the marker of an Active that has handed over: `CLUSTER@REVISION`.
 pub(super) const HANDOVER: &str = "coffer.dev/handover";
+/// A procedure does not know the flags of a running manager.
+pub(super) const RESTART_MANAGER: &str =
+    "It exits within a minute. Unless it is supervised, restart `coffer keys run` with the same flags.";
 pub(super) const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
 const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 /// The objects in `default` that show that a cluster is in use.

@@ -165,12 +165,25 @@ async fn a_failover_does_not_hand_over_while_a_rule_is_invalid() {
 }
 
 #[tokio::test]
-async fn a_pairing_does_not_approve_the_loss_of_the_replicators_flags() {
+async fn printed_commands_keep_the_flags_of_the_services() {
     let (mut pair, apis) = established().await;
     pair.rules = Rules::builtin(ROOT);
     let steps = pairing(&pair, &apis, true).await;
     let step = steps.iter().find(|step| step.notes.iter().any(|it| it.contains("Would stop replicating")));
     assert_eq!(step.expect("a plan").commands, [""]);
+
+    let status = json!({"missingNodes": ["b1 (127.0.0.1:6443)"]});
+    apis[1].put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {}, "status": status}));
+    let steps = format!("{:?}", pairing(&pair, &apis, true).await);
+    assert!(steps.contains("--node-name b1 --config"), "{steps}");
+
+    let (clock, mut notes) = (Arc::new(SystemClock::new()), Vec::new());
+    let failover = Failover::unplanned(apis.each_ref().map(Objects::site), clock.clone(), true).await;
+    let mut show = |entry: &Entry| notes.extend(entry.notes.clone());
+    let mut run = Run::new(&*clock, TIMEOUT, &mut show);
+    run.dry_run = true;
+    Box::pin(failover.run(run)).await.expect("listed");
+    assert!(notes.concat().contains("`coffer keys run` with the same flags"), "{notes:?}");
 }
 
 #[tokio::test]
@@ -252,4 +265,13 @@ async fn a_failover_its_dry_run_and_the_advised_plan_name_an_edited_object() {
     assert!(matches!(&named.lock()[..], [once] if once.contains(EDITED)));
     let plan = coffer_keys::sync::plan(&pair.link(), &pair.rules, &pair.options).await.expect("a plan");
     assert!(plan.to_string().contains(EDITED), "{plan}");
+
+    pair.target.delete("secrets/shop/token").await;
+    let mut run = Run::new(&clock, TIMEOUT, &mut show);
+    run.dry_run = true;
+    let error = Box::pin(failover().run(run)).await.expect_err("an obstacle").to_string();
+    assert!(error.contains(EDITED) && error.contains("restart `coffer sync run`"), "{error}");
+    let _restarted = pair.synced().await;
+    let found = coffer_keys::sync::check(&pair.link(), &pair.rules, TIMEOUT).await.expect("compared");
+    assert!(found.consistent, "{found}");
 }

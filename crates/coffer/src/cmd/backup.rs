@@ -103,7 +103,7 @@ async fn save(global: &Global, target: &Target, path: &Path) -> Result<(), Failu
     let snapshot = snapshot.map_err(|error| failed(error).next("see the server's log, and run it again"))?;
     destination.publish(file).map_err(failed)?;
     say(&format!(
-        "coffer: saved {} objects at revision {} to {}\n  restoring it needs the encryption keys, which it does not contain",
+        "coffer: saved {} objects at revision {} to {}\n  restoring it needs the encryption keys, or the identity of their escrow",
         snapshot.keys(),
         snapshot.revision(),
         path.display()

@@ -6,6 +6,7 @@ use coffer_model::Object;
 use coffer_model::annotations::credentials::{Credential, Credentials, Term};
 use coffer_model::annotations::rotation::Rotation;
 use coffer_model::secret::Secret;
+use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
@@ -69,7 +70,10 @@ impl Controller {
         let Some(rotations) = rotations.filter(|_| !states.is_empty()) else {
             return Ok(Uncopied::default());
         };
-        if shared.api.get::<IgnoredAny>(&SECRETS, &target).await?.is_none() {
+        // A stale cache repeats a finished deletion, whose target would go during the search.
+        if shared.api.get::<IgnoredAny>(&EXTERNAL_SECRETS, &object.key).await?.is_none()
+            || shared.api.get::<IgnoredAny>(&SECRETS, &target).await?.is_none()
+        {
             return Ok(Uncopied::default());
         }
         for key in &states {

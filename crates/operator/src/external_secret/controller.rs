@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use serde_json::Value as Json;
 use tokio::sync::Semaphore;
 
+use super::failing::Failing;
 use super::holder_search::Visit;
 use super::indexes::Indexes;
 use super::login::Pause;
-use super::rotation::Failing;
 use super::status;
 use super::target::Own;
 use crate::generator::{Run, Undelivered};

@@ -7,14 +7,16 @@
 //! 3. `decide` turns both into actions or a `refusal`. It is pure, and `loss` has its rules.
 //! 4. `act` copies what is displaced, stores what is generated, and writes the target.
 //!
-//! Before the last step, `login` tries the credentials that it would replace.
+//! Before the last step, `check` tries the credentials that it would replace.
 //! `report` then writes the status. `operator plan` takes the first three steps.
 
 mod act;
+mod check;
 pub(crate) mod controller;
 pub(crate) mod decide;
 mod due;
 mod end;
+mod failing;
 mod first_look;
 pub(crate) mod generic;
 mod holder_search;

@@ -13,8 +13,8 @@ use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
 use super::end::End;
+use super::failing::Failing;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot};
-use super::rotation::Failing;
 use super::status;
 
 impl Controller {

@@ -4,7 +4,6 @@
 //! `companion` keeps the values, `states` the GeneratorStates, `holder_search` gathers the evidence, and `machine` decides.
 
 mod companion;
-mod failing;
 mod machine;
 mod request;
 mod sessions;
@@ -28,12 +27,11 @@ use serde::de::IgnoredAny;
 
 use self::companion::{Companion, Delivered};
 pub(super) use self::companion::{key as companion_key, request_digest};
-pub(super) use self::failing::Failing;
 use self::machine::Facts;
 use self::states::{States, terms};
 use super::controller::Controller;
 use super::holder_search::{Report, Visit, Visitor};
-use super::target;
+use super::{failing, target};
 use crate::generated::provenance::{self, Provenance};
 use crate::generator::{self, Reserved};
 use crate::holders::{Inquiry, Rotations};

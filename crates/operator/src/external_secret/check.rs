@@ -1,0 +1,116 @@
+//! The login check: a changed credential is delivered only after its server has accepted it.
+//!
+//! Each attempt with the new credential is followed by one with the present one. Its rejection makes the change a
+//! cut-over, and its success resets the count of failures by which a server locks that account.
+
+use std::time::Duration;
+
+use coffer_model::annotations::login::Checked;
+use coffer_providers::contract::ProviderContext;
+use coffer_providers::login::Outcome;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_runtime::events::Severity;
+
+use super::controller::Controller;
+use super::end::{End, failed};
+use super::login::{Change, Pause, Probe};
+use super::machine::Ending;
+use crate::generated::writer;
+
+/// The pause after the first failure. It triples with each further one.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// The longest pause while the server is unreachable.
+const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
+/// The longest pause while it rejects the login.
+const MAX_PAUSE: Duration = Duration::from_secs(900);
+
+impl Controller {
+    pub(super) fn login_context(&self, object: &ExternalSecret) -> ProviderContext {
+        self.shared.resolver.connections.generator_context(&object.key.namespace).1
+    }
+
+    /// Tries each of `changes`. Returns `None` if none has logged in, or one that a rotation revokes has no check.
+    pub(super) async fn check_logins(
+        &self,
+        (object, spec): (&ExternalSecret, &Spec),
+        changes: Vec<Change>,
+    ) -> Result<Option<Checked>, End> {
+        let (mut checked, mut untried, mut annotated) = (None, 0, 0);
+        for Change { new, present, is_revocable, is_repair } in changes {
+            let (context, is_annotated) =
+                (self.login_context(object), matches!(new, Ok(Probe::Annotated(_))));
+            annotated += usize::from(is_annotated);
+            let outcome = match new {
+                Ok(probe) => probe.run(&context).await,
+                Err(why) => Some(Outcome::Unreachable(why)),
+            };
+            let before = match (&outcome, &present) {
+                (Some(Outcome::Accepted | Outcome::Rejected(_)), Some(probe)) => probe.run(&context).await,
+                _ => None,
+            };
+            match outcome {
+                None => untried += usize::from(is_revocable),
+                Some(Outcome::Accepted) if matches!(before, Some(Outcome::Rejected(_))) => {
+                    checked = Some(Checked::CutOver);
+                }
+                Some(Outcome::Accepted) => checked = checked.or(Some(Checked::Accepted)),
+                Some(Outcome::Rejected(why)) => {
+                    let longest =
+                        writer::interval(spec).map_or(MAX_PAUSE, |it| it.clamp(MAX_OUTAGE_PAUSE, MAX_PAUSE));
+                    self.pause(
+                        object,
+                        longest,
+                        present.filter(|_| is_annotated && before == Some(Outcome::Accepted)),
+                    );
+                    return Err(undelivered(format!("the server has rejected the new values: {why}")));
+                }
+                Some(Outcome::Unreachable(why)) if is_repair => {
+                    let text = format!("the deleted target is written again without a login: {why}");
+                    self.event(object, Severity::Warning, "LoginSkipped", text);
+                    return Ok(None);
+                }
+                Some(Outcome::Unreachable(why)) => {
+                    self.pause(object, MAX_OUTAGE_PAUSE, None);
+                    return Err(undelivered(format!("the new values could not be tried: {why}")));
+                }
+                Some(_) => return Err(undelivered("the new values have not logged in".to_owned())),
+            }
+        }
+        // The annotation speaks for one generator.
+        let covers_all_revocable = untried <= annotated;
+        Ok(checked.filter(|it| *it == Checked::CutOver || covers_all_revocable))
+    }
+
+    fn pause_version(&self, object: &ExternalSecret) -> (String, bool) {
+        (object.synced_version(None), self.shared.caches.secrets.get(&object.target()).is_some())
+    }
+
+    fn pause(&self, object: &ExternalSecret, longest: Duration, watched: Option<Probe>) {
+        let (version, now) = (self.pause_version(object), self.shared.clock.monotonic());
+        self.remember(object, |memory| {
+            let earlier = memory.pause.take().filter(|it| it.version == version);
+            let (since, length) =
+                earlier.map_or((now, FIRST_PAUSE), |it| (it.since, longest.min(it.length * 3)));
+            memory.pause = Some(Box::new(Pause { version, since, length, until: now + length, watched }));
+        });
+    }
+
+    /// The time until the next look, if a refresh has to wait after a failed check.
+    pub(super) async fn paused(&self, object: &ExternalSecret) -> Option<Duration> {
+        let pause = self.remember(object, |memory| memory.pause.clone())?;
+        if pause.version != self.pause_version(object) || pause.until <= self.shared.clock.monotonic() {
+            return None;
+        }
+        if let Some(probe) = &pause.watched
+            && let Some(Outcome::Rejected(_)) = probe.run(&self.login_context(object)).await
+        {
+            self.remember(object, |memory| memory.pause = None);
+            return None;
+        }
+        Some(pause.next_look(self.shared.clock.monotonic()))
+    }
+}
+
+fn undelivered(why: String) -> End {
+    failed(Ending::LoginFailed, &why).saying(why)
+}

@@ -185,7 +185,7 @@ impl Provenance {
     }
 
     /// The values of `source` that `secret` still has, and the keys that hold them.
-    pub(super) fn recover(&self, source: &Source, secret: &Secret) -> Option<(SecretMap, Vec<String>)> {
+    pub(crate) fn recover(&self, source: &Source, secret: &Secret) -> Option<(SecretMap, Vec<String>)> {
         let mut entries =
             self.generated.get(&source.index.to_string()).into_iter().chain(self.generated.values());
         let entry = entries.find(|it| it.generator == identity(source))?;

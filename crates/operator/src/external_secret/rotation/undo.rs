@@ -17,6 +17,7 @@ use crate::external_secret::controller::Controller;
 use crate::external_secret::login::Setting;
 use crate::external_secret::target::Own;
 use crate::generated::provenance::{self, Provenance};
+use crate::generated::writer;
 use crate::generator;
 use crate::generator_state::{GENERATOR_STATES, State};
 
@@ -42,7 +43,7 @@ impl Controller {
         if number.is_some() && companion.record.current().is_some_and(|it| it.restores == number) {
             return Ok(None);
         }
-        let Some(proof) = self.prove_restorable(object, companion, number).await? else {
+        let Some(proof) = self.prove_restorable(object, spec, companion, number).await? else {
             let text = "the requested generation was not restored, because it has failed, expired, been revoked or cannot log in";
             self.event(object, Severity::Warning, "UndoRefused", text);
             return Ok(None);
@@ -54,6 +55,7 @@ impl Controller {
     async fn prove_restorable<'a>(
         &self,
         object: &ExternalSecret,
+        spec: &Spec,
         companion: &'a Companion,
         number: Option<u64>,
     ) -> Result<Option<Restorable<'a>>, ApiError> {
@@ -77,21 +79,42 @@ impl Controller {
         }
         let values = companion.values(generation).filter(|values| !values.is_empty());
         let replaced = record.current().and_then(|current| companion.values(current));
-        let mut has_logged_in = false;
+        let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
+        let outcomes = Box::pin(self.try_earlier((object, spec), generation, values)).await;
+        if outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_))) {
+            return Ok(None);
+        }
+        let has_logged_in = !outcomes.is_empty() && outcomes.iter().all(|it| *it == Outcome::Accepted);
+        Ok(Some(Restorable { generation, values, replaced, has_logged_in }))
+    }
+
+    /// Runs the annotation's check, and that of each generator whose output the `values` contain.
+    async fn try_earlier(
+        &self,
+        (object, spec): (&ExternalSecret, &Spec),
+        generation: &Generation,
+        values: &SecretMap,
+    ) -> Vec<Outcome> {
+        let (context, mut outcomes) = (self.login_context(object), Vec::new());
         if let Ok(Some(setting)) = Setting::of(object)
-            && let Some(Ok(login)) = values.map(|it| setting.login(it))
+            && let Ok(login) = setting.login(values)
         {
-            match Box::pin(setting.try_login(&login, &self.login_context(object))).await {
-                Outcome::Rejected(_) => return Ok(None),
-                outcome => has_logged_in = outcome == Outcome::Accepted,
+            outcomes.push(setting.try_login(&login, &context).await);
+        }
+        let mut earlier = Secret::new(&object.key.namespace, &object.target().name);
+        (earlier.data, earlier.metadata.annotations) = (values.clone(), Some(generation.annotations.clone()));
+        let Some(provenance) = Provenance::of(&earlier, object) else { return outcomes };
+        let generators = generator::resolve_all(&self.shared, object, spec).await.unwrap_or_default();
+        for source in writer::sources(spec) {
+            if let Some(Ok(by)) = generators.get(&source.index)
+                && let Some((generated, _)) = provenance.recover(&source, &earlier)
+            {
+                let checked = by.generator().check(by.spec(), &generated, &context).await;
+                outcomes
+                    .extend(checked.unwrap_or_else(|error| Some(Outcome::Unreachable(error.to_string()))));
             }
         }
-        Ok(values.zip(replaced).map(|(values, replaced)| Restorable {
-            generation,
-            values,
-            replaced,
-            has_logged_in,
-        }))
+        outcomes
     }
 
     async fn restore(

@@ -53,6 +53,19 @@ async fn a_rejected_credential_is_issued_once_tried_rarely_and_delivered_when_it
 }
 
 #[tokio::test]
+async fn an_undo_restores_only_what_passes_the_check_of_its_generator() {
+    for (works, expected) in [(true, 1), (false, 2)] {
+        let mut site = Site::checking(rotated(leased("24h"))).await;
+        site.outside().sessions = 1;
+        site.rotate_and_pass(100).await;
+        site.outside().leases[0].works = works;
+        site.undo(1);
+        site.pass(1000).await;
+        assert_eq!(site.state(), (expected, vec![expected], Stage::Finished));
+    }
+}
+
+#[tokio::test]
 async fn an_outage_is_stuck_across_a_restart_and_ends_by_itself() {
     for outage in [LOGIN, SERVER] {
         let mut site = Site::checking(rotated(leased("24h"))).await;

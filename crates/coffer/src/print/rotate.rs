@@ -192,7 +192,7 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
         None if rotation.current().is_some_and(|it| it.cut_over) => {
             format!("{found}, and the server rejects the earlier login.")
         }
-        None if is_foreign => format!("{found}. Coffer has revoked nothing."),
+        None if is_foreign || not_revoked.is_empty() => format!("{found}. Coffer has revoked nothing."),
         None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),
     };
     let caution = " An earlier credential is still valid, because it may be from a backup or a clone; \

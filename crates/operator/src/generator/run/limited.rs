@@ -44,8 +44,8 @@ pub(super) enum Error {
     )]
     Held(String),
     #[error(
-        "no credential is free, and not all of them were issued by this cluster. Disable the one that is no longer \
-         used on its server"
+        "no credential is free, and one of them has no GeneratorState here. Disable the one that is no longer used \
+         on its server"
     )]
     Foreign,
 }

@@ -138,7 +138,7 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     let (metrics_flag, live_flag) = (format!("127.0.0.1:{metrics}"), format!("127.0.0.1:{live}"));
     let mut waiting =
         operator(&server, "waiting", &["--metrics-addr", &metrics_flag, "--live-addr", &live_flag]);
-    waiting.wait_until(|| log(&server, "waiting").contains("kubectl apply"));
+    waiting.wait_until(|| log(&server, "waiting").contains("deploy/crds\n"));
     let expected = "coffer: the operator waits for CRDs that are not installed: externalsecrets.external-secrets.io, secretstores.external-secrets.io, clustersecretstores.external-secrets.io\n  install them with: coffer operator --install-crds, or kubectl apply --server-side -f deploy/crds\n";
     assert_eq!(log(&server, "waiting"), expected);
     assert_eq!(status(live, "/healthz"), "HTTP/1.1 200 OK");

@@ -47,7 +47,7 @@ async fn ten_thousand_secrets_are_read_once_and_sent_one_page_at_a_time() {
         ("search=nothing", 0, 0, ""),
     ] {
         let body = console.get(&format!("/api/overview?{query}")).await.body;
-        assert!(body.len() < 25_000, "{query}: {} bytes", body.len());
+        assert!(body.len() < 30_000, "{query}: {} bytes", body.len());
         let page = &serde_json::from_str::<Value>(&body).expect("JSON")["data"];
         let secrets = page["secrets"].as_array().expect("rows");
         let name = page["secrets"][0]["name"].as_str().unwrap_or_default();

@@ -25,16 +25,17 @@ OWN = ["Secret/db", "Secret/db.previous"]
 FILES = (
     """until PGUSER=$(</db/username) PGPASSWORD=$(</db/password) && [ "$PGUSER" = "$(</db/username)" ]; do :; done"""
 )
-# The probe runs /login too. After SIGTERM, the program logs in for two more seconds.
+# The probe runs /login too, and would pass on a part of it. After SIGTERM, the program logs in for two more seconds.
 PROGRAM = """@ONCE@
-echo "export PGUSER=$PGUSER PGPASSWORD=$PGPASSWORD" >/login
-[ -e /results/${HOSTNAME%%-*}.broken ] && echo "export PGHOST=/nowhere" >>/login
-cat >>/login <<'END'
+echo "export PGUSER=$PGUSER PGPASSWORD=$PGPASSWORD" >/draft
+[ -e /results/${HOSTNAME%%-*}.broken ] && echo "export PGHOST=/nowhere" >>/draft
+cat >>/draft <<'END'
 @ALWAYS@
 psql -Xwqc '' 2>/dev/null && result=ok || result=failed
 echo $result >>/results/$HOSTNAME
 [ $result = ok ]
 END
+mv /draft /login
 trap 'end=$((SECONDS + 2))' TERM
 while ((SECONDS < ${end:-SECONDS + 1})); do . /login; sleep 1; done"""
 

@@ -8,6 +8,9 @@ use tempfile::TempDir;
 
 use super::{Pki, Process, free_port, program, request, run};
 
+/// A busy machine can exceed the defaults of etcdctl, which are 2 s and 5 s.
+const PATIENCE: [&str; 2] = ["--dial-timeout=5m", "--command-timeout=5m"];
+
 /// A running etcd with a directory of its own.
 pub struct Etcd {
     processes: Vec<Process>,
@@ -111,8 +114,11 @@ impl Etcd {
     /// # Panics
     /// When etcdctl is missing or fails.
     pub fn ctl(&self, arguments: &[&str]) -> Vec<u8> {
-        let output =
-            etcdctl(&self.endpoint_flags(&self.client)).args(arguments).output().expect("etcdctl runs");
+        let output = etcdctl(&self.endpoint_flags(&self.client))
+            .args(PATIENCE)
+            .args(arguments)
+            .output()
+            .expect("etcdctl runs");
         assert!(
             output.status.success(),
             "etcdctl {arguments:?}: {}",
@@ -135,6 +141,7 @@ impl Etcd {
     /// When etcdctl is missing or fails.
     pub fn put(&self, key: &str, value: &[u8]) {
         let mut child = etcdctl(&self.endpoint_flags(&self.client))
+            .args(PATIENCE)
             .args(["put", key])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

@@ -526,6 +526,7 @@ pub(super) fn a_failure_that_is_ended_early_halts_the_copies_too(ns: &Namespace<
 
 pub(super) fn a_mutable_successor_of_an_immutable_secret_restarts_nothing(ns: &Namespace<'_>) {
     deploy(ns, &["a"]);
+    ns.patch("secrets/db", &json!({"immutable": true}));
     let _operator = ns.operator("--restart-delay=5s");
     super::command::create_again(ns, true);
     ns.cluster.compact();
@@ -565,8 +566,9 @@ pub(super) fn a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window
     let _operator = ns.operator("");
     ns.change("secrets/db", &[("b", NEW)]);
     ns.wait_for(&["d"], NEW);
+    let old = ns.pods("a");
     ns.change("secrets/other", &[("a", NEW)]);
-    until("the restart", || ns.event("a", "Restarted"));
+    until("the new pod", || ns.pods("a").into_values().find(|it| it.is_ready && !old.contains_key(&it.uid)));
     ns.rotate(BAD);
     until("the halt", || ns.event("b", "RestartHalted"));
     assert_eq!(ns.restarted(), ["a", "d"]);

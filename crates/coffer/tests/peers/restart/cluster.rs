@@ -97,7 +97,7 @@ impl Cluster {
             self.send(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"generateName": "tick-"}}));
         let revision = written["metadata"]["resourceVersion"].as_str().expect("a version");
         // The defaults are shorter than a stall.
-        self.etcd.ctl(&["--dial-timeout=5m", "--command-timeout=5m", "compact", revision]);
+        self.etcd.ctl(&["compact", revision]);
         let earlier = revision.parse::<u64>().expect("a number") - 1;
         let path = format!(
             "/api/v1/namespaces/default/secrets?resourceVersionMatch=Exact&resourceVersion={earlier}"

@@ -24,6 +24,8 @@ pub(super) const UNREADY: &str = "unready";
 pub(super) const PULLING: &str = "pulling";
 /// One with this label cannot pull it.
 pub(super) const WRONG_IMAGE: &str = "wrong-image";
+/// One with this finalizer uses its grace period.
+pub(super) const STOPPING: &str = "example.com/stopping";
 /// Long enough for rollouts to overlap if nothing orders them.
 const START: Duration = Duration::from_millis(500);
 
@@ -89,7 +91,9 @@ impl Kubelet {
         let metadata = &pod["metadata"];
         let path =
             format!("/api/v1/namespaces/{}/pods/{}", text(&metadata["namespace"]), text(&metadata["name"]));
-        let (method, subresource, body) = if !metadata["deletionTimestamp"].is_null() {
+        let (method, subresource, body) = if metadata["finalizers"][0] == STOPPING {
+            return Ok(());
+        } else if !metadata["deletionTimestamp"].is_null() {
             (Method::DELETE, "", json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}}))
         } else if pod["spec"]["nodeName"].is_null() {
             (
@@ -125,10 +129,13 @@ impl Kubelet {
             Some(_) => json!({"running": {"startedAt": now}}),
         };
         let is_ready = state["running"].is_object() && !has(UNREADY);
+        // Only its last run shows which values a crashing container has read.
+        let exit = (state["waiting"]["reason"] == "CrashLoopBackOff")
+            .then(|| json!({"exitCode": 1, "startedAt": now, "finishedAt": now}));
         self.given.lock().insert(text(&pod["metadata"]["uid"]).to_owned(), values.unwrap_or_default());
         Ok(json!({"phase": "Running", "startTime": now,
             "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": now}],
-            "containerStatuses": [{"name": "c", "ready": is_ready, "state": state}]}))
+            "containerStatuses": [{"name": "c", "ready": is_ready, "state": state, "lastState": {"terminated": exit}}]}))
     }
 
     /// Those of the container's variables, or `None` if one does not exist.

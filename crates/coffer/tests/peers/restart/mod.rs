@@ -48,6 +48,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("missed", witnesses::a_change_that_no_controller_has_seen_is_tried_before_a_downtime),
     ("harmless", witnesses::an_unseen_write_neither_holds_a_restart_nor_causes_one),
     ("undated", witnesses::a_removal_that_no_controller_has_seen_is_tried_before_a_downtime),
+    ("pulled", witnesses::a_pod_from_before_a_change_that_starts_after_it_can_halt_it),
     ("pulling", witnesses::a_release_that_pulls_its_image_holds_the_others),
     ("unfit", witnesses::a_workload_that_cannot_try_an_unseen_write_can_still_fail_on_it),
     ("scaled", witnesses::a_new_pod_beside_stale_ones_does_not_end_the_command),

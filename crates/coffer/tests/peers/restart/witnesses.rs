@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::cluster::text;
 use super::command::crash;
-use super::kubelet::{BAD, PULLING, UNREADY};
+use super::kubelet::{BAD, PULLING, STOPPING, UNREADY};
 use super::namespace::{Moment, NEW, Namespace, OLD, closed_window, content, next_second};
 use super::programs::auto;
 
@@ -177,6 +177,24 @@ pub(super) fn a_release_that_pulls_its_image_holds_the_others(ns: &Namespace<'_>
     assert_eq!(ns.restarted(), [""; 0]);
     release(Value::Null);
     ns.wait_for(&["a"], NEW);
+}
+
+pub(super) fn a_pod_from_before_a_change_that_starts_after_it_can_halt_it(ns: &Namespace<'_>) {
+    ns.sentinel();
+    ns.input("secrets/db");
+    ns.workload("deployments/a", &["secrets/db/a"], recreated());
+    ns.settle();
+    let pulling = json!({"spec": {"replicas": 0, "template": {"metadata": {"labels": {PULLING: "true"}}}}});
+    ns.workload("deployments/b", &["secrets/db/a"], pulling);
+    let _operator = ns.operator("");
+    ns.patch("deployments/b", &json!({"spec": {"replicas": 1}}));
+    ns.wait_for_unready("b", "ContainerCreating");
+    ns.rotate(BAD);
+    let pod = format!("pods/{}", text(&ns.get("pods?labelSelector=app=b")["items"][0]["metadata"]["name"]));
+    ns.patch(&pod, &json!({"metadata": {"labels": {PULLING: null}}}));
+    ns.patch(&format!("{pod}/status"), &json!({"status": {"containerStatuses": null}}));
+    until("the halt", || ns.event("a", "RestartHalted"));
+    assert_eq!(ns.restarted(), [""; 0]);
 }
 
 pub(super) fn a_workload_that_cannot_try_an_unseen_write_can_still_fail_on_it(ns: &Namespace<'_>) {
@@ -350,9 +368,10 @@ pub(super) fn a_rolling_workload_takes_over_the_trial_of_one_that_has_gone(ns: &
 pub(super) fn a_workload_whose_only_pod_is_terminating_tries_a_newer_value_alone(ns: &Namespace<'_>) {
     ns.input("secrets/db");
     ns.workload("deployments/a", &["secrets/db/a"], json!({}));
-    ns.workload("statefulsets/b", &["secrets/db/a"], json!({}));
+    let patient = json!({"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 3600}}}});
+    ns.workload("statefulsets/b", &["secrets/db/a"], patient);
     ns.settle();
-    ns.patch("pods/b-0", &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
+    ns.patch("pods/b-0", &json!({"metadata": {"finalizers": [STOPPING]}}));
     ns.rotate(NEW);
     ns.restart("secret/db", 0);
     until("the end of b-0", || ns.get("pods/b-0")["metadata"].get("deletionTimestamp").map(drop));

@@ -15,7 +15,8 @@ from urllib.parse import urlsplit
 Json = dict[str, Any]
 
 # Generous, because the tests share their cores.
-TIMEOUT_SECONDS = 120
+# The console rests four times as long as its last read took, so a busy machine can delay a change by minutes.
+TIMEOUT_SECONDS = 600
 GROUPS = {
     "customresourcedefinitions": ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
     "safes": ("example.com/v1", "Safe"),

@@ -17,7 +17,8 @@ def install(stage: Stage) -> None:
     versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
     spec = {"group": "example.com", "scope": "Namespaced", "names": {"kind": "Safe", "plural": "safes"}}
     cluster.create("", "customresourcedefinitions", "safes.example.com", spec=spec | {"versions": versions})
-    stage.shell("kubectl wait --for=condition=Established crd/safes.example.com --timeout=2m")
+    # kubectl fails at once while the conditions of a new CRD are null.
+    stage.shell("until kubectl wait --for=condition=Established crd/safes.example.com; do sleep 1; done")
     cluster.create("", "namespaces", "mail")
     conditions = [{"type": "Ready", "status": "True", "reason": "Issued"}, {"type": "Paused", "status": "False"}]
     cluster.create("mail", "safes", "relay", status={"conditions": conditions})

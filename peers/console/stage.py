@@ -99,8 +99,14 @@ class Stage:
 
     def copy(self, text: str) -> str:
         """Copies the command that contains `text` with its button."""
+        # The toast can disappear between two polls, so the page records its text.
+        toast = self.page.locator("#toast")
+        toast.evaluate("""it => {
+            delete it.dataset.said;
+            new MutationObserver(() => { it.dataset.said ||= it.textContent }).observe(it, {childList: true});
+        }""")
         self.page.locator(".command", has_text=text).first.get_by_role("button").click()
-        expect(self.page.locator("#toast")).to_have_text("Copied")
+        expect(toast).to_have_attribute("data-said", "Copied")
         copied: str = self.page.evaluate("navigator.clipboard.readText()")
         assert text in copied, copied
         return copied

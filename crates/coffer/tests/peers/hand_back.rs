@@ -36,7 +36,7 @@ fn a_password_beside_an_edited_key_gets_a_hash_that_eso_accepts() {
     for (name, target) in [("api", "{}"), ("db", "{creationPolicy: Merge}"), ("untouched", "{}")] {
         kubectl.apply(&external_secret(name, target));
     }
-    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    kubectl.ok(&["wait", "--timeout=10m", "--for=condition=Ready", "externalsecrets", "--all"]);
     let hand_back = |flags: &[&str]| {
         let output = coffer.ask(&[&["operator", "hand-back"], flags].concat());
         (output.code, output.stdout)
@@ -62,7 +62,7 @@ fn a_password_beside_an_edited_key_gets_a_hash_that_eso_accepts() {
 
     kubectl.ok(&["create", "secret", "generic", "legacy", "--from-literal=password=typed"]);
     kubectl.apply(&external_secret("legacy", "{}"));
-    kubectl.ok(&["wait", "--for=condition=Ready=False", "externalsecret/legacy"]);
+    kubectl.ok(&["wait", "--timeout=10m", "--for=condition=Ready=False", "externalsecret/legacy"]);
     let example = GUIDE.split("```").find_map(|it| it.strip_prefix("console\n$ coffer operator hand-back\n"));
     assert_eq!(hand_back(&[]), (1, example.expect("an example").to_owned()));
     assert_eq!(secrets(), edited.map(|(_, hash)| (true, hash)));
@@ -94,7 +94,7 @@ fn a_new_hash_does_not_hide_the_damage_of_a_neighbour() {
              target: {{name: db, creationPolicy: Merge}}, data: [{{secretKey: {name}, remoteRef: {{key: k}}}}]}}"
         ));
     }
-    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    kubectl.ok(&["wait", "--timeout=10m", "--for=condition=Ready", "externalsecrets", "--all"]);
     // The operator ignores the objects of another class, as if it had been stopped.
     kubectl.ok(&[
         "patch",
@@ -145,7 +145,7 @@ fn objects_with_a_generator_that_eso_lacks_are_at_risk() {
     for (name, kind) in [("direct", "HttpCredential"), ("wrapped", "ClusterGenerator")] {
         kubectl.apply(&external_secret(name, "{}").replace("Password", kind));
     }
-    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    kubectl.ok(&["wait", "--timeout=10m", "--for=condition=Ready", "externalsecrets", "--all"]);
     let output = coffer.ask(&["operator", "hand-back"]);
     let listed = output.stdout.matches("ESO has no generator HttpCredential").count();
     assert_eq!((output.code, listed), (1, 3), "{}", output.stdout);

@@ -25,7 +25,7 @@ use crate::print;
 use crate::vault::Vault;
 
 /// How long a step may take before the demo gives up.
-const STEP_LIMIT: Duration = Duration::from_secs(30);
+const STEP_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 /// Path of the credential in an external store.
 const REMOTE: &str = "coffer-demo/db";

@@ -200,6 +200,6 @@ fn hindrance(rollout: &Rollout) -> Option<&str> {
     }
 }
 
-fn shortened(message: &str) -> String {
+pub(super) fn shortened(message: &str) -> String {
     message.chars().take(MAX_MESSAGE).collect()
 }

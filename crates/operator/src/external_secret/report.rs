@@ -84,9 +84,8 @@ impl Controller {
             memory.failed = !conclusion.refreshed;
             let earlier = memory.failing.take();
             if memory.failed && end.ending != Ending::Held && object.annotations.contains_key(RETIRE) {
-                let (version, since) = (object.synced_version(None), self.shared.clock.now());
-                let earlier = earlier.filter(|it| it.version == version);
-                memory.failing = earlier.or_else(|| Some(Box::new(Failing { version, since })));
+                let (version, now) = (object.synced_version(None), self.shared.clock.now());
+                memory.failing = Some(Failing::after(earlier, version, &end.detail, now));
             }
             memory.pause.take_if(|_| conclusion.refreshed);
             let pause = memory.pause.as_ref().filter(|_| end.ending == Ending::LoginFailed);

@@ -54,7 +54,12 @@ impl Provenance {
         (record.keys, record.hash) = (data.keys().cloned().collect(), hash::data_hash(data));
         record.rotates = writer::interval(spec).is_some();
         for entry in generation.iter().flat_map(|it| &it.entries) {
-            let located = locate(identity(&entry.source), &entry.values, data).filter(|_| !entry.opaque);
+            let located = locate(identity(&entry.source), &entry.values, data).filter(|it| {
+                // The import takes no token through a template, so a part of one serves only the login of an undo.
+                let may_be_partial =
+                    entry.revocable && spec.target.template.is_some() && !it.values.is_empty();
+                !entry.opaque && (may_be_partial || it.values.len() == entry.values.len())
+            });
             record.generated.extend(located.map(|it| (entry.source.index.to_string(), it)));
             record.revocable.extend(entry.revocable.then(|| identity(&entry.source)));
         }
@@ -208,11 +213,12 @@ fn credentials_beside(name: &str) -> String {
     name.replacen(annotations::PROVENANCE_PREFIX, annotations::credentials::PREFIX, 1)
 }
 
+/// The positions of those `values` that `data` contains.
 fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Generated> {
     if MAX_VALUES < values.len() {
         return None;
     }
-    let located = values.iter().map(|(name, value)| {
+    let located = values.iter().filter_map(|(name, value)| {
         let whole = data.iter().find(|(_, stored)| *stored == value).map(|(key, _)| (key, 0));
         let (key, offset) = whole.or_else(|| {
             let finder = memchr::memmem::Finder::new(value.expose());
@@ -220,9 +226,10 @@ fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Gen
         })?;
         Some((name.clone(), (key.clone(), offset, value.expose().len())))
     });
-    let mut entry = Generated::default();
-    (entry.generator, entry.values, entry.hash) =
-        (generator, located.collect::<Option<_>>()?, hash::data_hash(values));
+    let (mut entry, mut found) = (Generated::default(), values.clone());
+    (entry.generator, entry.values) = (generator, located.collect());
+    found.retain(|name, _| entry.values.contains_key(name));
+    entry.hash = hash::data_hash(&found);
     Some(entry)
 }
 

@@ -54,14 +54,24 @@ async fn a_rejected_credential_is_issued_once_tried_rarely_and_delivered_when_it
 
 #[tokio::test]
 async fn an_undo_restores_only_what_passes_the_check_of_its_generator() {
-    for (works, expected) in [(true, 1), (false, 2)] {
-        let mut site = Site::checking(rotated(leased("24h"))).await;
+    let without_host = json!({"data": {"token": "{{ .token }}"}});
+    for (template, works, expected) in
+        [(&Json::Null, true, 1), (&Json::Null, false, 2), (&without_host, true, 1), (&without_host, false, 2)]
+    {
+        let mut object = rotated(leased("24h"));
+        object["spec"]["target"]["template"] = template.clone();
+        let mut site = Site::new(object, LONG, 0, None);
+        site.outside().other_values.insert("host".to_owned(), "db.example.com".to_owned().into());
+        site.outside().checks = true;
+        site.start().await;
+        site.deploy(2);
+        site.pass(60).await;
         site.outside().sessions = 1;
         site.rotate_and_pass(100).await;
         site.outside().leases[0].works = works;
         site.undo(1);
         site.pass(1000).await;
-        assert_eq!(site.state(), (expected, vec![expected], Stage::Finished));
+        assert_eq!(site.state(), (expected, vec![expected], Stage::Finished), "{template}");
     }
 }
 
@@ -72,6 +82,7 @@ async fn an_outage_is_stuck_across_a_restart_and_ends_by_itself() {
         site.weather().outage = Some(outage);
         site.rotate_and_pass(200).await;
         assert_eq!((site.state().0, site.is_stuck()), (1, true), "{outage}");
+        assert!(site.record().obstacle.contains("unavailable"), "{}", site.record().obstacle);
         site.start().await;
         assert!(site.is_stuck(), "{outage}");
         site.weather().outage = None;

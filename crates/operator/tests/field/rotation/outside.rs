@@ -87,6 +87,8 @@ pub(crate) struct Outside {
     pub(crate) rejects_companion: bool,
     /// Whether it issues tokens, which have no term to renew.
     pub(crate) issues_tokens: bool,
+    /// What its generator returns beside the token.
+    pub(crate) other_values: SecretMap,
     pub(crate) renewals: u64,
     /// The number of the lease whose renewals are denied.
     pub(crate) denied: Option<usize>,
@@ -252,6 +254,7 @@ impl Generator for Services {
             outside.leases.push(Lease { granted: now, ends, limit, is_revoked: false, works });
             let id = outside.leases.len();
             let mut issued = Issued::default();
+            issued.generated.data.clone_from(&outside.other_values);
             issued.generated.data.insert("token".to_owned(), value(id).into());
             // Only a renewal tells the maximum lifetime.
             issued.lifetime = (!outside.issues_tokens).then(|| Lifetime::new(self.wall(ends), None));

@@ -126,8 +126,13 @@ fn a_wait_follows_a_value_to_the_consumers_of_a_config_map() {
         &["Deployment/web (1 pod, environment c) holds an older value"],
     );
     cluster.kubectl("delete pod web --force");
+    cluster.workload("Deployment", "api", &json!({"secretRef": {"name": "db"}}));
+    cluster.kubectl("delete deployment web");
+    cluster.trace("db --wait", 0, &["ConfigMap/settings", "its other readers are not traced"]);
+    let old = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&old, OLD).unwrap();
     cluster.trace(
-        "db --wait --timeout=8s",
+        &format!("db --wait --timeout=8s --old-value-file={}", old.path().display()),
         124,
         &["its other readers are not traced", "--acknowledge ConfigMap/settings"],
     );

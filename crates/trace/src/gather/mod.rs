@@ -686,16 +686,17 @@ impl Tracer<'_> {
             }
             return copy;
         }
-        // No search covers the objects that name a ConfigMap.
+        // No search covers the objects that name a ConfigMap. That is no evidence, but a person can check them.
+        let revokes = options.mode().has_given_value();
         if is_config_map && is_unused && !is_deleted {
-            copy.add(Verdict::Unknown, "no pod uses it, and its other readers are not traced");
+            let verdict = if revokes { Verdict::Unknown } else { Verdict::Current };
+            copy.add(verdict, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
         // Only its store shows whether an ExternalSecret will undo an edit, or deliver a value that was rolled back.
         let outline = subject.secret.as_ref().map(Secret::outline);
         let may_revert =
             writers.iter().any(|it| it.may_hide_edit(outline.as_ref()) || it.was_edited(outline.as_ref()));
-        let revokes = options.mode().has_given_value();
         let source = options.source.clone().filter(|_| is_sibling || may_revert || revokes);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
         let life = Tracer { options, ..*self }.life(&subject, &local, acknowledged.clone()).await;

@@ -69,12 +69,11 @@ const IGNORED: &[(&[&str], &str)] = &[
             "experimental-enable-doppler-oidc-cache",
             "experimental-doppler-oidc-cache-size",
             "doppler-etag-cache-size",
+            "pulumi-oidc-cache-size",
+            "mysterybox-tokens-cache-size",
+            "mysterybox-connections-cache-size",
         ],
         "each store keeps its client and token for up to an hour",
-    ),
-    (
-        &["pulumi-oidc-cache-size", "mysterybox-tokens-cache-size", "mysterybox-connections-cache-size"],
-        "this provider is not implemented",
     ),
 ];
 

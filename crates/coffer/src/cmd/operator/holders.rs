@@ -160,7 +160,7 @@ struct Case {
     /// They remember the copies that earlier searches have found.
     options: Options,
     request: Request,
-    /// The holders that an earlier process has found, and that these options therefore do not remember.
+    /// The holders that these options do not remember: a renamed target, and what an earlier process has found.
     known: Vec<String>,
     /// The failed workloads that the restarts go past.
     tolerance: usize,
@@ -181,7 +181,7 @@ impl Trouble {
 }
 
 impl Case {
-    /// The first of those that is a copy with a pod that may still have its earlier values. The others are forgotten.
+    /// Describes a `known` copy with a pod that may still have its earlier values, and forgets those without one.
     async fn former_copy(&mut self) -> Option<String> {
         let mut options = self.tracer.options();
         options.files_read_once = self.options.files_read_once;
@@ -271,6 +271,8 @@ impl Inspection for Case {
         names.extend(Vec::from_iter(
             self.known.iter().filter(is_copy).filter(|it| !names.contains(it)).cloned(),
         ));
+        // The record keeps only the first ones, and no later search would find a deleted copy again.
+        names.sort_by_key(|name| as_copy(name).is_none());
         match self.searches.is_stuck(outlook, self.tracer.clock.monotonic()) {
             true => Sighting::Stuck { obstacle, names },
             false => Sighting::Holders { obstacle, names },

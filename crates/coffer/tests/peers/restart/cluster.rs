@@ -96,7 +96,6 @@ impl Cluster {
         let written =
             self.send(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"generateName": "tick-"}}));
         let revision = written["metadata"]["resourceVersion"].as_str().expect("a version");
-        // The defaults are shorter than a stall.
         self.etcd.ctl(&["compact", revision]);
         let earlier = revision.parse::<u64>().expect("a number") - 1;
         let path = format!(

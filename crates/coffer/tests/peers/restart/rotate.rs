@@ -200,7 +200,20 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     shop.rotate(&["--status", "--wait"], 0);
     let second = shop.only_user();
     shop.rotate(&["--wait"], 0);
-    assert_eq!(BTreeSet::from([first, second, shop.only_user()]).len(), 3);
+    let third = shop.only_user();
+
+    // A renamed target gets a new user, and the old Secret is deleted under its pods.
+    ns.patch("externalsecrets/db", &json!({"spec": {"target": {"name": "renamed"}}}));
+    wait_for_secret(ns, "renamed");
+    until("the pods of the old Secret", || {
+        text(&shop.rotate(&["--status"], 1)["obstacle"]).starts_with("Secret/db ").then_some(())
+    });
+    let template = web["spec"]["template"]["spec"].to_string().replace(r#""db""#, r#""renamed""#);
+    let moved = json!({"spec": {"template": {"spec": serde_json::from_str::<Value>(&template).unwrap()}}});
+    ["deployments/web", "statefulsets/worker"].into_iter().for_each(|it| ns.patch(it, &moved));
+    shop.logging_in(|| until("the revocation", || (postgres.users().len() == 1).then_some(())));
+    ns.settle();
+    assert_eq!(BTreeSet::from([first, second, third, shop.only_user()]).len(), 4);
 
     let states = "/apis/generators.external-secrets.io/v1alpha1/generatorstates";
     for path in [states, EXTERNAL_SECRET, "/api/v1/events", "/api/v1/pods", "/apis/apps/v1/deployments"] {

@@ -69,6 +69,15 @@ pub(super) struct Orders {
     pub(super) search: bool,
 }
 
+/// Notes the name of the target. One that was renamed becomes a holder, because its pods keep its values.
+pub(super) fn retarget(record: &mut Rotation, target: String) {
+    let former = std::mem::replace(&mut record.target, target);
+    let holder = format!("Secret/{former}");
+    if !former.is_empty() && former != record.target && !record.holders.contains(&holder) {
+        record.holders.push(holder);
+    }
+}
+
 /// Brings `record` up to date.
 pub(super) fn advance(record: &mut Rotation, facts: &Facts<'_>) -> Orders {
     record.generations.iter_mut().for_each(|generation| update_expiry(generation, facts.states));

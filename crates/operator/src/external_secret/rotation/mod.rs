@@ -195,7 +195,8 @@ impl Case<'_> {
             Box::pin(self.await_sessions(&mut companion, report)).await.map_err(Failure::Passing)?;
         }
         let record = &mut companion.record;
-        (record.target, record.synced) = (object.target().name, object.status.synced.clone());
+        machine::retarget(record, object.target().name);
+        record.synced.clone_from(&object.status.synced);
         let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
         let waiting = waiting.unwrap_or_default();
         let in_use =

@@ -13,7 +13,7 @@ use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec}
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::generation::{Generation, Source};
+use super::generation::{Entry, Generation, Source};
 use super::writer;
 
 /// A longer record is left out. All annotations of an object share 256 KiB.
@@ -54,7 +54,7 @@ impl Provenance {
         (record.keys, record.hash) = (data.keys().cloned().collect(), hash::data_hash(data));
         record.rotates = writer::interval(spec).is_some();
         for entry in generation.iter().flat_map(|it| &it.entries) {
-            let located = locate(identity(&entry.source), &entry.values, data).filter(|it| {
+            let located = locate(entry, data).filter(|it| {
                 // The import takes no token through a template, so a part of one serves only the login of an undo.
                 let may_be_partial =
                     entry.revocable && spec.target.template.is_some() && !it.values.is_empty();
@@ -214,7 +214,7 @@ fn credentials_beside(name: &str) -> String {
 }
 
 /// The positions of those `values` that `data` contains.
-fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Generated> {
+fn locate(Entry { source, values, revocable, .. }: &Entry, data: &SecretMap) -> Option<Generated> {
     if MAX_VALUES < values.len() {
         return None;
     }
@@ -222,15 +222,24 @@ fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Gen
         let whole = data.iter().find(|(_, stored)| *stored == value).map(|(key, _)| (key, 0));
         let (key, offset) = whole.or_else(|| {
             let finder = memchr::memmem::Finder::new(value.expose());
-            data.iter().find_map(|(key, stored)| Some((key, finder.find(stored.expose())?)))
+            data.iter().find_map(|(key, stored)| {
+                let may_tell = |at: &usize| !(*revocable && is_chance(stored.expose(), *at, value.len()));
+                Some((key, finder.find_iter(stored.expose()).find(may_tell)?))
+            })
         })?;
         Some((name.clone(), (key.clone(), offset, value.expose().len())))
     });
     let (mut entry, mut found) = (Generated::default(), values.clone());
-    (entry.generator, entry.values) = (generator, located.collect());
+    (entry.generator, entry.values) = (identity(source), located.collect());
     found.retain(|name, _| entry.values.contains_key(name));
     entry.hash = hash::data_hash(&found);
     Some(entry)
+}
+
+/// Whether a match is a short part of a longer word. The position of a port or an ID inside a token would reveal that part.
+fn is_chance(text: &[u8], at: usize, length: usize) -> bool {
+    length < 8
+        && [text[..at].last(), text.get(at + length)].into_iter().flatten().any(u8::is_ascii_alphanumeric)
 }
 
 fn extract(entry: &Generated, data: &SecretMap) -> Option<SecretMap> {
@@ -243,4 +252,22 @@ fn extract(entry: &Generated, data: &SecretMap) -> Option<SecretMap> {
 
 fn identity(Source { generator, rewrite, .. }: &Source) -> String {
     if rewrite.is_empty() { generator.clone() } else { format!("{generator}#{rewrite}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_not_located_inside_its_token() {
+        let values =
+            [("id", "42"), ("token", "9f42c07be1")].map(|(key, it)| (key.to_owned(), it.to_owned().into()));
+        let entry = Entry { values: values.into(), revocable: true, ..Entry::default() };
+        for (text, expected) in [("9f42c07be1", None), ("9f42c07be1:42", Some(11))] {
+            let data = SecretMap::from([("key".to_owned(), text.to_owned().into())]);
+            let located = locate(&entry, &data).unwrap();
+            assert_eq!(located.values.get("id").map(|it| it.1), expected);
+            assert!(extract(&located, &data).unwrap()["token"] == entry.values["token"]);
+        }
+    }
 }

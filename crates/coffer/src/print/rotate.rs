@@ -71,7 +71,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
         (!plan.unrecorded.is_empty())
             .then(|| "of the leases from before the annotation, only the present one is revoked".to_owned()),
         plan.emergency
-            .then(|| format!("these holders fail until they have the new value: {}", holders(plan))),
+            .then(|| format!("holders that fail until they have the new value: {}", holders(plan))),
         (plan.restores.is_some() && plan.reads_stores)
             .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
         plan.has_other_spec.then(|| {

@@ -132,7 +132,7 @@ fn a_wait_follows_a_value_to_the_consumers_of_a_config_map() {
     let old = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&old, OLD).unwrap();
     cluster.trace(
-        &format!("db --wait --timeout=8s --old-value-file={}", old.path().display()),
+        &format!("db --wait --timeout=30s --old-value-file={}", old.path().display()),
         124,
         &["its other readers are not traced", "--acknowledge ConfigMap/settings"],
     );

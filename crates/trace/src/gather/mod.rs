@@ -687,9 +687,9 @@ impl Tracer<'_> {
             return copy;
         }
         // No search covers the objects that name a ConfigMap. That is no evidence, but a person can check them.
-        let revokes = options.mode().has_given_value();
+        let has_given_value = options.mode().has_given_value();
         if is_config_map && is_unused && !is_deleted {
-            let verdict = if revokes { Verdict::Unknown } else { Verdict::Current };
+            let verdict = if has_given_value { Verdict::Unknown } else { Verdict::Current };
             copy.add(verdict, "no pod uses it, and its other readers are not traced");
         }
         // The other copies were compared with the traced Secret, and their stores may be out of reach.
@@ -697,7 +697,7 @@ impl Tracer<'_> {
         let outline = subject.secret.as_ref().map(Secret::outline);
         let may_revert =
             writers.iter().any(|it| it.may_hide_edit(outline.as_ref()) || it.was_edited(outline.as_ref()));
-        let source = options.source.clone().filter(|_| is_sibling || may_revert || revokes);
+        let source = options.source.clone().filter(|_| is_sibling || may_revert || has_given_value);
         let options = &Options { source, awaited: vec![subject.key.name.clone()], ..options.clone() };
         let life = Tracer { options, ..*self }.life(&subject, &local, acknowledged.clone()).await;
         let compared = options.source.is_some() || options.mode().waits();

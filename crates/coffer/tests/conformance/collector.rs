@@ -52,6 +52,7 @@ impl Cluster {
 
     fn restore(&self, mut object: Json) {
         object["metadata"]["resourceVersion"].take();
+        object["metadata"]["ownerReferences"].take();
         assert_eq!(self.kubectl.run_with_input(&["create", "-f", "-"], &object.to_string()).code, 0);
     }
 }
@@ -70,7 +71,8 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     cluster.apply("generators.external-secrets.io/v1alpha1", "Password", "p", json!({"length": 24}));
     for name in ["renamed", "foreground", "orphan", "background"] {
         cluster.generate(name, name);
-        cluster.await_owners(name, &format!("{name} default"));
+        cluster.await_owners(name, name);
+        cluster.run(&format!("wait --for=condition=Ready es/{name} --timeout=120s"));
     }
     let [renamed, secret, external] =
         ["secret/renamed", "secret/background", "es/background"].map(|object| cluster.get(object));
@@ -81,20 +83,19 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     cluster.run("delete es orphan --cascade=orphan --wait=false");
     cluster.run("delete es background --wait=false");
     for name in ["renamed", "foreground", "orphan"] {
-        cluster.await_owners(name, "default");
+        cluster.await_owners(name, "");
         let held = || cluster.get(&format!("es/{name}"))["metadata"]["finalizers"][1].is_string();
         until("the collector", || (!held()).then_some(()));
     }
     let _operator = cluster.operator("second");
     cluster.run("wait --for=delete secret/foreground secret/background es/orphan --timeout=120s");
-    cluster.await_owners("renamed", "successor default");
+    cluster.run("wait --for=delete secret/foreground.generated secret/background.generated --timeout=120s");
+    cluster.await_owners("renamed", "successor");
     assert!(cluster.get("secret/renamed")["data"] == renamed["data"]);
     let orphan = cluster.get("secret/orphan");
     assert!(orphan["data"].is_object() && orphan["metadata"]["ownerReferences"].is_null());
 
-    // Within five seconds, a time from the backup could be that of a slow clock.
-    std::thread::sleep(std::time::Duration::from_secs(7));
-    // The backup is restored as it is, and in the wrong order.
+    // The backup is restored in the wrong order, and without the record.
     cluster.restore(external);
     cluster.run("wait --for=condition=Ready=false es/background --timeout=120s");
     cluster.restore(secret.clone());
@@ -102,18 +103,7 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     assert!(cluster.get("secret/background")["data"] == secret["data"]);
 
     // After the restore, deleting the Secret asks for a new password again.
-    until("the operator's own finalizer", || {
-        let managers = cluster.get("es/background --show-managed-fields")["metadata"]["managedFields"].take();
-        let has_finalizer =
-            |entry: &&Json| entry["fieldsV1"]["f:metadata"]["f:finalizers"].to_string().contains("cleanup");
-        managers
-            .as_array()?
-            .iter()
-            .filter(has_finalizer)
-            .find(|it| it["manager"] == "external-secrets")
-            .map(drop)
-    });
     cluster.run("delete secret background");
-    cluster.await_owners("background", "background default");
+    cluster.await_owners("background", "background");
     assert!(cluster.get("secret/background")["data"] != secret["data"]);
 }

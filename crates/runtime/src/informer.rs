@@ -26,7 +26,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const WARN_AGAIN: Duration = Duration::from_secs(600);
 /// How many objects one answer to a list of metadata holds: annotations alone may be 256 KiB for each, and one
 /// page is in memory at a time.
-const METADATA_PAGE: u32 = 150;
+const METADATA_PAGE: u32 = 50;
 
 /// What is kept of one object.
 #[derive(Debug, Clone)]

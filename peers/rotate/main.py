@@ -88,7 +88,8 @@ def main(rotations: str, *chosen: str) -> None:
             database_login.run(server, logs, list(database_login.CASES))
     if failed:
         sys.exit(f"failed: {', '.join(failed)}; see {logs}")
-    shutil.rmtree(logs)
+    # Pods write their results there until the cluster stops.
+    shutil.rmtree(logs, ignore_errors=True)
 
 
 main(*sys.argv[1:])

@@ -12,10 +12,8 @@ use kube::core::{ApiResource, DynamicResourceScope};
 use kube::runtime::watcher::{self, Event};
 use serde::Deserialize;
 
-/// Objects per list response. One page is in memory at a time, and one object can have 1 MiB.
+/// Objects per list response. One page is in memory at a time, and annotations alone can be 256 KiB each.
 const PAGE_SIZE: u32 = 50;
-/// Annotations have at most 256 KiB, so such a page is no larger.
-const METADATA_PAGE_SIZE: u32 = 150;
 
 /// An [`Object`] that kube's client can list and watch.
 #[derive(Clone, Deserialize)]
@@ -48,8 +46,7 @@ pub(crate) fn watch(
 fn events<const METADATA_ONLY: bool>(
     api: kube::Api<Watched<METADATA_ONLY>>,
 ) -> BoxStream<'static, watcher::Result<Event<Object>>> {
-    let size = if METADATA_ONLY { METADATA_PAGE_SIZE } else { PAGE_SIZE };
-    let events = watcher::watcher(api, watcher::Config::default().page_size(size));
+    let events = watcher::watcher(api, watcher::Config::default().page_size(PAGE_SIZE));
     let unwrap = |event| match event {
         Event::Init => Event::Init,
         Event::InitApply(Watched(object)) => Event::InitApply(object),

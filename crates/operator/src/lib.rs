@@ -72,7 +72,7 @@ use coffer_runtime::lease::{Election, Ended};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::Controllers;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join, join_all};
+use futures::future::{BoxFuture, join};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -216,6 +216,8 @@ fn controllers(
     move |stop: CancellationToken| {
         let swept = shared.clone();
         let first_look = stop.clone().run_until_cancelled_owned(secrets.clone().first_look());
+        let reconciled = secrets.clone();
+        let syncs = secrets_queue.run(stop.clone(), move |work| reconciled.clone().reconcile(work));
         let mut controllers = vec![
             (
                 "sweeper",
@@ -230,10 +232,7 @@ fn controllers(
                 "secretstore",
                 stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
             ),
-            (
-                "externalsecret",
-                secrets_queue.run(stop.clone(), move |work| secrets.clone().reconcile(work)).boxed(),
-            ),
+            ("externalsecret", join(first_look, syncs).map(drop).boxed()),
             (
                 "generatorstate",
                 states_queue.run(stop.clone(), move |work| credentials.clone().reconcile(work)).boxed(),
@@ -245,6 +244,7 @@ fn controllers(
         controllers.extend(leader_task.map(|task| ("leader", task(stop.clone()))));
         let probed =
             controllers.into_iter().map(|(name, controller)| shared.probes.task(name, &stop, controller));
-        join(first_look, join_all(probed)).map(drop).boxed()
+        // In one task, the work of any queue would poll all the others, and delay the renewal of the Lease.
+        JoinSet::from_iter(probed).join_all().map(drop).boxed()
     }
 }

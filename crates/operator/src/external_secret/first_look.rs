@@ -95,7 +95,7 @@ impl Controller {
                 Some(Event::InitApply(Watched::<false, Secret>(secret))) => self.inspect(&secret),
                 _ => return Ok(()),
             }
-            // Hashing a large Secret takes milliseconds, and this task also renews the Lease.
+            // Hashing a large Secret takes milliseconds, and this task also runs the queue.
             tokio::task::consume_budget().await;
         }
     }

@@ -411,11 +411,10 @@ impl ExternalSecret {
     /// What `status.syncedResourceVersion` must be for this state to count as synced. Earlier releases left the
     /// source versions out of the hash; that form still counts.
     pub fn current(&self) -> String {
-        let without = self.synced_version(None);
-        match self.source_versions.as_deref() {
-            Some(versions) if without != self.status.synced => self.synced_version(Some(versions)),
-            _ => without,
-        }
+        let version = self.synced_version(self.source_versions.as_deref());
+        let is_earlier_form =
+            version != self.status.synced && self.synced_version(None) == self.status.synced;
+        if is_earlier_form { self.status.synced.clone() } else { version }
     }
 
     /// The `syncedResourceVersion` that ESO computes once the object has these source versions. ESO hashes every

@@ -225,9 +225,17 @@ impl Connections {
 
     /// The provider of a store.
     pub fn provider(&self, store: &Store) -> Result<(Arc<dyn Provider>, serde_json::Value), ProviderError> {
-        let (key, spec) = store.provider.clone().map_err(|error| ProviderError::Config(error.into()))?;
-        let provider = self.provider_by_key(&key).cloned().ok_or_else(|| {
-            ProviderError::Config(coffer_providers::catalog::unregistered(&key, &store.key.name))
+        self.borrow_provider(store).map(|(provider, spec)| (provider, spec.clone()))
+    }
+
+    fn borrow_provider<'a>(
+        &self,
+        store: &'a Store,
+    ) -> Result<(Arc<dyn Provider>, &'a serde_json::Value), ProviderError> {
+        let (key, spec) =
+            store.provider.as_ref().map_err(|error| ProviderError::Config(error.clone().into()))?;
+        let provider = self.provider_by_key(key).cloned().ok_or_else(|| {
+            ProviderError::Config(coffer_providers::catalog::unregistered(key, &store.key.name))
         })?;
         Ok((provider, spec))
     }
@@ -247,14 +255,14 @@ impl Connections {
         fresh: bool,
     ) -> Result<Connection, ProviderError> {
         self.sweep();
-        let (provider, spec) = self.provider(store)?;
+        let (provider, spec) = self.borrow_provider(store)?;
         let namespace = if store.key.cluster { namespace } else { &store.key.namespace };
         let scope = Scope {
             cluster: store.key.cluster,
             store: store.key.name.clone(),
             namespace: namespace.to_owned(),
         };
-        let mut shared = !provider.is_referent(&spec, &scope);
+        let mut shared = !provider.is_referent(spec, &scope);
         let mut slot = self.lock(store, (!shared).then_some(namespace)).await;
         // The references that were resolved override the provider's estimate.
         if shared && slot.current(store).is_some_and(|made| made.context.is_per_namespace()) {
@@ -268,7 +276,7 @@ impl Connections {
         }
         let (recording, context) =
             self.context(Recording::new(self.credentials.clone()), scope, store.retry, pauses);
-        let clients = provider.open(&spec, &context).await;
+        let clients = provider.open(spec, &context).await;
         if shared {
             context.try_share();
         }

@@ -180,7 +180,7 @@ impl<'a, R: Fn(Phase, &str)> Attempts<'a, R> {
         (self.report)(phase, "");
     }
 
-    /// Never ends.
+    /// Never ends. An attempt succeeds if it has nothing to watch, or may only list.
     async fn repeat<F: Future<Output = Result<(), ApiError>>>(&self, attempt: impl Fn() -> F) {
         let (mut failures, mut has_expired) = (0, false);
         loop {
@@ -197,6 +197,7 @@ impl<'a, R: Fn(Phase, &str)> Attempts<'a, R> {
             }
             // A position that is too old is routine for events, whose watch gets no bookmarks.
             has_expired = has_lasted && result.as_ref().is_err_and(|error| error.code == 410);
+            let pause = if result.is_ok() { RETRY_MAX } else { backoff(RETRY_BASE, RETRY_MAX, failures) };
             match result {
                 Ok(()) => {}
                 Err(_) if has_expired => continue,
@@ -204,7 +205,7 @@ impl<'a, R: Fn(Phase, &str)> Attempts<'a, R> {
                 Err(error) if error.code == 403 => (self.report)(Phase::Forbidden, &error.message),
                 Err(error) => (self.report)(Phase::Failed, &error.message),
             }
-            self.clock.sleep(backoff(RETRY_BASE, RETRY_MAX, failures)).await;
+            self.clock.sleep(pause).await;
             failures = failures.saturating_add(1);
         }
     }
@@ -264,13 +265,18 @@ mod tests {
                 attempts.listed(Phase::Watching);
                 clock.sleep(Duration::from_secs(watching)).await;
             }
-            Err(ApiError { code, ..ApiError::unreachable("") })
+            if code == 200 { Ok(()) } else { Err(ApiError { code, ..ApiError::unreachable("") }) }
         }));
         for second in 0..400 {
             *clock.0.lock() = Duration::from_secs(second);
             assert!(running.as_mut().now_or_never().is_none());
         }
         reports.lock().join(", ")
+    }
+
+    #[test]
+    fn a_list_without_a_watch_is_repeated_every_30_seconds() {
+        assert_eq!(reports(&[(0, Some(0), 200); 2]), "0 watching, 30 watching, 60 watching");
     }
 
     #[test]

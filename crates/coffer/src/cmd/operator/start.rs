@@ -83,17 +83,20 @@ pub(super) async fn tell(client: Client, clock: &dyn Clock, serves: Serves, sync
     let mut teller = Teller::default();
     let mut serving = false;
     loop {
-        if synced.is_cancelled() && !serving {
-            serving = true;
-            say(&serves.text());
-        }
-        let trouble = trouble(&client, &serves.namespace, serves.cluster_stores).await;
+        let trouble = tokio::select! {
+            biased;
+            // The caches have listed everything that a look would ask for.
+            () = synced.cancelled(), if !serving => {
+                serving = true;
+                say(&serves.text());
+                String::new()
+            }
+            () = clock.sleep(if serving { LOOK } else { LOOK_AT_START }) => {
+                trouble(&client, &serves.namespace, serves.cluster_stores).await
+            }
+        };
         if let Some(text) = teller.next(trouble, clock.monotonic()) {
             say(&text);
-        }
-        tokio::select! {
-            () = clock.sleep(if serving { LOOK } else { LOOK_AT_START }) => {}
-            () = synced.cancelled(), if !serving => {}
         }
     }
 }

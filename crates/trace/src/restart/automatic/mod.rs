@@ -42,6 +42,8 @@ const RETRY: Duration = Duration::from_secs(5);
 const REST: Duration = Duration::from_secs(30);
 /// The limit of each half of a round, so that a request without an answer cannot hold the controller.
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
+/// How long rounds may begin after one read has shown that the cluster is no Standby.
+const SITE_MAX_AGE: Duration = Duration::from_secs(2);
 /// The namespaces that are observed at once.
 const CONCURRENT: usize = 8;
 
@@ -198,13 +200,29 @@ impl Restarter {
         }
         loop {
             match self.take_due() {
-                Ok(namespaces) => self.round(&mut engine, &namespaces).await,
+                Ok(namespaces) => self.rounds_if_active(&mut engine, &namespaces).await,
                 Err(pause) => tokio::select! {
                     biased;
                     () = self.wake.notified() => {}
                     () = self.options.clock.sleep(pause) => {}
                 },
             }
+        }
+    }
+
+    /// Runs the round of `first` and those that follow without a pause, as they do after a start.
+    async fn rounds_if_active(&self, engine: &mut Engine, first: &[String]) {
+        let clock = &*self.options.clock;
+        let end = clock.monotonic() + SITE_MAX_AGE;
+        if !Site::read(&self.api, clock).await.permits_writes() {
+            tracing::debug!("restarts wait, because this cluster is or may be a Standby");
+            return first.iter().for_each(|it| self.schedule(it, REST));
+        }
+        self.round(engine, first).await;
+        while clock.monotonic() < end
+            && let Ok(namespaces) = self.take_due()
+        {
+            self.round(engine, &namespaces).await;
         }
     }
 
@@ -217,10 +235,6 @@ impl Restarter {
     }
 
     async fn round(&self, engine: &mut Engine, namespaces: &[String]) {
-        if !Site::read(&self.api, &*self.options.clock).await.permits_writes() {
-            tracing::debug!("restarts wait, because this cluster is or may be a Standby");
-            return namespaces.iter().for_each(|it| self.schedule(it, REST));
-        }
         let observers =
             Vec::from_iter(namespaces.iter().map(|it| self.limited(self.observe(&engine.store, it))));
         let (results, mut observed) = (join_all(observers).await, Vec::new());

@@ -57,43 +57,36 @@ pub(crate) enum Detail {
 /// The list and watch of one resource.
 pub(crate) type Events<K> = Source<BoxStream<'static, watcher::Result<Event<K>>>>;
 
+/// How long a caller reads the events.
+#[derive(Clone, Copy)]
+pub(crate) enum Until {
+    /// The list comes in pages, so that it needs no permission to watch.
+    Listed,
+    Stopped,
+}
+
 /// Lists and then watches `resource` in `namespace`, or in all namespaces if that is empty.
 pub(crate) fn watch(
     client: &kube::Client,
     resource: &Resource,
     namespace: &str,
     detail: Detail,
+    until: Until,
 ) -> Events<Object> {
-    let source = source(client, resource, namespace);
+    let config = watcher::Config::default().page_size(PAGE_SIZE);
+    let source = ListWatch::new(client.clone(), resource, namespace, config);
     let events = match detail {
-        Detail::Whole => objects::<false>(source.events()),
-        Detail::Metadata => objects::<true>(source.events()),
+        Detail::Whole => objects::<false>(source, until),
+        Detail::Metadata => objects::<true>(source, until),
     };
     Source { plural: resource.plural, events }
 }
 
-/// Like [`watch`], for a caller that stops after the list. It needs no permission to watch.
-pub(crate) fn list(
-    client: &kube::Client,
-    resource: &Resource,
-    namespace: &str,
-    detail: Detail,
-) -> Events<Object> {
-    let source = source(client, resource, namespace);
-    let events = match detail {
-        Detail::Whole => objects::<false>(source.paged()),
-        Detail::Metadata => objects::<true>(source.paged()),
+fn objects<const METADATA_ONLY: bool>(source: ListWatch, until: Until) -> list_watch::Events<Object> {
+    let events: list_watch::Events<Watched<METADATA_ONLY>> = match until {
+        Until::Listed => source.paged(),
+        Until::Stopped => source.events(),
     };
-    Source { plural: resource.plural, events }
-}
-
-fn source(client: &kube::Client, resource: &Resource, namespace: &str) -> ListWatch {
-    ListWatch::new(client.clone(), resource, namespace, watcher::Config::default().page_size(PAGE_SIZE))
-}
-
-fn objects<const METADATA_ONLY: bool>(
-    events: list_watch::Events<Watched<METADATA_ONLY>>,
-) -> list_watch::Events<Object> {
     let unwrap = |event| match event {
         Event::Init => Event::Init,
         Event::InitApply(Watched(object)) => Event::InitApply(object),

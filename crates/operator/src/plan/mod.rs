@@ -113,7 +113,7 @@ impl Report {
     pub fn is_unchanged(&self) -> bool {
         self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
             && self.push_secrets.iter().flat_map(|entry| &entry.push).all(|it| it.action != Action::Blocked)
-            && self.own_secrets.iter().all(|it| !it.blocks)
+            && self.own_secrets.is_empty()
             && self.unknown_fields.is_empty()
             && self.push_secrets_unknown.is_none()
             && self.children_unknown.is_none()
@@ -191,7 +191,8 @@ pub(crate) async fn list<T>(
     keep: impl Fn(Object) -> Option<Kept<T>>,
 ) -> Result<(), ApiError> {
     let detail = if [SECRETS, NAMESPACES].contains(resource) { Detail::Metadata } else { Detail::Whole };
-    let Source { plural, mut events } = wire::list(view.api.client(), resource, namespace, detail);
+    let Source { plural, mut events } =
+        wire::watch(view.api.client(), resource, namespace, detail, wire::Until::Listed);
     let mut listed = Vec::new();
     let error: ApiError = loop {
         match events.next().await {

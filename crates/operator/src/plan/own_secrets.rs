@@ -16,6 +16,7 @@ use crate::push_secret::{self, PushSecret};
 use crate::view::View;
 
 const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
+const PERMISSIONS: &str = "The plan needs create on Secrets, for dry runs, and list on ResourceQuotas";
 const WITHOUT_COPIES: &str = ", or go without copies of replaced values with --optional-copies";
 
 /// A namespace that rejects the operator's own Secrets, or could not be checked.
@@ -26,8 +27,6 @@ pub struct OwnSecrets {
     pub namespace: String,
     /// The cause and the remedy.
     pub detail: String,
-    /// False if it could not be checked, and no sync is known to need such a Secret.
-    pub blocks: bool,
 }
 
 /// What the objects of each namespace need.
@@ -74,12 +73,12 @@ impl Demands {
     pub(super) async fn check(self, view: &View) -> Vec<OwnSecrets> {
         let mut found = Vec::new();
         for (namespace, demand) in self.0.into_iter().filter(|(_, it)| !it.samples.is_empty()) {
-            let (detail, blocks) = match demand.obstacle(view, &namespace).await {
+            let detail = match demand.obstacle(view, &namespace).await {
                 Ok(None) => continue,
-                Ok(Some(obstacle)) => (obstacle, true),
-                Err(error) => (format!("not checked: {error}"), !demand.records.is_empty()),
+                Ok(Some(obstacle)) => obstacle,
+                Err(error) => format!("not checked: {error}. {PERMISSIONS}"),
             };
-            found.push(OwnSecrets { namespace, detail, blocks });
+            found.push(OwnSecrets { namespace, detail });
         }
         found
     }

@@ -30,7 +30,7 @@ fn with_password() -> World {
 
 async fn obstacles(world: &World, config: OperatorConfig) -> String {
     let report = plan::run(config, world.options.clone()).await.unwrap();
-    report.own_secrets.into_iter().filter(|it| it.blocks).map(|it| it.detail).collect()
+    report.own_secrets.into_iter().map(|it| it.detail).collect()
 }
 
 #[tokio::test]
@@ -55,6 +55,26 @@ async fn the_plan_counts_a_record_and_a_copy_against_the_quota() {
         world.api.put("resourcequotas", "ns", "q", quota);
         let found = obstacles(&world, world.config("plan")).await;
         assert!(ending.map_or(found.is_empty(), |it| found.ends_with(it)), "{used}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn a_plan_that_cannot_try_a_copy_is_no_success() {
+    let world = World::new();
+    world.store("store", json!({}));
+    world.remote.set("key", "stored");
+    world.api.put(ES, "ns", "app", external_secret("store", "1h", &["a=key"]));
+    let _operator = world.start("operator", |_| {}).await;
+    for can_try in [true, false] {
+        let fault: Interceptor =
+            Arc::new(
+                move |method, _, _| {
+                    if can_try || method == Method::GET { Fault::None } else { Fault::Reject(500) }
+                },
+            );
+        let config =
+            OperatorConfig { client: world.api.intercepted_client("plan", fault), ..world.config("plan") };
+        assert_eq!(plan::run(config, world.options.clone()).await.unwrap().is_unchanged(), can_try);
     }
 }
 

@@ -117,9 +117,10 @@ fn listing_path(file: &str) -> String {
     format!("{}.md", download_path(file))
 }
 
-/// Where the site has a file of the repository. GitHub Pages leaves out names that start with a dot.
+/// Where the site has a file of the repository. GitHub Pages leaves out names that start with a dot, and mdBook
+/// takes a link to a Markdown file for one to a page.
 pub(super) fn download_path(file: &str) -> String {
-    format!("files/{file}").replace("/.", "/dot-")
+    format!("files/{file}").replace("/.", "/dot-").replace(".md", ".txt")
 }
 
 fn path_to_root(page: &str) -> String {
@@ -163,6 +164,11 @@ mod tests {
             ["../index.md#a", "../files/dot-ci/run.md", "../files/deploy.md", "../files/docs/d.png"]
         );
         assert!(written("files/dot-ci/run.md").ends_with("\n``````\necho ```\n``````\n"));
+    }
+
+    #[test]
+    fn a_markdown_file_outside_the_manual_is_offered_as_text() {
+        assert_eq!(download_path("peers/README.md"), "files/peers/README.txt");
     }
 
     #[test]

@@ -42,6 +42,8 @@ pub fn provenance(name: &str) -> String {
 pub const TEMPLATES_PREFIX: &str = "coffer.dev/templates-";
 
 /// The annotation of a target with the hash of the `templateFrom` texts that the ExternalSecret `name` rendered.
+///
+/// It lets the operator notice an edit of those texts after a restart. Without it, the edit waits for the interval.
 pub fn templates(name: &str) -> String {
     format!("{TEMPLATES_PREFIX}{}", &crate::hash::text_hash(name)[..12])
 }

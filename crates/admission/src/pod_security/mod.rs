@@ -154,6 +154,8 @@ fn apply(record: &Record<'_>, policy: Policy, pod: &Value, is_pod: bool) -> Resu
 }
 
 /// Whether an update keeps the images and adds no violation. Pods that predate a label stay manageable.
+///
+/// Upstream compares only the images, and relies on validation to reject a changed AppArmor annotation.
 fn is_insignificant(standard: Standard, old: &Value, new: &Value) -> bool {
     let before = evaluate(standard, old);
     let [old_images, new_images] =

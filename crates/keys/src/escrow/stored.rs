@@ -137,6 +137,7 @@ impl Escrows {
             self.live().filter(|(key, _)| key.starts_with(&path)).map(|(_, value)| decode(value)).collect();
         let mut escrows: Vec<NodeEscrow> = leases.iter().flatten().filter_map(NodeEscrow::of).collect();
 
+        // The copy stays when escrow ends, so it counts only while the backup has an encrypted escrow Lease.
         if leases.iter().any(Option::is_none) {
             let copy = self.value(&leases_copy_key(root)).unwrap_or_default();
             escrows.extend(serde_json::from_slice::<Vec<NodeEscrow>>(copy).unwrap_or_default());

@@ -59,7 +59,7 @@ pub(super) const KINDS: &[KindRules] = &[
         status: Status::Own,
         prepare_create: |object| {
             copy_data_source(object);
-            // Upstream sets it when it reads the object again.
+            // Upstream sets it when it reads the object again. Reads here do not decode objects, so it is stored.
             object.set(&["status", "phase"], "Pending");
         },
         prepare_update: |new, _| copy_data_source(new),

@@ -179,6 +179,8 @@ async fn shortage(
 }
 
 /// Describes another workload that is waiting for one of the `quotas`, and would race for what the `old` pods free.
+///
+/// A waiting Job does not count, because it frees the quota again.
 async fn rival(
     api: &Api,
     controller: &Controller,

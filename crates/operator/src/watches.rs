@@ -172,7 +172,7 @@ impl Watches {
     /// The list and watch of `resource`. An object that exceeds a limit or has an unknown field gets an event.
     pub(crate) fn events(&self, resource: &Resource, detail: Detail) -> wire::Events<Object> {
         let Source { plural, events } =
-            wire::watch(&self.client, resource, &self.namespace, detail, wire::Until::Stopped);
+            wire::watch(&self.client, resource, &self.namespace, detail, wire::Listing::Streamed);
         let (shared, resource) = (self.shared.clone(), *resource);
         let events = events.inspect_ok(move |event: &Event<Object>| {
             match event {

@@ -57,12 +57,13 @@ pub(crate) enum Detail {
 /// The list and watch of one resource.
 pub(crate) type Events<K> = Source<BoxStream<'static, watcher::Result<Event<K>>>>;
 
-/// How long a caller reads the events.
+/// How the list that precedes a watch is sent.
 #[derive(Clone, Copy)]
-pub(crate) enum Until {
-    /// The list comes in pages, so that it needs no permission to watch.
-    Listed,
-    Stopped,
+pub(crate) enum Listing {
+    /// For a caller that stops after the list, and may lack the permission to watch.
+    Paged,
+    /// With pages as the fallback.
+    Streamed,
 }
 
 /// Lists and then watches `resource` in `namespace`, or in all namespaces if that is empty.
@@ -71,21 +72,21 @@ pub(crate) fn watch(
     resource: &Resource,
     namespace: &str,
     detail: Detail,
-    until: Until,
+    listing: Listing,
 ) -> Events<Object> {
     let config = watcher::Config::default().page_size(PAGE_SIZE);
     let source = ListWatch::new(client.clone(), resource, namespace, config);
     let events = match detail {
-        Detail::Whole => objects::<false>(source, until),
-        Detail::Metadata => objects::<true>(source, until),
+        Detail::Whole => objects::<false>(source, listing),
+        Detail::Metadata => objects::<true>(source, listing),
     };
     Source { plural: resource.plural, events }
 }
 
-fn objects<const METADATA_ONLY: bool>(source: ListWatch, until: Until) -> list_watch::Events<Object> {
-    let events: list_watch::Events<Watched<METADATA_ONLY>> = match until {
-        Until::Listed => source.paged(),
-        Until::Stopped => source.events(),
+fn objects<const METADATA_ONLY: bool>(source: ListWatch, listing: Listing) -> list_watch::Events<Object> {
+    let events: list_watch::Events<Watched<METADATA_ONLY>> = match listing {
+        Listing::Paged => source.paged(),
+        Listing::Streamed => source.events(),
     };
     let unwrap = |event| match event {
         Event::Init => Event::Init,

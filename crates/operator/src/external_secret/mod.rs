@@ -39,7 +39,7 @@ mod release;
 mod report;
 mod requests;
 pub(crate) mod restored;
-mod rotation;
+pub(crate) mod rotation;
 mod standing;
 pub(crate) mod status;
 pub(crate) mod target;

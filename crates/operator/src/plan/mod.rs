@@ -192,7 +192,7 @@ pub(crate) async fn list<T>(
 ) -> Result<(), ApiError> {
     let detail = if [SECRETS, NAMESPACES].contains(resource) { Detail::Metadata } else { Detail::Whole };
     let Source { plural, mut events } =
-        wire::watch(view.api.client(), resource, namespace, detail, wire::Until::Listed);
+        wire::watch(view.api.client(), resource, namespace, detail, wire::Listing::Paged);
     let mut listed = Vec::new();
     let error: ApiError = loop {
         match events.next().await {

@@ -35,8 +35,8 @@ pub(super) struct Demands(BTreeMap<String, Demand>);
 
 #[derive(Default)]
 struct Demand {
-    /// The names of the records that do not exist yet.
-    records: BTreeSet<String>,
+    /// The names of the records and targets that do not exist yet.
+    missing: BTreeSet<String>,
     /// The name of one Secret for each purpose and set of labels.
     samples: BTreeMap<(&'static str, Labels), ObjectKey>,
 }
@@ -46,6 +46,13 @@ impl Demands {
         let Ok(spec) = object.spec.as_deref() else { return };
         if view.manages(object) && !object.deleting && spec.target.creation != CreationPolicy::None {
             self.add(view, &writer::subject(object), view.own_labels_for(object), writer::generates(spec));
+
+            let target = object.target();
+            let creates_secret =
+                spec.target.manifest.is_none() && spec.target.creation != CreationPolicy::Merge;
+            if creates_secret && view.caches.secrets.get(&target).is_none() {
+                self.0.entry(target.namespace).or_default().missing.insert(target.name);
+            }
         }
     }
 
@@ -62,7 +69,7 @@ impl Demands {
         let demand = self.0.entry(subject.namespace.clone()).or_default();
         let record = internal::key(subject, GENERATED);
         if generates && view.caches.secrets.get(&record).is_none() {
-            demand.records.insert(record.name.clone());
+            demand.missing.insert(record.name.clone());
             demand.samples.insert((GENERATED, labels.clone()), record);
         }
         if !view.settings.optional_copies {
@@ -76,7 +83,8 @@ impl Demands {
             let detail = match demand.obstacle(view, &namespace).await {
                 Ok(None) => continue,
                 Ok(Some(obstacle)) => obstacle,
-                Err(error) => format!("not checked: {error}. {PERMISSIONS}"),
+                Err(error) if error.code == 403 => format!("not checked: {error}. {PERMISSIONS}"),
+                Err(error) => format!("not checked: {error}"),
             };
             found.push(OwnSecrets { namespace, detail });
         }
@@ -86,15 +94,15 @@ impl Demands {
 
 impl Demand {
     async fn obstacle(&self, view: &View, namespace: &str) -> Result<Option<String>, ApiError> {
-        let records = self.records.len();
-        let needed = records + usize::from(!view.settings.optional_copies);
+        let missing = self.missing.len();
+        let needed = missing + usize::from(!view.settings.optional_copies);
         let room = room(view, namespace).await;
         if let Ok(Some((free, quota))) = &room
             && *free < needed
         {
-            let alternative = if records <= *free { WITHOUT_COPIES } else { "" };
+            let alternative = if missing <= *free { WITHOUT_COPIES } else { "" };
             return Ok(Some(format!(
-                "ResourceQuota {quota} has room for {free} more Secrets, and the operator needs {needed}. Raise it{alternative}"
+                "ResourceQuota {quota} has too little room for Secrets: the operator needs {needed}, and it has {free}. Raise it{alternative}"
             )));
         }
 
@@ -113,7 +121,7 @@ impl Demand {
             }
         }
         // A dry run has shown that one fits.
-        if records <= 1 { Ok(None) } else { room.map(|_| None) }
+        if missing <= 1 { Ok(None) } else { room.map(|_| None) }
     }
 }
 

@@ -4,12 +4,15 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_model::annotations::rotation::Undone;
 use coffer_model::eso::store::StoreKey;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_resolver::fetch::Generate;
 use coffer_resolver::render::check_syntax;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_resolver::stores::{Freshness, WINDOW};
+use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_template::Meter;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -21,7 +24,7 @@ use crate::external_secret::machine::{self, Ending, Snapshot, Why};
 use crate::external_secret::observe::{self, Observed, Target};
 use crate::external_secret::produce::{self, Product};
 use crate::external_secret::refusal::{Hold, Refusal, named};
-use crate::external_secret::{generic, restored, target};
+use crate::external_secret::{generic, restored, rotation, target};
 use crate::generated::{NextGeneration, probe, writer};
 use crate::generator::{self, Generators, Unresolved};
 use crate::view::View;
@@ -98,8 +101,10 @@ impl<'a> Rehearsal<'a> {
         let stored = observe::stored(view, object, spec).await.map_err(unknown)?;
         let target = Target::read(view, object, spec).await.map_err(unknown)?;
         let earlier = Vec::from_iter(object.previous_target().filter(|_| spec.target.manifest.is_none()));
-        let observed =
+        let undone = self.undone(object, &target).await.map_err(unknown)?;
+        let mut observed =
             Observed::read(view, (object, spec), &stored, target, &earlier).await.map_err(unknown)?;
+        observed.undone = undone.as_ref();
         let mut found = self.rehearse(&observed, StandIns(generators)).await?;
         // A Secret whose policy is no longer Owner is released without a refresh.
         if is_controlled
@@ -110,6 +115,15 @@ impl<'a> Rehearsal<'a> {
             found.keys.insert("/ownerReferences".to_owned());
         }
         Ok(found)
+    }
+
+    async fn undone(&self, object: &ExternalSecret, target: &Target) -> Result<Option<Undone>, ApiError> {
+        let key = rotation::companion_key(object);
+        let (Some(target), Some(_)) = (&target.secret, self.view.caches.secrets.get(&key)) else {
+            return Ok(None);
+        };
+        let companion = self.view.api.get::<Secret>(&SECRETS, &key).await?;
+        Ok(companion.and_then(|it| rotation::undo_in_force(object, &it, target)))
     }
 
     /// The next refresh, with the generated values that are stored. Their replacement at the interval is no change.

@@ -48,9 +48,14 @@ async fn the_plan_names_the_setting_with_which_a_record_gets_a_required_label() 
 }
 
 #[tokio::test]
-async fn the_plan_counts_a_record_and_a_copy_against_the_quota() {
+async fn the_plan_counts_a_target_a_record_and_a_copy_against_the_quota() {
     let world = with_password();
-    for (used, ending) in [("1k", Some("Raise it")), ("999", Some("--optional-copies")), ("998", None)] {
+    for (used, ending) in [
+        ("1k", Some("Raise it")),
+        ("999", Some("Raise it")),
+        ("998", Some("--optional-copies")),
+        ("997", None),
+    ] {
         let quota = json!({"spec": {"hard": {"secrets": "1k"}}, "status": {"used": {"secrets": used}}});
         world.api.put("resourcequotas", "ns", "q", quota);
         let found = obstacles(&world, world.config("plan")).await;

@@ -180,7 +180,7 @@ impl<'a, R: Fn(Phase, &str)> Attempts<'a, R> {
         (self.report)(phase, "");
     }
 
-    /// Never ends. An attempt succeeds if it has nothing to watch, or may only list.
+    /// Never ends. An attempt returns `Ok` if the kind is absent, or the role may only list it.
     async fn repeat<F: Future<Output = Result<(), ApiError>>>(&self, attempt: impl Fn() -> F) {
         let (mut failures, mut has_expired) = (0, false);
         loop {

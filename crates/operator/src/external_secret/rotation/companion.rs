@@ -39,6 +39,12 @@ pub(crate) fn request_digest(owner: &ExternalSecret) -> String {
     requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
 }
 
+/// The undo that keeps values out of `target`, unless an edit of `owner` has asked for them since.
+pub(crate) fn undo_in_force(owner: &ExternalSecret, companion: &Secret, target: &Secret) -> Option<Undone> {
+    let undone = Companion::read(companion).ok()?.undone(target).cloned();
+    undone.filter(|it| requests::is_served(&request_digest(owner), &it.request))
+}
+
 /// What the target has now.
 pub(super) struct Delivered {
     pub(super) values: SecretMap,

@@ -33,7 +33,7 @@ use coffer_types::time::{Timestamp, rfc3339};
 use serde::de::IgnoredAny;
 
 use self::companion::{Companion, Delivered};
-pub(super) use self::companion::{key as companion_key, request_digest};
+pub(crate) use self::companion::{key as companion_key, request_digest, undo_in_force};
 pub(super) use self::held::retire_after;
 pub(super) use self::history::trigger;
 use self::machine::Facts;

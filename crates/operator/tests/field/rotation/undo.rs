@@ -1,6 +1,7 @@
 //! An undo outlasts the faults of its companion.
 
 use coffer_model::annotations::rotation::{RECORD, RETIRE};
+use coffer_operator::plan;
 use serde_json::{Value as Json, json};
 
 use super::outside::WRONG;
@@ -20,6 +21,15 @@ async fn undoing() -> Site {
     site.rotate_and_pass(20).await;
     site.undo(1);
     site
+}
+
+#[tokio::test]
+async fn the_plan_reports_the_hold_of_an_undo() {
+    let site = undoing().await;
+    site.pass(700).await;
+    let report = plan::run(site.world.config("plan"), site.world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
+    assert!(report.items[0].detail.contains("the values that were undone"), "{:?}", report.items);
 }
 
 #[tokio::test]

@@ -57,7 +57,7 @@ pub(crate) struct Rotate {
     #[arg(long, value_name = "NUMBER", requires = "status", conflicts_with_all = ["undo", "emergency", "dry_run"])]
     pub(crate) after_generation: Option<u64>,
 
-    /// Disable a database login that has no record in this cluster; --status lists them
+    /// Disable a login or a key that has no record in this cluster; --status lists them
     #[arg(long, value_name = "NAME", group = "mode")]
     #[arg(conflicts_with_all = ["wait", "dry_run", "to_generation", "after_generation"])]
     pub(crate) revoke_leftover: Option<String>,

@@ -79,7 +79,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         let after = after.map(|number| format!(" --after-generation {number}")).unwrap_or_default();
         let watch = subject.rotate(&format!("--status --wait{after}"));
         Err(Failure::timed_out(format!("the rotation is unfinished after {:?}", flags.timeout))
-            .next(format!("it goes on while the operator runs; watch it with: {watch}")))
+            .next(format!("it goes on if an operator rotates in this namespace; watch it with: {watch}")))
     });
     let Some(mut progress) = last else { return ending.map(|_| Exit::Done) };
     let has_succeeded = matches!(ending, Ok(Some(Ending::Finished | Ending::Delivered)));
@@ -126,7 +126,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
                     "no rotation of ExternalSecret {} is recorded",
                     subject.object.key
                 ))
-                .next("if its first sync fails, kubectl describe externalsecret shows why"));
+                .next("kubectl describe externalsecret shows a failed first sync or a rejected request; repeat such a request"));
             }
             _ => {
                 Plan::for_rotation(subject, companion.as_ref().map(|it| &it.record), flags.emergency).await?

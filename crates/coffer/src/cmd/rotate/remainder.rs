@@ -92,7 +92,7 @@ impl Remainder {
     }
 }
 
-/// Whether the template of `key` gives another hash of the same password at each refresh.
+/// Whether the template of `key` can give another hash of the same password.
 fn is_salted(spec: &Spec, key: &str, value: &SecretBytes) -> bool {
     let Some(template) = &spec.target.template else { return false };
     match template.data.get(key) {

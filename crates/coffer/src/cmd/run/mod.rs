@@ -77,9 +77,8 @@ impl<'a> Runner<'a> {
             })?;
         let (values, missing) = subscription.values();
         if !missing.is_empty() {
-            return Err(
-                Failure::unreachable(missing.join("; ")).next("create it, or select its namespace with -n")
-            );
+            return Err(Failure::unreachable(missing.join("; "))
+                .next("check the name and the key, or select another namespace with -n"));
         }
         // From here on, no signal ends the process before its files are removed.
         let signals = child::signals().map_err(Failure::problem)?;

@@ -120,7 +120,8 @@ fn listing_path(file: &str) -> String {
 /// Where the site has a file of the repository. GitHub Pages leaves out names that start with a dot, and mdBook
 /// takes a link to a Markdown file for one to a page.
 pub(super) fn download_path(file: &str) -> String {
-    format!("files/{file}").replace("/.", "/dot-").replace(".md", ".txt")
+    let path = format!("files/{file}").replace("/.", "/dot-");
+    path.strip_suffix(".md").map(|stem| format!("{stem}.txt")).unwrap_or(path)
 }
 
 fn path_to_root(page: &str) -> String {

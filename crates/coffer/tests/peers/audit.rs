@@ -98,6 +98,8 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
             "plaintext /registry/secrets/default/life-0-c".to_owned(),
         ],
     );
+    // The stopped server's lease could expire after the snapshot, and etcd would then differ from it.
+    etcd.ctl(&["del", "--prefix", "/registry/peerserverleases/"]);
     let snapshot = directory.path().join("snapshot.db");
     let snapshot = snapshot.to_str().expect("text");
     etcd.ctl(&["snapshot", "save", snapshot]);
@@ -118,7 +120,9 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     // Created, and labelled once, before it was encrypted.
     assert_eq!(plain.expect("plaintext")["oldRevisions"], json!(2));
 
-    assert_eq!(audit(&["--etcd-servers", etcd.url()]).1["copies"], report["copies"], "the same history");
+    let (_, live) = audit(&["--etcd-servers", etcd.url()]);
+    assert_eq!(live["revision"], report["revision"], "nothing has changed since the snapshot");
+    assert_eq!(live["copies"], report["copies"], "the same history");
     let nothing = run(quiet().args(["audit", "--snapshot", snapshot, "--etcd-prefix", "/regsitry"]));
     assert!(nothing.code == 3 && nothing.stderr.contains("nothing is stored under /regsitry"), "{nothing:?}");
 

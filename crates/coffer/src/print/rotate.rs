@@ -67,7 +67,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
     let notices = [
         plan.adds_annotation.then(|| {
             format!(
-                "adding the annotation {RETIRE}={WHEN_UNUSED}; while it stays, each new value is a rotation, so add it to your manifest"
+                "the operator adds the annotation {RETIRE}={WHEN_UNUSED} when it accepts the request; while it stays, each new value is a rotation, so add it to your manifest"
             )
         }),
         (!plan.unrecorded.is_empty())

@@ -118,10 +118,11 @@ impl<'a> Rehearsal<'a> {
     }
 
     async fn undone(&self, object: &ExternalSecret, target: &Target) -> Result<Option<Undone>, ApiError> {
+        let Some(target) = &target.secret else { return Ok(None) };
         let key = rotation::companion_key(object);
-        let (Some(target), Some(_)) = (&target.secret, self.view.caches.secrets.get(&key)) else {
+        if self.view.caches.secrets.get(&key).is_none() {
             return Ok(None);
-        };
+        }
         let companion = self.view.api.get::<Secret>(&SECRETS, &key).await?;
         Ok(companion.and_then(|it| rotation::undo_in_force(object, &it, target)))
     }

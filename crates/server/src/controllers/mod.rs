@@ -264,9 +264,7 @@ impl Edit {
             Self::ForgetSecret(name) => {
                 retain(object, &["secrets"], |reference| reference.str_at(&["name"]) != name);
             }
-            Self::NodeTaints(key) => {
-                node_lifecycle::set_taints(object, key, &coffer_types::time::rfc3339(now));
-            }
+            Self::NodeTaints(key) => node_lifecycle::set_taints(object, key),
             Self::Conditions(conditions) => merge_conditions(object, conditions, now),
             Self::AcceptNames(names, conditions) => {
                 object.set(&["status", "acceptedNames"], names.clone());

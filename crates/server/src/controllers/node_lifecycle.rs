@@ -7,11 +7,12 @@
 //! |---|---|
 //! | heard | silence is counted anew |
 //! | silent for 50 s (60 s when it has never posted a status) | its conditions become Unknown, as upstream |
-//! | Ready is not True | its pods' Ready becomes False; taints `not-ready` (False) or `unreachable` (Unknown) |
+//! | Ready is not True | its pods' Ready becomes False; the `NoSchedule` taint `not-ready` (False) or `unreachable` (Unknown) |
 //! | silent that long | what its pods say of their Secrets becomes Unknown |
 //! | Ready is True again | the taints go; the node itself says what its pods hold |
 //!
-//! Absent: eviction. Nothing deletes a pod because of a `NoExecute` taint.
+//! This loop adds no `NoExecute` taint. kube-controller-manager evicts the pods of a node that has one, and its
+//! safeguards against a mass eviction apply only to the taints that it adds itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,7 +140,7 @@ impl NodeLifecycle {
             let Some(ready) = ready else { continue };
             let ready = if heard.silent { "Unknown" } else { ready.str_at(&["status"]) };
             let key = taint_key(ready);
-            if !has_taints(node, key) {
+            if taints(node) != wanted_taints(node, key) {
                 actions.push(Action::Edit(target, Edit::NodeTaints(key)));
             }
             if ready != "True" {
@@ -221,42 +222,33 @@ fn taint_key(ready: &str) -> &'static str {
     }
 }
 
-const EFFECTS: [&str; 2] = ["NoSchedule", "NoExecute"];
-
-fn is_ours(taint: &Value) -> bool {
-    let (key, effect) = (taint.str_at(&["key"]), taint.str_at(&["effect"]));
-    [UNREACHABLE, NOT_READY].contains(&key) && EFFECTS.contains(&effect)
+fn taints(node: &Value) -> &[Value] {
+    node.at(&["spec", "taints"]).and_then(Value::as_array).unwrap_or_default()
 }
 
-/// Whether a node has exactly the taints of one key.
-fn has_taints(node: &Value, key: &str) -> bool {
-    let taints = node.at(&["spec", "taints"]).and_then(Value::as_array).unwrap_or_default();
-    let mut ours: Vec<(&str, &str)> = taints
-        .iter()
-        .filter(|taint| is_ours(taint))
-        .map(|taint| (taint.str_at(&["key"]), taint.str_at(&["effect"])))
-        .collect();
-    ours.sort_unstable();
-    let mut wanted: Vec<(&str, &str)> = EFFECTS.iter().map(|effect| (key, *effect)).collect();
-    wanted.sort_unstable();
-    if key.is_empty() { ours.is_empty() } else { ours == wanted }
-}
+/// The taints of `node`, with `key` as its only `NoSchedule` taint about readiness.
+fn wanted_taints(node: &Value, key: &str) -> Vec<Value> {
+    let is_ready =
+        key.is_empty() && condition(node, "Ready").is_some_and(|it| it.str_at(&["status"]) == "True");
+    let stays = |taint: &&Value| match (taint.str_at(&["key"]), taint.str_at(&["effect"])) {
+        (held @ (UNREACHABLE | NOT_READY), "NoSchedule") => held == key,
+        // Without kube-controller-manager, nothing else would remove one that an earlier release has added.
+        (UNREACHABLE | NOT_READY, "NoExecute") => !is_ready,
+        _ => true,
+    };
+    let mut wanted: Vec<Value> = taints(node).iter().filter(stays).cloned().collect();
 
-/// Gives a node the taints of one key and takes those of the other away; foreign ones stay.
-pub(super) fn set_taints(node: &mut Value, key: &str, now: &str) {
-    let held = node.at(&["spec", "taints"]).and_then(Value::as_array).unwrap_or_default();
-    let stays = |taint: &&Value| !is_ours(taint) || taint.str_at(&["key"]) == key;
-    let mut taints: Vec<Value> = held.iter().filter(stays).cloned().collect();
-    for effect in EFFECTS.into_iter().filter(|_| !key.is_empty()) {
-        let same = |taint: &Value| taint.str_at(&["key"]) == key && taint.str_at(&["effect"]) == effect;
-        if !taints.iter().any(same) {
-            let mut taint = Value::from([("key", key), ("effect", effect)]);
-            if effect == "NoExecute" {
-                taint.set(&["timeAdded"], now);
-            }
-            taints.push(taint);
-        }
+    let has_key =
+        wanted.iter().any(|it| it.str_at(&["key"]) == key && it.str_at(&["effect"]) == "NoSchedule");
+    if !key.is_empty() && !has_key {
+        wanted.push(Value::from([("key", key), ("effect", "NoSchedule")]));
     }
+    wanted
+}
+
+/// Gives a node its [`wanted_taints`].
+pub(super) fn set_taints(node: &mut Value, key: &str) {
+    let taints = wanted_taints(node, key);
     if taints.is_empty() {
         node.remove(&["spec", "taints"]);
     } else {
@@ -285,7 +277,7 @@ mod tests {
     }
 
     fn tainted(mut node: Value, key: &str) -> Value {
-        set_taints(&mut node, key, "2026-01-02T03:04:05Z");
+        set_taints(&mut node, key);
         node
     }
 
@@ -351,33 +343,25 @@ mod tests {
     }
 
     #[test]
-    fn foreign_taints_stay() {
-        let foreign = Value::from([("key", "dedicated"), ("effect", "NoSchedule")]);
-        let old = Value::from([("key", NOT_READY), ("effect", "NoExecute")]);
-        let mut node = object("n1", &[]);
-        node.set(&["spec", "taints"], vec![foreign.clone(), old]);
-        let shown = |node: &Value| -> Vec<String> {
-            let taints = node.at(&["spec", "taints"]).and_then(Value::as_array).unwrap_or_default();
-            let field = |taint: &Value, name: &str| taint.str_at(&[name]).to_owned();
-            let show = |taint: &Value| {
-                format!("{} {} {}", field(taint, "key"), field(taint, "effect"), field(taint, "timeAdded"))
-            };
-            taints.iter().map(show).collect()
-        };
-        set_taints(&mut node, UNREACHABLE, "now");
-        assert_eq!(
-            shown(&node),
-            [
-                "dedicated NoSchedule ",
-                "node.kubernetes.io/unreachable NoSchedule ",
-                "node.kubernetes.io/unreachable NoExecute now",
-            ]
-        );
-        let before = node.clone();
-        set_taints(&mut node, UNREACHABLE, "later");
-        assert_eq!(node, before);
-        set_taints(&mut node, "", "later");
-        assert_eq!(shown(&node), ["dedicated NoSchedule "]);
-        assert!(has_taints(&node, ""));
+    fn no_execute_is_never_added_and_is_removed_only_from_a_ready_node() {
+        let taint = |key: &str, effect: &str| Value::from([("key", key), ("effect", effect)]);
+        let foreign = taint("dedicated", "NoExecute");
+        let evicting = taint(NOT_READY, "NoExecute");
+        let not_ready = taint(NOT_READY, "NoSchedule");
+        let unreachable = taint(UNREACHABLE, "NoSchedule");
+        for (status, key, before, after) in [
+            ("Unknown", UNREACHABLE, vec![], vec![&unreachable]),
+            ("False", NOT_READY, vec![&foreign], vec![&foreign, &not_ready]),
+            ("Unknown", UNREACHABLE, vec![&not_ready, &evicting], vec![&evicting, &unreachable]),
+            ("True", "", vec![&not_ready, &foreign, &evicting], vec![&foreign]),
+            // The node has failed again between the decision and the write.
+            ("False", "", vec![&evicting], vec![&evicting]),
+        ] {
+            let mut node = ready(object("n1", &[]), status);
+            node.set(&["spec", "taints"], Vec::from_iter(before.into_iter().cloned()));
+            set_taints(&mut node, key);
+            assert_eq!(Vec::from_iter(taints(&node)), after, "{status}");
+            assert_eq!(wanted_taints(&node, key), taints(&node), "{status}: a second pass changes nothing");
+        }
     }
 }

@@ -1,84 +1,200 @@
 #!/usr/bin/env python3
-"""Records a release's database logins and tokens in each state of their life, for resume.py.
+"""Records a release's credentials in each state of their life, for resume.py.
 
-Usage: PATH=PEERS:$PATH credentials.py COFFER PEERS ARCHIVE.tar.gz
+Usage: PATH=PEERS:$PATH [COFFER_CASES=sample|ISSUER-STATE,...] credentials.py COFFER PEERS ARCHIVE.tar.gz
 
-Each issuer has a role for each state, and the namespace ISSUER-STATE with the ExternalSecret `db`.
-recorded.json has a dump of each issuer, which includes the marks of the logins, and the values of the Secrets.
+Each issuer has a role for each state of cases.py, and the namespace ISSUER-STATE with the ExternalSecret `db`.
+recorded.json has a dump of each issuer, which includes the marks, the values of the Secrets, and the Rotations.
 The obstacles that only served to stop the release are removed after its operator has ended.
 """
 
-import base64
-import json
+import os
+import random
 import time
-from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass
 from typing import Any
 
-from issuers import ADMINISTRATOR, Issuer, Values, start_issuers
+from cases import STATEMENT_TIMEOUT, STATES, Case, Issuers, decode, secret_values
+from issuers import ADMINISTRATOR, Values, secret_of, until
 from record import KUBECONFIG, Recorder, main
+from sql_issuers import Accounts
 from unfinished import CENTURY, ESO, Cluster
 
-STATES = {
-    "untraced": "Without coffer.dev/retire, a refresh has left two valid credentials.",
-    "issuing": "A rotation is requested, but the administrator could not log in.",
-    "prepared": "The next login is recorded, but is not enabled. A token has no such state.",
-    "delivering": "The next credential is valid, but the target could not be written.",
-    "emergency": "The same in an emergency, while a ConfigMap has the first credential.",
-    "rolling": "A Deployment has been restarted, and still has its old pod.",
-    "halted": "The Deployment's new pod crashes.",
-    "verifying": "A ConfigMap has the first credential.",
-    "retiring": "Nobody has the first credential, but its revocation has failed.",
-    "finished": "The first credential is revoked.",
-    "deleted": "The ExternalSecret and its Secrets are gone, but the revocation has failed.",
-}
-GENERATORS = "generators.coffer.dev/v1alpha1"
 ADMISSION = "admissionregistration.k8s.io/v1"
-# A setting that the release's manual tells its reader to make on both logins.
-STATEMENT_TIMEOUT = "7s"
+EXTERNAL_SECRET = "externalsecrets/db"
+FAILED_REVOCATION = "could not cleanup"
+# The states that begin with a copy of the first credential in a ConfigMap.
+COPIED = ["emergency", "verifying", "retiring", "orphaned", "paused", "overdue", "undone", "leftover"]
 
 
-@dataclass(frozen=True)
-class Case:
-    issuer: Issuer
-    state: str
+class Team:
+    """The namespace of one case."""
 
-    @property
-    def namespace(self) -> str:
-        return f"{self.issuer.name}-{self.state}"
+    def __init__(self, cluster: Cluster, case: Case) -> None:
+        self.cluster = cluster.within(case.namespace)
+        self.api = self.cluster.api
+        self.issuer = case.issuer
+        self.state = case.state
+        self.namespace = case.namespace
+        self.first: Values = {}
 
+    def create(self) -> None:
+        self.cluster.create("v1", "Namespace", self.namespace)
+        labels = {"external-secrets.io/type": "webhook"}
+        self.cluster.create("v1", "Secret", "admin", {"labels": labels}, stringData=ADMINISTRATOR)
+        spec = self.issuer.generator_spec(self.state)
+        self.cluster.create(self.issuer.generator_version, self.issuer.generator_kind, "db", spec=spec)
 
-def all_cases(issuers: Iterable[Issuer]) -> list[Case]:
-    cases = [Case(issuer, state) for issuer in issuers for state in STATES]
-    return [case for case in cases if case.namespace != "token-prepared"]
+        if self.state == "original":
+            self.first = self.issuer.original(self.state)
+            self.cluster.create("v1", "Secret", "db", stringData=self.first)
+            self.cluster.create("v1", "ConfigMap", "copy", data=self.first)
+        self.create_external_secret()
 
+    def create_external_secret(self) -> None:
+        generator = {"apiVersion": self.issuer.generator_version, "kind": self.issuer.generator_kind, "name": "db"}
+        spec = {"refreshInterval": CENTURY, "dataFrom": [{"sourceRef": {"generatorRef": generator}}]}
+        annotations = {} if self.state == "untraced" else {"coffer.dev/retire": "when-unused"}
+        self.cluster.create(ESO, "ExternalSecret", "db", {"annotations": annotations}, spec=spec)
 
-def secret_values(cluster: Cluster, prefix: str | None = None) -> dict[str, Values]:
-    """Returns by namespace the values of the target, or of the Secret whose name begins with `prefix`."""
-    found = {}
-    for secret in json.loads(cluster.kubectl("get", "secrets", "-A", "-ojson"))["items"]:
-        name = secret["metadata"]["name"]
-        if name.startswith(prefix) if prefix else name == "db":
-            values = {key: base64.b64decode(value).decode() for key, value in secret.get("data", {}).items()}
-            found[secret["metadata"]["namespace"]] = values
-    return found
+    def await_first(self) -> None:
+        self.await_ready(True)
+        if self.state == "original":
+            return
+        if self.state != "untraced":
+            self.await_record('"stage":"finished"')
 
+        self.first = self.target()
+        # The account's original password would take the slot of the second credential.
+        if isinstance(self.issuer, Accounts):
+            self.issuer.keep_only(self.first)
 
-def create(cluster: Cluster, case: Case) -> None:
-    cluster.create("v1", "Namespace", case.namespace)
-    labels = {"external-secrets.io/type": "webhook"}
-    cluster.create("v1", "Secret", "admin", {"labels": labels}, stringData=ADMINISTRATOR)
-    cluster.create(GENERATORS, case.issuer.generator_kind, "db", spec=case.issuer.generator_spec(case.state))
+    def add_obstacle(self) -> None:
+        if self.state == "issuing":
+            self.api.patch("secrets/admin", stringData={"password": "wrong"})
+        if self.state in ("delivering", "emergency"):
+            self.api.patch(f"namespaces/{self.namespace}", metadata={"labels": {"frozen": "true"}})
+        if self.state in ("rolling", "halted"):
+            self.cluster.deployment("web")
+        if self.state in COPIED:
+            self.cluster.create("v1", "ConfigMap", "copy", data={"first": secret_of(self.first)})
 
-    generator = {"apiVersion": GENERATORS, "kind": case.issuer.generator_kind, "name": "db"}
-    spec = {"refreshInterval": CENTURY, "dataFrom": [{"sourceRef": {"generatorRef": generator}}]}
-    annotations = {} if case.state == "untraced" else {"coffer.dev/retire": "when-unused"}
-    cluster.create(ESO, "ExternalSecret", "db", {"annotations": annotations}, spec=spec)
-    await_ready(cluster, True)
-    if case.state != "untraced":
-        await_record(cluster, '"stage":"finished"')
+    def request(self) -> None:
+        if self.state == "untraced":
+            self.api.annotate(EXTERNAL_SECRET, "force-sync", "1")
+        elif self.state == "emergency":
+            with self.cluster.running(*self.rotate_command("--emergency")):
+                self.cluster.until(EXTERNAL_SECRET, "coffer.dev/revoke", "db")
+        elif self.state in ("orphaned", "leftover"):
+            self.api.delete(EXTERNAL_SECRET)
+        elif self.state not in ("prepared", "deleted", "terminating", "original"):
+            self.api.annotate(EXTERNAL_SECRET, "coffer.dev/rotate", "")
+
+    def await_obstacle(self) -> None:
+        match self.state:
+            case "untraced":
+                until(f"the refresh in {self.namespace}", lambda: self.target() != self.first)
+            case "issuing" | "delivering" | "emergency":
+                self.await_ready(False)
+            case "rolling" | "halted":
+                self.cluster.until("deployments/web", "coffer.dev/restart", '"attempt"')
+            case "verifying" | "retiring" | "paused" | "overdue" | "undone" | "original":
+                self.await_record('"number":2', '"stage":"verifying"', "ConfigMap/copy")
+            case "orphaned" | "leftover":
+                self.await_deletion("ConfigMap/copy")
+
+    def intervene(self) -> None:
+        """Does what a kubelet or a person does in the middle of a rotation."""
+        match self.state:
+            case "rolling" | "halted":
+                self.cluster.roll("web", works=self.state == "rolling")
+                self.cluster.status("deployments/web", replicas=2)
+            case "paused":
+                self.api.annotate(EXTERNAL_SECRET, "coffer.dev/paused", "true")
+            case "undone":
+                self.api.patch("configmaps/copy", data={"second": secret_of(self.target())})
+                self.cluster.recorder.retry(*self.rotate_command("--undo"))
+            case "leftover":
+                (state,) = self.api.get("generatorstates")["items"]
+                self.api.patch(f"generatorstates/{state['metadata']['name']}", metadata={"finalizers": None})
+                self.api.delete("configmaps/copy")
+                self.create_external_secret()
+
+    def await_intervention(self) -> None:
+        match self.state:
+            case "halted":
+                self.await_record('"halt"')
+            case "rolling" | "finished":
+                self.await_record('"number":2', f'"stage":"{self.state}"')
+            case "paused":
+                self.await_status("rotations", "Paused")
+                self.api.delete("configmaps/copy")
+            case "undone":
+                self.await_record('"number":3', '"stage":"verifying"')
+            case "leftover":
+                self.await_record('"stage":"finished"')
+                self.await_status("rotations", "leftovers")
+
+    def attempt_change(self) -> None:
+        """Takes the last step to the states in which the issuer has denied a change."""
+        match self.state:
+            case "prepared":
+                self.api.annotate(EXTERNAL_SECRET, "coffer.dev/rotate", "")
+            case "retiring":
+                self.api.delete("configmaps/copy")
+            case "deleted":
+                self.api.delete(EXTERNAL_SECRET)
+            case "terminating":
+                self.api.delete(f"namespaces/{self.namespace}")
+
+    def await_denial(self) -> None:
+        match self.state:
+            case "prepared":
+                self.await_ready(False)
+            case "retiring":
+                self.await_status("generatorstates", FAILED_REVOCATION)
+            case "deleted":
+                self.await_deletion(FAILED_REVOCATION)
+            case "terminating":
+                self.await_deletion(FAILED_REVOCATION)
+                until(f"the end of the administrator in {self.namespace}", lambda: not self.api.get("secrets/admin"))
+
+    def set_deadline(self) -> None:
+        if self.state == "overdue":
+            self.api.annotate(EXTERNAL_SECRET, "coffer.dev/retire-after", "1m")
+
+    def await_announcement(self) -> None:
+        if self.state == "overdue":
+            self.await_record('"warned"')
+
+    def target(self) -> Values:
+        return decode(self.api.get("secrets/db"))
+
+    def rotate_command(self, flag: str) -> list[str]:
+        return [*self.cluster.recorder.coffer, "rotate", "es/db", flag, f"--namespace={self.namespace}", KUBECONFIG]
+
+    def await_ready(self, is_ready: bool) -> None:
+        def has_condition() -> bool:
+            conditions = self.api.get(EXTERNAL_SECRET).get("status", {}).get("conditions", [])
+            return any((it["type"], it["status"]) == ("Ready", str(is_ready)) for it in conditions)
+
+        until(f"Ready={is_ready} in {self.namespace}", has_condition)
+
+    def await_record(self, *texts: str) -> None:
+        for text in texts:
+            self.cluster.until("secrets/db.previous", "coffer.dev/rotation", text)
+
+    def await_status(self, resource: str, text: str) -> None:
+        def has_text() -> bool:
+            return any(text in str(it.get("status")) for it in self.api.get(resource)["items"])
+
+        until(f"{text} in the {resource} of {self.namespace}", has_text)
+
+    def await_deletion(self, obstacle: str) -> None:
+        names = [EXTERNAL_SECRET, "secrets/db", "secrets/db.previous"]
+        until(f"the deletion in {self.namespace}", lambda: not any(map(self.api.get, names)))
+        self.await_status("generatorstates", obstacle)
 
 
 def create_freeze(cluster: Cluster) -> None:
@@ -93,114 +209,68 @@ def create_freeze(cluster: Cluster) -> None:
     cluster.create(ADMISSION, "ValidatingAdmissionPolicyBinding", "freeze", spec=binding)
 
 
-def set_administrator(cluster: Cluster, password: str) -> None:
-    cluster.kubectl("patch", "secret/admin", "-p", json.dumps({"stringData": {"password": password}}))
+def reach_states(teams: list[Team], issuers: Issuers) -> None:
+    def in_each_team(*steps: Callable[[Team], None]) -> None:
+        for step in steps:
+            print(time.strftime("%T"), step.__name__, flush=True)
+            for team in teams:
+                step(team)
 
-
-def await_ready(cluster: Cluster, is_ready: bool) -> None:
-    cluster.kubectl("wait", f"--for=condition=Ready={is_ready}", "externalsecret/db", "--timeout=3m")
-
-
-def await_record(cluster: Cluster, *texts: str) -> None:
-    for text in texts:
-        cluster.until("secret/db.previous", "coffer.dev/rotation", text)
-
-
-def add_obstacle(cluster: Cluster, state: str, first: Values) -> None:
-    if state == "issuing":
-        set_administrator(cluster, "wrong")
-    if state in ("delivering", "emergency"):
-        cluster.kubectl("label", "namespace", cluster.namespace, "frozen=true")
-    if state in ("rolling", "halted"):
-        cluster.deployment("web")
-    if state in ("emergency", "verifying", "retiring"):
-        cluster.create("v1", "ConfigMap", "copy", data={"copy": first.get("password") or first["token"]})
+    in_each_team(Team.create, Team.await_first, Team.add_obstacle)
     # A pod has to be clearly older than the change that makes it stale, and the policy has to see the label.
     time.sleep(5)
+    in_each_team(Team.request, Team.await_obstacle)
+    # A new pod has to be clearly younger than its restart.
+    time.sleep(3)
+    in_each_team(Team.intervene, Team.await_intervention)
+
+    for issuer in issuers.all:
+        issuer.allow_changes(False)
+    in_each_team(Team.attempt_change, Team.await_denial, Team.set_deadline, Team.await_announcement)
 
 
-def request(cluster: Cluster, state: str) -> None:
-    if state == "untraced":
-        cluster.kubectl("annotate", "externalsecret/db", "force-sync=1")
-    elif state == "emergency":
-        command = ["rotate", "es/db", "--emergency", "--timeout=30s", f"--namespace={cluster.namespace}", KUBECONFIG]
-        cluster.recorder.run(*cluster.recorder.coffer, *command)
-        cluster.until("externalsecret/db", "coffer.dev/revoke", "db")
-    elif state not in ("prepared", "deleted"):
-        cluster.kubectl("annotate", "externalsecret/db", "coffer.dev/rotate=")
-
-    if state in ("rolling", "halted"):
-        cluster.until("deployment/web", "coffer.dev/restart", '"attempt"')
-        time.sleep(3)
-        cluster.roll("web", works=state == "rolling")
-        cluster.status("deployment/web", replicas=2)
-
-
-def await_obstacle(cluster: Cluster, state: str) -> None:
-    match state:
-        case "issuing" | "delivering" | "emergency":
-            await_ready(cluster, False)
-        case "halted":
-            await_record(cluster, '"halt"')
-        case "rolling" | "verifying" | "finished":
-            await_record(cluster, '"number":2', f'"stage":"{state}"')
-        case "retiring":
-            await_record(cluster, '"number":2', '"stage":"verifying"')
-
-
-def fail_change(cluster: Cluster, state: str) -> None:
-    """Takes the last step to the states in which the issuer has denied a change."""
-    match state:
-        case "prepared":
-            cluster.kubectl("annotate", "externalsecret/db", "coffer.dev/rotate=")
-            await_ready(cluster, False)
-        case "retiring":
-            cluster.kubectl("delete", "configmap/copy")
-            await_record(cluster, '"stage":"retiring"')
-        case "deleted":
-            cluster.kubectl("delete", "externalsecret/db", "--timeout=3m")
-            cluster.kubectl("wait", "--for=delete", "secret/db", "secret/db.previous", "--timeout=3m")
-            cluster.kubectl("wait", "--for=jsonpath={.metadata.deletionTimestamp}", "generatorstates", "--all")
+def chosen_cases(issuers: Issuers) -> list[Case]:
+    choice = os.environ.get("COFFER_CASES")
+    if not choice:
+        return issuers.all_cases()
+    return issuers.sample() if choice == "sample" else issuers.cases_in(choice.split(","))
 
 
 def record(recorder: Recorder) -> dict[str, Any]:
+    # With different addresses, the tests of several recordings can run at once.
+    database_host = f"127.0.66.{random.randrange(1, 255)}"
     with ExitStack() as stack:
-        postgres, _, tokens = issuers = start_issuers(stack, recorder.directory)
-        for issuer in issuers:
+        issuers = Issuers(stack, recorder.directory, database_host)
+        for issuer in issuers.all:
             issuer.install(STATES)
         cluster = Cluster(recorder)
-        cluster.proxy = tokens.url
+        cluster.proxy = issuers.proxy
         stack.enter_context(cluster.api_server(has_escrow=False))
         create_freeze(cluster)
 
-        def in_each_case(step: Callable[[Cluster, Case], None]) -> None:
-            with ThreadPoolExecutor(max_workers=8) as pool:
-                list(pool.map(lambda case: step(cluster.within(case.namespace), case), all_cases(issuers)))
-
+        teams = [Team(cluster, case) for case in chosen_cases(issuers)]
         with cluster.operator():
-            in_each_case(create)
-            first = secret_values(cluster)
-
-            in_each_case(lambda team, case: add_obstacle(team, case.state, first[case.namespace]))
-            in_each_case(lambda team, case: request(team, case.state))
-            in_each_case(lambda team, case: await_obstacle(team, case.state))
-
-            for issuer in issuers:
-                issuer.allow_changes(False)
-            in_each_case(lambda team, case: fail_change(team, case.state))
+            reach_states(teams, issuers)
 
         cluster.kubectl("delete", "validatingadmissionpolicybinding/freeze", "validatingadmissionpolicy/freeze")
-        for issuer in issuers:
-            set_administrator(cluster.within(Case(issuer, "issuing").namespace), ADMINISTRATOR["password"])
+        for issuer in issuers.all:
             issuer.allow_changes(True)
-        for login in ["finished_a", "finished_b"]:
-            postgres.server.query(f"ALTER ROLE {login} SET statement_timeout = '{STATEMENT_TIMEOUT}'")
+        for team in teams:
+            if team.state == "issuing":
+                team.api.patch("secrets/admin", stringData=ADMINISTRATOR)
+            if team.namespace == "postgres-finished":
+                for login in ["finished_a", "finished_b"]:
+                    issuers.postgres.server.query(f"ALTER ROLE {login} SET statement_timeout = '{STATEMENT_TIMEOUT}'")
 
+        rotations = cluster.api.in_all_namespaces("rotations")
         return {
-            "dumps": {issuer.name: issuer.dump() for issuer in issuers},
-            "first": first,
-            "prepared": secret_values(cluster, "db.prepared-"),
-            "delivered": secret_values(cluster),
+            "databaseHost": database_host,
+            "savesCredentials": True,
+            "dumps": {issuer.name: issuer.dump() for issuer in issuers.all},
+            "first": {team.namespace: team.first for team in teams},
+            "prepared": secret_values(cluster.api, "db.prepared-"),
+            "delivered": secret_values(cluster.api),
+            "rotations": {it["metadata"]["namespace"]: it for it in rotations},
         }
 
 

@@ -172,6 +172,12 @@ items:
     dataFrom: [{sourceRef: {generatorRef: {apiVersion: generators.external-secrets.io/v1alpha1, kind: Password, name: token}}}]
 - apiVersion: external-secrets.io/v1
   kind: ExternalSecret
+  metadata: {name: rotated, labels: {fixture: "true"}, annotations: {coffer.dev/retire: when-unused}}
+  spec:
+    refreshInterval: 876000h
+    dataFrom: [{sourceRef: {generatorRef: {apiVersion: generators.external-secrets.io/v1alpha1, kind: Password, name: token}}}]
+- apiVersion: external-secrets.io/v1
+  kind: ExternalSecret
   metadata: {name: broken, labels: {fixture: "true"}}
   spec:
     secretStoreRef: {name: fake, kind: ClusterSecretStore}

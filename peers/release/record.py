@@ -63,11 +63,14 @@ ONLINE = [
     "restart --status",
     "restart secret/db",
     "restart secret/generated --dry-run",
+    "rotate --status -A",
     "rotate es/db --dry-run",
+    "rotate es/rotated --status",
     "store check css/fake",
     "store check unhealthy",
     "trace --all",
     "trace -A",
+    "trace -A --older-than=1s",
     "trace es/broken",
     "trace pod/web",
     "trace secret/db --api-server",
@@ -107,9 +110,9 @@ INPUTS = {
     "envelope": b"k8s:enc:kms:v2:plugin:\x0a\x40" + b"d" * 64 + b"\x12\x02id\x1a\x04seed\x28\x01",
 }
 # The node's volumes are in memory, and the kubeconfig names a port that changes.
-NOT_ARCHIVED = ["data/node", "data/kubeconfig", "data/lock"]
+NOT_ARCHIVED = ["node", "kubeconfig", "lock"]
 # The files that only some recordings have.
-OPTIONAL = ["identity", "keys.age", *INPUTS]
+OPTIONAL = ["identity", "keys.age", "encrypted-leases", *INPUTS]
 
 
 def free_url() -> str:
@@ -189,10 +192,11 @@ class Recorder:
         return self.retry(keygen, "-y", "identity").strip()
 
     def populate(self) -> None:
-        """Stores the objects, changes a synced value, and rotates the key twice."""
+        """Stores the objects, changes a synced value, rotates a password, and rotates the key twice."""
         # The custom resource is rejected until its CRD is established.
         self.retry(*self.kubectl, "apply", "-f", str(Path(__file__).resolve().with_name("objects.yaml")))
-        self.retry(*self.kubectl, "wait", "--for=condition=Ready", "es/db", "es/generated")
+        self.retry(*self.kubectl, "wait", "--for=condition=Ready", "es/db", "es/generated", "rotation/rotated")
+        self.retry(*self.coffer, "rotate", "es/rotated", "--wait", KUBECONFIG)
         store = {"spec": {"provider": {"fake": {"data": [{"key": "db", "value": "changed"}]}}}}
         self.retry(*self.kubectl, "patch", "secretstore/fake", "--type=merge", "-p", json.dumps(store))
         self.retry(*self.kubectl, "annotate", "es/db", "force-sync=1")
@@ -221,7 +225,7 @@ class Recorder:
         recipient = self.recipient()
         # The node stores the absolute paths of its volumes, which would otherwise name a directory of this machine.
         up = [*self.coffer, "up", "--data-dir=/proc/self/cwd/data", "--listen=127.0.0.1:0"]
-        up.append(f"--escrow-recipient={recipient}")
+        up += [f"--escrow-recipient={recipient}", "--rotation-settling-time=2s"]
         with subprocess.Popen(up, cwd=self.directory, stdout=subprocess.PIPE) as server:
             try:
                 if not (server.stdout and server.stdout.readline()):
@@ -245,7 +249,7 @@ class Recorder:
 def archived(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Leaves out what belongs to this machine."""
     member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
-    return None if member.name in NOT_ARCHIVED else member
+    return None if member.name.partition("/")[2] in NOT_ARCHIVED else member
 
 
 def main(usage: str | None, record: Callable[[Recorder], dict[str, Any]]) -> None:

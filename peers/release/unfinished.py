@@ -20,6 +20,7 @@ import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
+from api import Api
 from record import KUBECONFIG, Recorder, free_url, main
 
 # Receipts name the server, so it has a fixed name. OpenBao is the HTTP proxy for it, on any port.
@@ -58,6 +59,10 @@ class Cluster:
         self.bao_url = free_url()
         self.proxy = self.bao_url
         self.namespace = "default"
+
+    @property
+    def api(self) -> Api:
+        return Api(self.recorder.directory / "data", self.namespace)
 
     @contextlib.contextmanager
     def running(self, *command: str) -> Iterator[None]:
@@ -106,14 +111,12 @@ class Cluster:
         """Returns an owner reference to the new object."""
         head = {"apiVersion": version, "kind": kind}
         manifest = head | {"metadata": {"name": name, **(metadata or {})}} | body
-        file = self.recorder.directory / f"object-{self.namespace}.json"
-        file.write_text(json.dumps(manifest))
-        uid = self.kubectl("create", "--validate=false", f"-f{file}", "-ojsonpath={.metadata.uid}")
+        uid = self.api.create(manifest)["metadata"]["uid"]
         return head | {"name": name, "uid": uid, "controller": True}
 
     def until(self, name: str, annotation: str, text: str) -> None:
         for _ in range(180):
-            found = json.loads(self.kubectl("get", name, "-ojson"))["metadata"].get("annotations", {})
+            found = (self.api.get(name) or {}).get("metadata", {}).get("annotations", {})
             if text in found.get(annotation, ""):
                 return
             time.sleep(1)
@@ -169,7 +172,7 @@ class Cluster:
 
     def roll(self, name: str, works: bool) -> None:
         """Starts a pod from the Deployment's current template."""
-        deployment = json.loads(self.kubectl("get", "deployment", name, "-ojson"))
+        deployment = self.api.get(f"deployments/{name}")
         generation, template = deployment["metadata"]["generation"], deployment["spec"]["template"]
         owner = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name, "controller": True}
         owners, pod = [owner | {"uid": deployment["metadata"]["uid"]}], f"{name}-{generation}"
@@ -187,12 +190,12 @@ class Cluster:
         }
         container = {"name": "app", "image": "app", "ready": works} | (running if works else crashing)
         ready = {"type": "Ready", "status": str(works), "lastTransitionTime": now}
-        self.status(f"pod/{pod}", phase="Running", startTime=now, conditions=[ready], containerStatuses=[container])
+        self.status(f"pods/{pod}", phase="Running", startTime=now, conditions=[ready], containerStatuses=[container])
         counts = {"replicas": 1 if works else 2, "updatedReplicas": 1, "readyReplicas": 1, "availableReplicas": 1}
-        self.status(f"deployment/{name}", observedGeneration=generation, **counts)
+        self.status(f"deployments/{name}", observedGeneration=generation, **counts)
 
     def status(self, name: str, **status: Any) -> None:
-        self.kubectl("patch", name, "--subresource=status", "--type=merge", "-p", json.dumps({"status": status}))
+        self.api.patch(f"{name}/status", status=status)
 
     def halted_restart(self, namespace: str) -> None:
         self.enter(namespace)
@@ -204,7 +207,7 @@ class Cluster:
         self.kubectl("patch", "secret/db", "-p", json.dumps({"stringData": {"password": "the-wrong-password"}}))
         restart = [*self.recorder.coffer, "restart", "secret/db", f"--namespace={namespace}", "--wait", KUBECONFIG]
         with subprocess.Popen(restart, cwd=self.recorder.directory) as command:
-            self.until("deployment/first", "coffer.dev/restart", '"attempt"')
+            self.until("deployments/first", "coffer.dev/restart", '"attempt"')
             time.sleep(3)
             self.roll("first", works=False)
         if command.returncode != 1:
@@ -225,7 +228,7 @@ class Cluster:
         source = {"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": "db"}}}
         metadata = {"annotations": {"coffer.dev/retire": "when-unused"}}
         self.create(ESO, "ExternalSecret", "db", metadata, spec={"refreshInterval": CENTURY, "dataFrom": [source]})
-        self.until("secret/db.previous", "coffer.dev/rotation", '"stage":"finished"')
+        self.until("secrets/db.previous", "coffer.dev/rotation", '"stage":"finished"')
         self.bao(path, password=new, ttl=CENTURY)
         if stage in ("issuing", "delivering"):
             self.bao(path, "DELETE")
@@ -240,12 +243,12 @@ class Cluster:
         if stage in ("issuing", "delivering"):
             self.kubectl("wait", "--for=condition=Ready=False", "externalsecret/db")
         else:
-            self.until("secret/db.previous", "coffer.dev/rotation", '"number":2')
+            self.until("secrets/db.previous", "coffer.dev/rotation", '"number":2')
         if stage == "rolling":
-            self.until("deployment/web", "coffer.dev/restart", '"attempt"')
+            self.until("deployments/web", "coffer.dev/restart", '"attempt"')
         # The companion does not change before a credential is issued.
         if stage != "issuing":
-            self.until("secret/db.previous", "coffer.dev/rotation", f'"stage":"{stage}"')
+            self.until("secrets/db.previous", "coffer.dev/rotation", f'"stage":"{stage}"')
 
     def record(self) -> dict[str, Any]:
         bao = [str(self.recorder.peers / "bao"), "server", "-dev", "-dev-root-token-id=root", "-dev-no-store-token"]

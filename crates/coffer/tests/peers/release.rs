@@ -22,7 +22,7 @@ use crate::requests::client;
 use crate::upstream::block_on;
 
 /// The commit of each archive, and key commands that run in turn on its data, each with the keys that it leaves.
-const RELEASES: [(&str, &[(&str, &str)]); 4] = [
+const RELEASES: [(&str, &[(&str, &str)]); 5] = [
     (
         "16dbd9f",
         &[
@@ -38,6 +38,10 @@ const RELEASES: [(&str, &[(&str, &str)]); 4] = [
     ),
     (
         "db8ef8e2",
+        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
+    ),
+    (
+        "12a8b946",
         &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
     ),
 ];
@@ -133,6 +137,10 @@ fn lasting_part(old: &Value, new: &Value) -> Value {
     lasting["metadata"] = json!({"name": metadata["name"], "labels": metadata["labels"]});
     if is_secret {
         lasting["metadata"]["annotations"] = metadata["annotations"].clone();
+        // The record of a rotation is a status. For example, each start computes its next time again.
+        if let Some(annotations) = lasting["metadata"]["annotations"].as_object_mut() {
+            annotations.remove("coffer.dev/rotation");
+        }
     }
     lasting.as_object_mut().expect("an object").remove("status");
     lasting

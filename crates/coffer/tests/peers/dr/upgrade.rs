@@ -223,14 +223,19 @@ fn continue_pair(reversed: bool) {
 fn released() -> Runbook {
     let mut book = Runbook::start();
     let named = std::env::var_os("COFFER_RELEASED").map(PathBuf::from);
-    book.use_version(&named.unwrap_or_else(|| program("coffer-db8ef8e2")));
+    book.use_version(&named.unwrap_or_else(|| program("coffer-12a8b946")));
+    let has_escrow_leases = book.ok("coffer help keys agent").contains("--escrow-only");
+    let key_rules = if has_escrow_leases { "keys-12a8b946" } else { "keys" };
+
     for site in [&book.active, &book.standby] {
-        // No release lets an agent keep an escrow in a Lease, so the one in its report has to do.
-        site.roles.expect_denied(|denial| {
-            denial.user.ends_with(":coffer-keys-agent") && denial.path.contains("/kube-system/leases")
-        });
+        if !has_escrow_leases {
+            // These rules let no agent keep an escrow in a Lease, so the one in its report has to do.
+            site.roles.expect_denied(|denial| {
+                denial.user.ends_with(":coffer-keys-agent") && denial.path.contains("/kube-system/leases")
+            });
+        }
         site.manifest("delete", "deploy/sync/rbac.yaml");
-        for name in ["keys", "sync"] {
+        for name in [key_rules, "sync"] {
             site.manifest("create", &format!("crates/coffer/tests/peers/dr/released/{name}-rbac.yaml"));
         }
     }

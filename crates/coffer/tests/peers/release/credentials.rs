@@ -1,6 +1,7 @@
-//! This version takes over the database logins and tokens that `peers/release/credentials.py` recorded.
+//! This version takes over the logins, keys, tokens and leases that `peers/release/credentials.py` recorded.
 //!
 //! The checks are in `peers/release/resume.py`, which shares its servers with the recorder.
+//! The tests whose names begin with `every_` are too slow for CI, so the suite `upgrade` runs them.
 
 use std::process::Command;
 
@@ -10,9 +11,24 @@ use serde::de::IgnoredAny;
 
 use super::unpack;
 
+/// The sample has each issuer and each state at least once.
 #[test]
-fn logins_and_tokens_stay_and_their_rotations_finish() {
-    let (directory, IgnoredAny) = unpack("db8ef8e2-credentials");
+fn a_sample_of_credentials_stays_and_its_rotations_finish() {
+    take_over("12a8b946-credentials-sample");
+}
+
+#[test]
+fn every_credential_of_db8ef8e2_stays_and_its_rotation_finishes() {
+    take_over("db8ef8e2-credentials");
+}
+
+#[test]
+fn every_credential_of_12a8b946_stays_and_its_rotation_finishes() {
+    take_over("12a8b946-credentials");
+}
+
+fn take_over(archive: &str) {
+    let (directory, IgnoredAny) = unpack(archive);
     let [kubectl, ..] = ["kubectl", "psql", "mariadb"].map(program);
     let peers = kubectl.parent().expect("a directory");
     let path = format!("{}:{}", peers.display(), std::env::var("PATH").expect("PATH"));

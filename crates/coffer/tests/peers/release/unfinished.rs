@@ -25,10 +25,17 @@ fn passwords_stay_and_pushes_rotations_and_halts_continue() {
 
 #[test]
 fn restart_records_and_replaced_copies_continue_too() {
-    continue_work("db8ef8e2-unfinished", |release, kubectl| {
-        assert_recorded_failure_halts(release, kubectl);
-        assert_replaced_copy_stays(kubectl);
-    });
+    continue_work("db8ef8e2-unfinished", assert_records_and_copies_continue);
+}
+
+#[test]
+fn work_with_saved_credentials_continues_too() {
+    continue_work("12a8b946-unfinished", assert_records_and_copies_continue);
+}
+
+fn assert_records_and_copies_continue(release: &Release, kubectl: &Kubectl) {
+    assert_recorded_failure_halts(release, kubectl);
+    assert_replaced_copy_stays(kubectl);
 }
 
 /// The workload that failed was deleted, so no annotation knows of it.

@@ -10,6 +10,7 @@ use coffer_types::time::Clock;
 use http::{Method, Request};
 use http_body_util::BodyExt as _;
 
+use crate::pool::{MAX_AGE, Pool};
 use crate::tls::{Trust, client_config};
 use crate::{
     Answer, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError, request_url,
@@ -26,7 +27,7 @@ const IDLE: usize = 32;
 pub struct SystemNetwork {
     proxies: Arc<Proxies>,
     clock: Arc<dyn Clock>,
-    shared: OnceLock<Result<reqwest::Client, HttpsError>>,
+    shared: OnceLock<Result<Arc<Pool>, HttpsError>>,
 }
 
 impl SystemNetwork {
@@ -38,17 +39,17 @@ impl SystemNetwork {
     /// Creates a client.
     pub fn client(&self, options: Options) -> Result<Https, HttpsError> {
         let has_default_tls = options.tls == Tls::default() && options.server_name.is_none();
-        let client = if has_default_tls && !options.single_connection && !options.grpc {
+        let pool = if has_default_tls && !options.single_connection && !options.grpc {
             self.shared.get_or_init(|| self.pool(&options)).clone()?
         } else {
             self.pool(&options)?
         };
         let Options { timeout, body_limit, grpc, .. } = options;
         let (proxies, clock) = (self.proxies.clone(), self.clock.clone());
-        Ok(Https { client, proxies, clock, timeout, body_limit, keep_trailers: grpc })
+        Ok(Https { pool, proxies, clock, timeout, body_limit, keep_trailers: grpc })
     }
 
-    fn pool(&self, options: &Options) -> Result<reqwest::Client, HttpsError> {
+    fn pool(&self, options: &Options) -> Result<Arc<Pool>, HttpsError> {
         let mut trust = Trust::new(options.tls.authority.as_deref())?;
         if options.system_roots {
             trust = trust.with_system_roots();
@@ -64,14 +65,15 @@ impl SystemNetwork {
             tls.alpn_protocols = vec![b"h2".to_vec()];
         }
         let idle = if options.single_connection { 1 } else { IDLE };
-        let builder = client_builder(tls, self.proxies.clone()).pool_max_idle_per_host(idle);
-        // gRPC servers close connections that are pinged while idle.
-        let builder = if options.grpc {
-            builder.http2_prior_knowledge().http2_keep_alive_while_idle(false)
-        } else {
-            builder
-        };
-        Ok(builder.build()?)
+        // The steps of an NTLM handshake need the same connection, however long they take.
+        let max_age = if options.single_connection { Duration::MAX } else { MAX_AGE };
+        let proxies = self.proxies.clone();
+        let is_grpc = options.grpc;
+        Ok(Arc::new(Pool::new(max_age, move || {
+            let builder = client_builder(tls.clone(), proxies.clone()).pool_max_idle_per_host(idle);
+            // gRPC servers close connections that are pinged while idle.
+            if is_grpc { builder.http2_prior_knowledge().http2_keep_alive_while_idle(false) } else { builder }
+        })))
     }
 }
 
@@ -106,7 +108,7 @@ pub fn client_builder(mut tls: rustls::ClientConfig, proxies: Arc<Proxies>) -> r
 
 /// The client.
 pub struct Https {
-    client: reqwest::Client,
+    pool: Arc<Pool>,
     proxies: Arc<Proxies>,
     clock: Arc<dyn Clock>,
     timeout: Duration,
@@ -139,7 +141,13 @@ impl Https {
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
-        let response = self.client.request(head.method, url).headers(head.headers).body(body).send().await;
+        let connections = self.pool.connections(&url, self.clock.monotonic())?;
+        let response =
+            connections.client.request(head.method, url).headers(head.headers).body(body).send().await;
+        // A load balancer sends a new connection to a healthy server, for example after a Vault node was sealed.
+        if response.as_ref().is_ok_and(|response| response.status().is_server_error()) {
+            self.pool.retire(&connections);
+        }
         let response = response.map_err(|error| match proxy {
             Some(_) => TransportError::from(error).through_proxy(),
             None => error.into(),

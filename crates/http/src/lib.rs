@@ -19,6 +19,7 @@
 
 mod client;
 mod error;
+mod pool;
 mod proxy;
 pub mod tls;
 mod url;

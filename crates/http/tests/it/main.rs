@@ -1,6 +1,7 @@
 //! The client against servers on loopback.
 
 mod certificates;
+mod connections;
 mod errors;
 mod proxies;
 mod requests;

@@ -7,6 +7,7 @@ use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::argo_cd;
 use coffer_resolver::managed::{self, APPLY_SET, LAST_APPLIED, Owned, own_keys};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -184,6 +185,7 @@ pub(crate) fn build(
             content
                 .annotations
                 .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
+            argo_cd::keep_label_with_options(&mut content, secret.metadata.annotations.as_ref());
         }
         content.apply(spec, &mut secret);
         if let Some(existing) = existing.filter(|it| it.data == secret.data && spec.target.template.is_none())

@@ -9,9 +9,10 @@ use coffer_resolver::fetch::{STORES_PREFIX, UNMATCHED_PREFIX};
 use serde_json::Value as Json;
 
 /// Metadata that only the operator or a deployment tool reads.
-const BOOKKEEPING: [&str; 9] = [
+const BOOKKEEPING: [&str; 10] = [
     "argocd.argoproj.io/compare-options",
     "argocd.argoproj.io/sync-options",
+    "argocd.argoproj.io/tracking-id",
     HASH_ANNOTATION,
     MANAGED_LABEL,
     OWNER_LABEL,

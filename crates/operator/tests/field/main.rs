@@ -4,6 +4,7 @@
 
 mod access;
 mod api;
+mod argo_cd;
 mod budget;
 mod collector;
 mod compare;

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::world::{ES, SECRETS, World, external_secret, generated, seconds, with};
+use crate::world::{ES, World, external_secret, generated, seconds, with};
 
 fn templated(object: Json, data: Json) -> Json {
     with(object, "target", json!({"deletionPolicy": "Merge", "template": {"data": data}}))
@@ -82,22 +82,4 @@ async fn a_salted_hash_stays_while_its_password_does() {
     world.pass(seconds(61)).await;
     let (_, third) = refreshed_after(time).await;
     assert!(third["auth"] != first["auth"] && third["hash"] != first["hash"]);
-}
-
-#[tokio::test]
-async fn an_orphan_with_argo_cds_label_is_not_pruned() {
-    let world = World::new();
-    world.store("store", json!({}));
-    world.remote.set("key", "one");
-    let _operator = world.start("operator", |_| {}).await;
-    for (policy, expected) in [("Orphan", json!("Prune=false")), ("Owner", Json::Null)] {
-        let mut object =
-            with(external_secret("store", "1h", &["a=key"]), "target", json!({"creationPolicy": policy}));
-        object["metadata"]["labels"] = json!({"app.kubernetes.io/instance": "shop"});
-        let name = policy.to_lowercase();
-        world.api.put(ES, "ns", &name, object);
-        world.settle().await;
-        let secret = world.api.get(SECRETS, "ns", &name).unwrap();
-        assert_eq!(secret["metadata"]["annotations"]["argocd.argoproj.io/sync-options"], expected);
-    }
 }

@@ -342,28 +342,10 @@ impl ExternalSecret {
         let mut annotations = self.annotations.clone();
         annotations.remove(coffer_model::annotations::NOTIFIED);
         annotations.remove(crate::managed::LAST_APPLIED);
-        // Argo CD prunes an object that has its label, no owner and no manifest.
-        if self.creation() == Some(CreationPolicy::Orphan) && self.has_argo_label() {
-            for (name, value) in [("sync-options", "Prune=false"), ("compare-options", "IgnoreExtraneous")] {
-                let options = annotations
-                    .entry(format!("argocd.argoproj.io/{name}"))
-                    .or_insert_with(|| value.to_owned());
-                if !options.contains(value) {
-                    *options = format!("{options},{value}");
-                }
-            }
+        if self.creation() != Some(CreationPolicy::Owner) {
+            crate::argo_cd::protect(&self.labels, &mut annotations);
         }
         annotations
-    }
-
-    /// Charts use Argo CD's default label too, so it counts only if no other way of tracking shows.
-    fn has_argo_label(&self) -> bool {
-        let is_tracked_otherwise = self.labels.contains_key("kustomize.toolkit.fluxcd.io/name")
-            || ["meta.helm.sh/release-name", "argocd.argoproj.io/tracking-id"]
-                .iter()
-                .any(|it| self.annotations.contains_key(*it));
-        self.labels.contains_key("argocd.argoproj.io/instance")
-            || self.labels.contains_key("app.kubernetes.io/instance") && !is_tracked_otherwise
     }
 
     /// The labels that it receives.

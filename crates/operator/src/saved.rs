@@ -8,6 +8,7 @@ use coffer_model::Labels;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::stores::SavedLogin;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,8 @@ use crate::internal::{self, CREDENTIAL, STATE};
 const FINALIZER: &str = "coffer.dev/saved-credential";
 /// The only key of the Secret. Another format gets another key.
 const KEY: &str = "v1.json";
+/// A shorter value under the name of a secret is a placeholder, such as the `null` in Vault's `security_token`.
+const MIN_SECRET_LENGTH: usize = 8;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,13 +38,30 @@ pub(crate) fn key(state: &ObjectKey) -> ObjectKey {
     internal::key(state, CREDENTIAL)
 }
 
+/// Whether `value` is literally in one of the values of `data`.
+pub(crate) fn contains(data: &SecretMap, value: &SecretBytes) -> bool {
+    !value.is_empty()
+        && data.values().any(|text| memchr::memmem::find(text.expose(), value.expose()).is_some())
+}
+
 impl Saved {
     /// Whether one of the values is literally in `data`.
     pub(crate) fn occurs_in(&self, data: &SecretMap) -> bool {
-        let mut values = self.values.values().filter(|it| !it.is_empty());
-        values.any(|value| {
-            data.values().any(|text| text.expose().windows(value.len()).any(|it| it == value.expose()))
-        })
+        self.values.values().any(|value| contains(data, value))
+    }
+
+    /// The values that let a holder log in. A host or a user name can be part of another credential too.
+    ///
+    /// A service or a manifest chooses the keys, so they are recognized by name, or else the longest value counts.
+    pub(crate) fn secrets(&self) -> Vec<&SecretBytes> {
+        let is_secret = |key: &str| {
+            let key = key.to_lowercase().replace(['_', '-'], "");
+            ["password", "secret", "secretid", "token", "key"].iter().any(|word| key.ends_with(word))
+        };
+        let named =
+            self.values.iter().filter(|(key, value)| is_secret(key) && MIN_SECRET_LENGTH <= value.len());
+        let named = Vec::from_iter(named.map(|(_, value)| value));
+        if named.is_empty() { Vec::from_iter(self.values.values().max_by_key(|it| it.len())) } else { named }
     }
 
     /// What is saved for the GeneratorState `state`, with its Secret. `None` if that is absent or has other content.
@@ -103,4 +123,26 @@ fn new(state: &ObjectKey, uid: &str) -> Secret {
         ..OwnerReference::default()
     }]);
     secret
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_secret_parts_of_a_credential_identify_it() {
+        for (values, expected) in [
+            ("username=shop_db_a password=7Kq2xWv9 host=db.example.com", "7Kq2xWv9"),
+            ("secret_id=7Kq2xWv9 secret_id_accessor=an-accessor role_id=the-same-role", "7Kq2xWv9"),
+            ("API-KEY=7Kq2xWv9 refreshToken=9vWx2qK7 security_token=null", "7Kq2xWv9 9vWx2qK7"),
+            ("pat=7Kq2xWv9 user=ci", "7Kq2xWv9"),
+        ] {
+            let pairs = values.split(' ').filter_map(|it| it.split_once('='));
+            let values = pairs.map(|(key, value)| (key.to_owned(), value.to_owned().into())).collect();
+            let saved = Saved { values, ..Saved::default() };
+            let secrets =
+                Vec::from_iter(saved.secrets().into_iter().map(|it| String::from_utf8_lossy(it.expose())));
+            assert_eq!(secrets.join(" "), expected);
+        }
+    }
 }

@@ -8,6 +8,7 @@ mod companion;
 mod forecast;
 mod held;
 mod history;
+mod in_target;
 mod machine;
 mod request;
 mod sessions;
@@ -207,15 +208,23 @@ impl Case<'_> {
         if let Ok(report) = &mut report {
             Box::pin(self.await_sessions(&mut companion, report)).await.map_err(Failure::Passing)?;
         }
+        let mut unnamed = self.originals_in(target.as_ref(), &states).await.map_err(Failure::Passing)?;
+        if let Some((delivered, credentials)) = companion.current_values().zip(credentials.as_ref()) {
+            let named = credentials.states().collect();
+            unnamed.extend(
+                self.delivered_by_other_sources(delivered, &named, &states)
+                    .await
+                    .map_err(Failure::Passing)?,
+            );
+        }
         let record = &mut companion.record;
         machine::retarget(record, object.target().name);
         record.synced.clone_from(&object.status.synced);
         let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
         let waiting = waiting.unwrap_or_default();
-        let originals = self.originals_in(target.as_ref(), &states).await.map_err(Failure::Passing)?;
         let in_use = credentials
             .as_ref()
-            .map(|it| it.states().chain(waiting.iter().chain(&originals).map(String::as_str)).collect());
+            .map(|it| it.states().chain(waiting.iter().chain(&unnamed).map(String::as_str)).collect());
         let named = self.emergency();
         let awaits_successor =
             credentials.iter().flat_map(Credentials::states).any(|name| named.contains(name));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::Object;
 use coffer_model::annotations::credentials::{Credential, Credentials, Term};
 use coffer_model::annotations::rotation::Rotation;
-use coffer_model::secret::{Secret, SecretMap};
+use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::time::Timestamp;
@@ -175,24 +175,6 @@ impl Case<'_> {
             (state.is_unconfirmed, state.needs_values) = (false, true);
         }
         Ok(())
-    }
-
-    /// The original credentials that `target` has or may have, as before the first delivery and after its undo.
-    pub(super) async fn originals_in(
-        &self,
-        target: Option<&Secret>,
-        states: &States,
-    ) -> Result<Vec<String>, ApiError> {
-        let mut names = Vec::new();
-        for (name, _) in states.iter().filter(|(_, it)| it.is_original && !it.is_doomed) {
-            let saved =
-                Saved::read(&self.controller.shared.api, &ObjectKey::new(&self.object.key.namespace, name))
-                    .await?;
-            if target.zip(saved).is_none_or(|(target, (saved, _))| saved.occurs_in(&target.data)) {
-                names.push(name.clone());
-            }
-        }
-        Ok(names)
     }
 
     /// The saved values of the delivered credentials that `record` does not list. A search for them takes the place of

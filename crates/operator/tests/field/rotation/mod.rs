@@ -4,6 +4,7 @@ mod delay;
 mod deletion;
 mod held;
 mod login;
+mod other_source;
 pub(crate) mod outside;
 mod selector;
 mod server;

@@ -1,0 +1,63 @@
+//! Finds the credentials that a target has although its annotation does not name them. They are current too.
+
+use std::collections::BTreeSet;
+
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_runtime::api::{ApiError, ObjectKey};
+
+use super::Case;
+use super::states::States;
+use crate::saved::{Saved, contains};
+
+impl Case<'_> {
+    /// The original credentials that `target` has or may have, as before the first delivery and after its undo.
+    pub(super) async fn originals_in(
+        &self,
+        target: Option<&Secret>,
+        states: &States,
+    ) -> Result<Vec<String>, ApiError> {
+        let mut names = Vec::new();
+        for (name, _) in states.iter().filter(|(_, it)| it.is_original && !it.is_doomed) {
+            let saved = self.saved(name).await?;
+            if target.zip(saved).is_none_or(|(target, saved)| saved.occurs_in(&target.data)) {
+                names.push(name.clone());
+            }
+        }
+        Ok(names)
+    }
+
+    /// The issued credentials whose secret was `delivered` from another source, such as a store to which it was pushed.
+    /// `named` are those that the target has from its generators.
+    pub(super) async fn delivered_by_other_sources(
+        &self,
+        delivered: &SecretMap,
+        named: &BTreeSet<&str>,
+        states: &States,
+    ) -> Result<Vec<String>, ApiError> {
+        let mut names = Vec::new();
+        for (name, _) in states.iter().filter(|(name, it)| !it.is_doomed && !named.contains(name.as_str())) {
+            // Rendered values include those of the other sources, which stay in the target through any rotation.
+            let Some(saved) = self.saved(name).await?.filter(|it| !it.is_rendered || named.is_empty()) else {
+                continue;
+            };
+            let mut found = saved.secrets();
+            found.retain(|secret| contains(delivered, secret));
+            if found.is_empty() {
+                continue;
+            }
+
+            // What a service returns with every credential, such as its public key, identifies none of them.
+            for successor in named {
+                let values = self.saved(successor).await?.unwrap_or_default().values;
+                found.retain(|secret| values.values().all(|it| it != *secret));
+            }
+            names.extend((!found.is_empty()).then(|| name.clone()));
+        }
+        Ok(names)
+    }
+
+    async fn saved(&self, state: &str) -> Result<Option<Saved>, ApiError> {
+        let key = ObjectKey::new(&self.object.key.namespace, state);
+        Ok(Saved::read(&self.controller.shared.api, &key).await?.map(|(saved, _)| saved))
+    }
+}

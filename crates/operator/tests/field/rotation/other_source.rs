@@ -1,0 +1,38 @@
+//! A credential is current while the target has its secret, from any source.
+
+use super::*;
+
+/// A site whose service returns this `value` with every token.
+async fn site_with_constant(key: &str, value: &str) -> Site {
+    let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
+    site.outside().other_values.insert(key.to_owned(), value.to_owned().into());
+    site.start().await;
+    site.deploy(2);
+    site.pass(60).await;
+    site
+}
+
+#[tokio::test]
+async fn a_credential_stays_valid_for_as_long_as_a_store_delivers_it() {
+    let site = site_with_constant("host", "db.example.com").await;
+    site.world.store("store", json!({}));
+    site.world.remote.set("token", &value(1));
+    site.world.remote.set("host", "db.example.com");
+    let from_store = external_secret("store", "1m", &["token=token", "server=host"]);
+    site.world.api.edit(ES, "ns", NAME, |it| it["spec"] = from_store["spec"].clone());
+    site.pass(600).await;
+    assert!(site.world.secret(NAME).unwrap().contains_key("server"));
+    assert_eq!(site.state(), (1, vec![1], Stage::Finished));
+
+    // The host is still the same, and holds nothing.
+    site.world.remote.set("token", "from-the-team");
+    site.pass(600).await;
+    assert_eq!(site.state(), (0, vec![], Stage::Finished));
+}
+
+#[tokio::test]
+async fn a_value_that_comes_with_every_credential_keeps_none_valid() {
+    let mut site = site_with_constant("public_key", "the-same-for-all").await;
+    site.rotate_and_pass(600).await;
+    assert_eq!(site.state(), (2, vec![2], Stage::Finished));
+}

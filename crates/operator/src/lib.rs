@@ -128,6 +128,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         probes: Probes { health, registry: config.metrics.clone(), clock: clock.clone() },
         recorder,
         shared_administrators: Default::default(),
+        identity_recipients: Default::default(),
         idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
     });
     let probes = &shared.probes;

@@ -58,7 +58,7 @@ impl<'a> Case<'a> {
     }
 
     /// The generators that those use, or without any the one that has issued the credential.
-    async fn generators(&self) -> Vec<GeneratorRef> {
+    pub(super) async fn generators(&self) -> Vec<GeneratorRef> {
         let writers = self.writers().await;
         let specs = writers.iter().filter_map(|it| it.spec.as_ref().ok());
         let mut references = Vec::from_iter(specs.flat_map(|it| it.generators()).map(|(_, it)| it.clone()));

@@ -11,7 +11,7 @@ use coffer_types::time::Timestamp;
 use serde_json::json;
 
 use super::case::Case;
-use super::rotations;
+use super::{identity, rotations};
 use crate::expiry;
 use crate::generator::Resolved;
 use crate::generator_state::{self, GENERATOR_STATES};
@@ -71,7 +71,11 @@ fn lease(case: &Case<'_>) -> Option<(Term, Resolved)> {
 async fn extend(case: &Case<'_>, term: Term, issuer: &Resolved) -> Result<Option<Lifetime>, ProviderError> {
     let (_, context) = case.shared.resolver.connections.generator_context(&case.key.namespace);
     let known = Lifetime::new(term.expires, term.limit);
-    let result = issuer.generator().renew(issuer.spec(), &case.spec.state, known, &context).await;
+    let result = match identity::unknown_server(case, issuer).await {
+        Ok(None) => issuer.generator().renew(issuer.spec(), &case.spec.state, known, &context).await,
+        Ok(Some(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
+        Err(error) => Err(ProviderError::Retryable(error.to_string())),
+    };
     result.inspect_err(|error| tracing::warn!(state = %case.key, %error, "cannot renew a lease"))
 }
 

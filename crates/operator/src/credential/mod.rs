@@ -9,6 +9,7 @@ mod case;
 pub(crate) mod decide;
 mod ending;
 mod holds;
+mod identity;
 mod lease;
 mod leftovers;
 mod revoke;
@@ -61,6 +62,7 @@ impl Controller {
         self.queue.forget(key);
         self.shared.metrics.rotations.forget_leftovers(key);
         self.surveys.forget(|it| it == key);
+        self.shared.identity_recipients.lock().remove(&state.uid);
 
         // A state without a destination has revoked a leftover, which its neighbours still list.
         if state.holder.is_none() {
@@ -85,6 +87,11 @@ impl Controller {
     }
 
     async fn maintain(&self, case: &Case<'_>) -> Result<Outcome, ApiError> {
+        // The generator may be gone by the time of the revocation.
+        if let Some(issuer) = case.issuer() {
+            identity::unknown_server(case, &issuer).await?;
+        }
+
         let left = case.time_left();
         if left == Some(Duration::ZERO) {
             let resource_version = case.object.metadata.resource_version.as_deref().unwrap_or_default();

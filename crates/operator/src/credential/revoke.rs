@@ -8,6 +8,7 @@ use coffer_runtime::api::ApiError;
 
 use super::case::Case;
 use super::decide::{Attempt, Evidence, Revocable};
+use super::identity;
 use crate::generator::{Resolved, is_emergency, observe};
 use crate::generator_state::{GENERATOR_STATES, Holder};
 use crate::saved::Saved;
@@ -23,6 +24,10 @@ pub(super) async fn attempt(
         let error = Some(format!("could not get generator: unknown kind {}", case.spec.resource["kind"]));
         return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: false });
     };
+    if let Some(unknown) = identity::unknown_server(case, &issuer).await? {
+        let error = Some(unknown.to_string());
+        return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: true });
+    }
     let issuer = issuer.with_administrator(case.shared).await?;
     // The present spec has the corrections and the moves since the issue.
     let (by, former) = match case.present(&issuer).await? {

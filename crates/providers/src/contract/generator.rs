@@ -126,6 +126,11 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         false
     }
 
+    /// See [`Generator::identity_recipient`].
+    fn sends_identity_to(_spec: &Self::Spec, _state: &Json) -> Option<String> {
+        None
+    }
+
     /// See [`Generator::replaces_rejected`].
     fn wants_replacement(_spec: &Self::Spec) -> bool {
         false
@@ -353,6 +358,12 @@ pub trait Generator: Send + Sync {
         false
     }
 
+    /// The server that `spec` names, if renewing or revoking `state` may send it the identity of this process, such as
+    /// the pod's token. A vendor's fixed endpoint does not count.
+    fn identity_recipient(&self, _spec: &Json, _state: &Json) -> Option<String> {
+        None
+    }
+
     /// Compares the spec that has `issued` a credential with the `present` one.
     fn relation(&self, _issued: &Json, _present: &Json) -> Relation {
         Relation::Unrelated
@@ -467,6 +478,10 @@ impl<B: GeneratorBackend> Generator for B {
 
     fn needs_confirmation(&self) -> bool {
         B::NEEDS_CONFIRMATION
+    }
+
+    fn identity_recipient(&self, spec: &Json, state: &Json) -> Option<String> {
+        B::sends_identity_to(&parse_spec(spec).ok()?, state)
     }
 
     fn relation(&self, issued: &Json, present: &Json) -> Relation {

@@ -126,6 +126,11 @@ impl GeneratorBackend for VaultDynamicSecret {
         api.close().await;
         result.map_err(|error| error.context("unable to revoke the lease"))
     }
+
+    fn sends_identity_to(spec: &Spec, lease: &Json) -> Option<String> {
+        let logs_in = recorded_lease(lease).is_ok();
+        (logs_in && spec.provider.may_use_process_identity()).then(|| spec.provider.server.clone())
+    }
 }
 
 async fn connect(spec: &Spec, leases: Leases, context: &ProviderContext) -> Result<Api> {
@@ -133,8 +138,12 @@ async fn connect(spec: &Spec, leases: Leases, context: &ProviderContext) -> Resu
     api.map_err(|error| error.context("unable to setup Vault client"))
 }
 
+fn recorded_lease(lease: &Json) -> Result<Lease> {
+    parse(lease, "unable to parse the lease")
+}
+
 fn recorded(spec: &Spec, lease: &Json) -> Result<Lease> {
-    let lease: Lease = parse(lease, "unable to parse the lease")?;
+    let lease = recorded_lease(lease)?;
     match lease.server == spec.provider.server {
         true => Ok(lease),
         false => Err(config("the lease is from another server than the generator's")),
@@ -231,4 +240,29 @@ fn known_fields(object: &Json, mut defaults: Json) -> Json {
         }
     }
     defaults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_logins_that_can_use_the_operators_identity_name_their_server() {
+        let lease = json!({"server": "https://vault", "leaseId": "db/1", "seconds": 60, "renewable": true});
+        let secret = json!({"name": "login", "key": "token"});
+        for (auth, state, expected) in [
+            (json!({"kubernetes": {"role": "r"}}), &lease, true),
+            (json!({"iam": {"vaultRole": "r"}}), &lease, true),
+            (json!({"gcp": {"role": "r"}}), &lease, true),
+            (json!({"kubernetes": {"role": "r", "serviceAccountRef": {"name": "a"}}}), &lease, false),
+            (json!({"kubernetes": {"role": "r", "secretRef": secret}}), &lease, false),
+            (json!({"tokenSecretRef": secret}), &lease, false),
+            // ESO's state has no lease, and ends without a login.
+            (json!({"kubernetes": {"role": "r"}}), &Json::Null, false),
+        ] {
+            let spec = json!({"path": "db", "provider": {"server": "https://vault", "auth": auth}});
+            let recipient = VaultDynamicSecret::sends_identity_to(&parse(&spec, "spec").unwrap(), state);
+            assert_eq!(recipient.as_deref(), expected.then_some("https://vault"), "{auth}");
+        }
+    }
 }

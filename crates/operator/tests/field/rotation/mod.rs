@@ -3,6 +3,7 @@
 mod delay;
 mod deletion;
 mod held;
+mod identity;
 mod login;
 mod other_source;
 pub(crate) mod outside;

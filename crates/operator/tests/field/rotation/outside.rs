@@ -336,6 +336,10 @@ impl Generator for Services {
         if self.outside.lock().checks { Relation::SameServer } else { Relation::Unrelated }
     }
 
+    fn identity_recipient(&self, spec: &Json, _: &Json) -> Option<String> {
+        spec["sendsIdentityTo"].as_str().map(str::to_owned)
+    }
+
     fn delivery_delay(&self, spec: &Json) -> Duration {
         seconds(spec["deliveryDelay"].as_u64().unwrap_or_default())
     }

@@ -27,6 +27,19 @@ pub(crate) enum Plan {
     Login(Login),
 }
 
+impl super::Spec {
+    /// Whether its login may use the token of the operator's pod, or the operator's cloud identity.
+    #[cfg(feature = "vault-dynamic-secret")]
+    pub(crate) fn may_use_process_identity(&self) -> bool {
+        let Some(auth) = &self.auth else { return false };
+        let uses_pod_token = auth
+            .kubernetes
+            .as_ref()
+            .is_some_and(|it| it.service_account_ref.is_none() && it.secret_ref.is_none());
+        uses_pod_token || auth.iam.is_some() || auth.gcp.is_some()
+    }
+}
+
 impl Auth {
     /// Whether the certificate login is the one that counts.
     pub(super) fn uses_cert(&self) -> bool {

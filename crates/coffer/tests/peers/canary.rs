@@ -490,7 +490,7 @@ fn operator(coffer: &Coffer, kubectl: &Kubectl, bao: &OpenBao) {
     }
     until("every ExternalSecret to be ready or not", || {
         let list: Value =
-            serde_json::from_str(&kubectl.ok(&["get", "externalsecrets", "-o", "json"])).ok()?;
+            kubectl.api().object("/apis/external-secrets.io/v1/namespaces/default/externalsecrets")?;
         let told = |item: &Value| item["status"]["conditions"].as_array().is_some_and(|all| !all.is_empty());
         list["items"].as_array()?.iter().all(told).then_some(())
     });
@@ -561,10 +561,7 @@ fn node(coffer: &Coffer, kubectl: &Kubectl, mark: &Mark) {
         mark.assert_absent(name, output.stderr);
     }
     for name in ["good", "projected"] {
-        until("the node to report", || {
-            let pod = kubectl.ok(&["get", "pod", name, "-o", "json"]);
-            pod.contains("node.coffer.dev/secrets").then_some(())
-        });
+        kubectl.api().wait_for(&format!("/api/v1/namespaces/default/pods/{name}"), "node.coffer.dev/secrets");
     }
     let uid = kubectl.ok(&["get", "pod", "projected", "-o", "jsonpath={.metadata.uid}"]);
     let trace: Value = until("the projected files", || {

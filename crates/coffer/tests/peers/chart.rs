@@ -291,8 +291,11 @@ spec: {secretStoreRef: {name: s}, data: [{secretKey: k, remoteRef: {key: k}}]}";
         let mut command = quiet();
         command.args(arguments(find(&documents(&manifests), "Deployment", "coffer")));
         command.args(["--metrics-addr=0", "--live-addr=0"]).env("KUBECONFIG", kubeconfig);
-        let get = ["get", "externalsecret/e", "-n=coffer", "-o=jsonpath={.status.conditions[0].status}"];
-        Process::start("operator", &mut command, directory.path()).wait_until(|| kubectl.ok(&get) == "True");
+        let api = kubectl.api();
+        Process::start("operator", &mut command, directory.path()).wait_until(|| {
+            let object = api.object("/apis/external-secrets.io/v1/namespaces/coffer/externalsecrets/e");
+            object.is_some_and(|it| it["status"]["conditions"][0]["status"] == "True")
+        });
     }
 }
 

@@ -152,10 +152,7 @@ fn coffer_uses_an_independent_plugin_through_a_key_rotation() {
 
     // The plugin says that it is ill: the readiness check tells why.
     write_private(&keys, "key-two key-one ill");
-    let told = until("the check to fail", || {
-        let output = kubectl.run(&["get", "--raw", "/healthz/kms-providers"]);
-        (output.code != 0).then_some(output.stderr)
-    });
+    let told = failure_of(&kubectl, "/healthz/kms-providers");
     assert!(told.contains("got unexpected healthz status: the key service is away"), "{told}");
     assert!(!value(&kubectl, "first").is_empty());
     assert_eq!(kubectl.run(&["get", "--raw", "/livez"]).stdout, "ok");
@@ -207,10 +204,7 @@ fn a_plugin_of_version_1_serves_both_servers() {
     let told = |kubectl: &Kubectl| {
         let known = "for KMS Provider old, error: rpc error: code = Unknown desc = the key service is away";
         let raw = "rpc error: code = Unknown desc = the key service is away";
-        let text = until("the check to fail", || {
-            let output = kubectl.run(&["get", "--raw", "/healthz/kms-provider-0"]);
-            (output.code != 0).then_some(output.stderr)
-        });
+        let text = failure_of(kubectl, "/healthz/kms-provider-0");
         assert!(text.contains(known) || text.contains(raw), "{text}");
         kubectl.run(&["create", "secret", "generic", "ill", "--from-literal=a=b"]).stderr
     };
@@ -287,10 +281,7 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
 
     // The token ends and there is no other: the check names whose it was not.
     root("POST", "/v1/auth/token/revoke", json!({"token": "good-token-two"}));
-    let told = until("the check to fail", || {
-        let output = kubectl.run(&["get", "--raw", "/healthz/kms-providers"]);
-        (output.code != 0).then_some(output.stderr)
-    });
+    let told = failure_of(&kubectl, "/healthz/kms-providers");
     assert!(told.contains("rejected the token of an unknown identity"), "{told}");
     for secret in ["good-token-one", "good-token-two"] {
         assert!(!running.log().contains(secret) && !coffer.log().contains(secret), "{secret} is in a log");
@@ -456,4 +447,11 @@ fn an_audit_asks_the_plugin_and_not_the_servers_memory() {
             "{told:?}"
         );
     }
+}
+
+/// Waits until a health check fails, and returns what kubectl prints for it.
+fn failure_of(kubectl: &Kubectl, check: &str) -> String {
+    let api = kubectl.api();
+    until("the check to fail", || api.text(check).is_none().then_some(()));
+    kubectl.run(&["get", "--raw", check]).stderr
 }

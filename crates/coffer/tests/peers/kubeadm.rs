@@ -115,7 +115,7 @@ fn the_server_starts_with_the_command_line_of_kubeadm() {
     let (server, kubectl) = (cluster.start("server", ""), cluster.kubectl());
     assert!(server.log().contains("kubelet certificates are not verified"), "{}", server.log());
     until("the service account", || {
-        (kubectl.run(&["get", "serviceaccount/default"]).code == 0).then_some(())
+        kubectl.api().object("/api/v1/namespaces/default/serviceaccounts/default")
     });
     // As kube-controller-manager does during a rotation of the CA.
     let read = |name| std::fs::read_to_string(cluster.pki.path(name)).expect("a PEM file");
@@ -150,9 +150,9 @@ fn hardening_flags_take_effect() {
         .expect("written");
     let mut server = cluster.start("hardened", &format!("{HARDENING} --client-ca-file=with-key.pem"));
     let published = until("the published CA", || {
-        let output =
-            cluster.kubectl().run(&["get", "configmap/kube-root-ca.crt", r"-ojsonpath={.data.ca\.crt}"]);
-        (output.code == 0).then_some(output.stdout)
+        let published =
+            cluster.kubectl().api().object("/api/v1/namespaces/default/configmaps/kube-root-ca.crt")?;
+        published["data"]["ca.crt"].as_str().map(str::to_owned)
     });
     assert!(published == read("ca.crt"), "only the certificate is published");
     let output = cluster.kubectl().run(&["get", "--raw", "/.well-known/openid-configuration", "-v=8"]);

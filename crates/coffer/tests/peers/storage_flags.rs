@@ -58,9 +58,7 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
         assert_eq!(checks(&theirs), checks(&ours), "{path}");
     }
     // A scrape omits the size when etcd takes more than a second to report it.
-    until("the size of the second etcd", || {
-        ours.ok(&["get", "--raw", "/metrics"]).contains("storage_cluster_id=\"etcd-1\"").then_some(())
-    });
+    ours.api().wait_for("/metrics", "storage_cluster_id=\"etcd-1\"");
     let found = coffer.ask(&["audit", "--api-server", "-o", "name"]).stdout;
     assert_eq!(found, "/registry/secrets/default/ours\n/registry/secrets/default/theirs\n");
     assert_eq!(coffer.ask(&["inspect", "--api-server", "/registry/secrets/default/ours"]).code, 0);
@@ -98,7 +96,7 @@ fn a_restored_etcd_is_noticed_by_a_running_server() {
     kubectl.apply(&String::from_iter((0..30).map(event)));
     let lost =
         kubectl.ok(&["create", "secret", "generic", "lost", "-o", "jsonpath={.metadata.resourceVersion}"]);
-    until("the cache", || kubectl.ok(&["get", "--raw", CACHED]).contains("lost").then_some(()));
+    kubectl.api().wait_for(CACHED, "lost");
 
     etcd.kill();
     std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&backup, &data)).expect("restored");

@@ -15,8 +15,23 @@ pub struct Answer {
 /// Sends one request to `http://HOST:PORT` and reads the answer; `None` when nobody answers.
 pub fn request(base: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Option<Answer> {
     let address = base.strip_prefix("http://")?;
-    let mut stream = TcpStream::connect(address).ok()?;
+    exchange(connect(address)?, address, (method, path), headers, body)
+}
+
+pub(super) fn connect(address: &str) -> Option<TcpStream> {
+    let stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(120))).ok()?;
+    Some(stream)
+}
+
+/// One request in HTTP/1.0, whose response ends with the connection.
+pub(super) fn exchange(
+    mut stream: impl Read + Write,
+    address: &str,
+    (method, path): (&str, &str),
+    headers: &[(&str, &str)],
+    body: &str,
+) -> Option<Answer> {
     let mut text =
         format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n", body.len());
     for (name, value) in headers {

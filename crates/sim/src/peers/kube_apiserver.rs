@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Account, Etcd, Kubectl, Pki, Process, Release, Roles, free_port, kubernetes_program};
+use super::{Account, Api, Etcd, Kubectl, Pki, Process, Release, Roles, free_port, kubernetes_program};
 
 /// How it is started.
 #[derive(Default)]
@@ -80,8 +79,7 @@ impl KubeApiserver {
         // A copy of its own: whoever uses the same certificates for another server writes over the file.
         let kubeconfig = directory.path().join("kubeconfig");
         std::fs::copy(pki.kubeconfig("admin", &url), &kubeconfig).expect("copied");
-        // Starting kubectl in a tight loop would use as much CPU as starting the server.
-        let process = launch(&mut command, directory.path(), &kubeconfig, Duration::from_secs(1));
+        let process = launch(&mut command, directory.path(), &kubeconfig);
         Self { process, command, pki, directory, url, kubeconfig, roles: None }
     }
 
@@ -122,8 +120,7 @@ impl KubeApiserver {
     /// When it does not start.
     pub fn restart(&mut self) {
         self.process.terminate();
-        // Benchmarks time restarts, so these probe without a pause.
-        self.process = launch(&mut self.command, self.directory.path(), &self.kubeconfig, Duration::ZERO);
+        self.process = launch(&mut self.command, self.directory.path(), &self.kubeconfig);
     }
 
     /// Its address.
@@ -159,12 +156,9 @@ impl Drop for KubeApiserver {
     }
 }
 
-fn launch(command: &mut Command, directory: &Path, kubeconfig: &Path, pause: Duration) -> Process {
+fn launch(command: &mut Command, directory: &Path, kubeconfig: &Path) -> Process {
     let mut process = Process::start("kube-apiserver", command, directory);
-    let kubectl = Kubectl::new(kubeconfig);
-    process.wait_until(|| {
-        std::thread::sleep(pause);
-        kubectl.run(&["get", "--raw", "/readyz"]).code == 0
-    });
+    let api = Api::new(kubeconfig);
+    process.wait_until(|| api.text("/readyz").is_some());
     process
 }

@@ -36,10 +36,8 @@ impl KubeControllerManager {
         // The default is a system directory, which it would create.
         command.arg("--flex-volume-plugin-dir").arg(directory.path().join("plugins")).args(flags);
         let mut process = Process::start("kube-controller-manager", &mut command, directory.path());
-        let kubectl = server.kubectl();
-        process.wait_until(|| {
-            kubectl.run(&["wait", "--for=create", "serviceaccount/default", "--timeout=10s"]).code == 0
-        });
+        let api = server.kubectl().api();
+        process.wait_until(|| api.text("/api/v1/namespaces/default/serviceaccounts/default").is_some());
         Self { process, _directory: directory }
     }
 

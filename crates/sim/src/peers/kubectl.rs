@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use super::{Output, program};
+use super::{Api, Output, program};
 
 /// kubectl with one kubeconfig and a home of its own.
 pub struct Kubectl {
@@ -21,6 +21,14 @@ impl Kubectl {
     /// When there is no temporary directory.
     pub fn new(kubeconfig: &Path) -> Self {
         Self { kubeconfig: kubeconfig.to_owned(), home: tempfile::tempdir().expect("a directory") }
+    }
+
+    /// A client with the same kubeconfig, for loops that wait.
+    ///
+    /// # Panics
+    /// When the kubeconfig has no client certificate.
+    pub fn api(&self) -> Api {
+        Api::new(&self.kubeconfig)
     }
 
     /// Runs it.

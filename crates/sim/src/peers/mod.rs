@@ -4,6 +4,7 @@
 //! Programs come from the cache that `peers/install.py` fills. A missing one is a failure of
 //! the test that wants it, never a skip.
 
+mod api;
 mod coffer;
 mod eso;
 mod etcd;
@@ -20,6 +21,7 @@ mod roles;
 
 use std::path::PathBuf;
 
+pub use api::Api;
 pub use coffer::Coffer;
 pub use eso::Eso;
 pub use etcd::Etcd;

@@ -248,7 +248,15 @@ impl Drop for Roles {
 pub fn install_crds(administrator: &Kubectl) {
     let crds = format!("--filename={}", pages::path("deploy/crds").display());
     administrator.ok(&["create", "--validate=false", &crds]);
-    administrator.ok(&["wait", "--for=condition=Established", "--timeout=10m", "crds", "--all"]);
+    let api = administrator.api();
+    let is_established = |crd: &Value| {
+        let mut conditions = crd["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|it| it["type"] == "Established" && it["status"] == "True")
+    };
+    until("the CRDs", || {
+        let list = api.object("/apis/apiextensions.k8s.io/v1/customresourcedefinitions")?;
+        list["items"].as_array()?.iter().all(is_established).then_some(())
+    });
 }
 
 /// Applies the accounts, roles and bindings among `manifests`, and returns them.

@@ -9,13 +9,7 @@ use super::{NEW, OLD, check, config, object, sh, stored, write};
 use crate::quiet;
 
 pub(super) fn await_reload(coffer: &Coffer) {
-    until("the reload", || {
-        coffer
-            .kubectl()
-            .ok(&["get", "--raw", "/coffer/v1/encryption"])
-            .contains("\"same\": true")
-            .then_some(())
-    });
+    coffer.kubectl().api().wait_for("/coffer/v1/encryption", "\"same\": true");
 }
 
 /// Starts an API server without waiting for it. Its kubeconfig is `pki/admin.kubeconfig`.
@@ -95,13 +89,11 @@ fn a_server_with_other_bytes_under_the_same_key_name_writes_no_secret() {
     );
     let (server, kubectl) = apiserver(at, &pki, &flags);
     let ready = |expected: bool| {
-        until("readiness to change", || {
-            ((kubectl.run(&["get", "--raw", "/readyz"]).code == 0) == expected).then_some(())
-        });
+        until("readiness to change", || (kubectl.api().text("/readyz").is_some() == expected).then_some(()));
     };
     let rejects = || {
         ready(false);
-        until("the namespace", || (kubectl.run(&["get", "namespace", "default"]).code == 0).then_some(()));
+        until("the namespace", || kubectl.api().object("/api/v1/namespaces/default"));
         let output = kubectl.run(&["create", "secret", "generic", "poison"]);
         assert!(output.stderr.contains("give this key a new name"), "{output:?}");
         assert!(etcd.value("/registry/secrets/default/poison").is_empty());

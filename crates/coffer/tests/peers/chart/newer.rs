@@ -211,7 +211,11 @@ fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
     command.env("KUBECONFIG", server.kubeconfig());
     command.args(["operator", "--install-crds", "--metrics-addr=0", "--live-addr=0"]);
     let mut operator = Process::start("operator", &mut command, directory.path());
-    operator.wait_until(|| kubectl.run(&["get", "secret", "later", "generated", "child"]).code == 0);
+    operator.wait_until(|| {
+        ["later", "generated", "child"]
+            .iter()
+            .all(|it| kubectl.api().text(&format!("/api/v1/namespaces/default/secrets/{it}")).is_some())
+    });
     assert_both_fields_work(&kubectl);
     assert_keeps_versions_and_defaults(&kubectl);
     assert!(kubectl.ok(&["get", "es/child", "-o=jsonpath={.spec}"]).contains(r#""laterOption":"""#));

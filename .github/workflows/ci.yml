@@ -24,6 +24,8 @@ jobs:
       # The tests mount file systems and keep volumes in /dev/shm. Without an init, a killed process stays a zombie.
       options: --privileged --shm-size=1g --init
     env:
+      # No later run uses this build.
+      CARGO_INCREMENTAL: "0"
       COFFER_PEERS: /var/cache/coffer-peers
     steps:
       - uses: actions/checkout@v7

@@ -1,7 +1,7 @@
 //! Builds the test binaries and the debug executable.
 //!
 //! Cargo resolves features per package selection, so a task that selects one package recompiles most
-//! dependencies. These functions select the whole workspace and reuse what `cargo xtask test` built.
+//! dependencies. These functions select the whole workspace and reuse what `cargo xtask test --peers` built.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 use crate::clippy::linting_cargo;
-use crate::peers::{cache, root, run, stdout};
+use crate::peers::{cache, cargo, root, run, stdout};
 
 /// A compiled test target.
 pub(crate) struct Binary {
@@ -20,12 +20,31 @@ pub(crate) struct Binary {
     package: PathBuf,
 }
 
-/// Builds the workspace's test binaries, with more arguments for cargo.
-pub(crate) fn build(arguments: &[&str]) -> anyhow::Result<Vec<Binary>> {
+/// One of the two builds of the workspace.
+#[derive(Clone, Copy)]
+pub(crate) enum Build {
+    /// That of `cargo quick`, with the default features.
+    Demo,
+    /// With all features, and with clippy as the compiler.
+    Full,
+}
+
+impl Build {
+    /// `cargo test` for the whole workspace.
+    pub(crate) fn cargo_test(self) -> Command {
+        let (mut command, selection) = match self {
+            Self::Demo => (cargo(), "--profile=quick"),
+            Self::Full => (linting_cargo(), "--all-features"),
+        };
+        command.args(["test", "--workspace", selection]);
+        command
+    }
+}
+
+/// Builds the workspace's test binaries, or those that `targets` select.
+pub(crate) fn build(build: Build, targets: &[&str]) -> anyhow::Result<Vec<Binary>> {
     let messages = stdout(
-        linting_cargo()
-            .args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"])
-            .args(arguments),
+        build.cargo_test().args(["--no-run", "--message-format=json-render-diagnostics"]).args(targets),
     )?;
     let mut binaries = Vec::new();
     for line in messages.lines() {
@@ -41,7 +60,7 @@ pub(crate) fn build(arguments: &[&str]) -> anyhow::Result<Vec<Binary>> {
 
 /// Builds `debug/coffer`, which cargo does for any integration test of its package.
 pub(crate) fn build_coffer() -> anyhow::Result<()> {
-    build(&["--all-features", "--test", "command_line"]).map(drop)
+    build(Build::Full, &["--test", "command_line"]).map(drop)
 }
 
 /// The tests of one integration test binary whose names contain a filter.
@@ -51,7 +70,7 @@ impl Suite {
     /// Builds the binary `folder/target`. A filter that selects no test is an error.
     pub(crate) fn new(name: &str, filters: &[&str]) -> anyhow::Result<Self> {
         let (_, target) = name.split_once('/').context("expected folder/target")?;
-        let binaries = build(&["--all-features", "--test", target])?;
+        let binaries = build(Build::Full, &["--test", target])?;
         let binary = binaries.iter().find(|binary| binary.name == name);
         let binary = binary.with_context(|| format!("there is no test binary {name}"))?;
         let tests = binary.tests()?;
@@ -96,10 +115,6 @@ impl Binary {
         })
     }
 
-    pub(crate) fn needs_peers(&self) -> bool {
-        self.name.ends_with("/peers")
-    }
-
     /// The names of its tests.
     pub(crate) fn tests(&self) -> anyhow::Result<Vec<String>> {
         let list = stdout(Command::new(&self.executable).arg("--list"))?;
@@ -116,5 +131,31 @@ impl Binary {
             // Short-lived Go programs, such as kubectl, spend much of their time collecting garbage.
             .env("GOGC", "400");
         Ok(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Each package of a selection, with its features.
+    fn packages(selection: &[&str]) -> BTreeSet<String> {
+        let tree =
+            stdout(cargo().args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"]).args(selection));
+        tree.unwrap().lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    }
+
+    #[test]
+    fn the_tests_reuse_every_crate_of_the_demo() {
+        let demo = packages(&["--package=coffer", "--edges=no-dev"]);
+        let compiled_again = &demo - &packages(&["--workspace"]);
+        assert_eq!(compiled_again, BTreeSet::new(), "a test enables more features of these");
+    }
+
+    #[test]
+    fn no_task_waits_for_a_c_compiler() {
+        assert!(packages(&["--package=xtask"]).iter().all(|it| !it.starts_with("cc ")));
     }
 }

@@ -63,9 +63,10 @@ pub(crate) fn dr(choice: &Choice<DrPart>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// This version finishes the rotations and the pair that each release began.
+/// This version takes over the recorded credentials, and finishes the key rotations and the pair that each release began.
 pub(crate) fn upgrade() -> anyhow::Result<()> {
-    install(&["etcd", "etcdctl", "kubectl", "age"])?;
+    install(&[])?;
+    Suite::new("coffer/peers", &["release::"])?.run()?;
     let from =
         |path: PathBuf| Suite::new("coffer/peers", &[UPGRADE])?.env("COFFER_RELEASED", path.display()).run();
     if let Some(named) = std::env::var_os("COFFER_RELEASED") {
@@ -140,7 +141,9 @@ mod tests {
             ("--seeds 5 migration --kubernetes 1.30", [false, true], &[OLDEST], 5),
         ] {
             let task = Task::try_parse_from(format!("xtask conformance keys {line}").split_whitespace());
-            let Ok(Task::Conformance(Conformance::Keys(choice))) = task else { panic!("{line}") };
+            let Ok(Task::Conformance { suite: Some(Conformance::Keys(choice)), .. }) = task else {
+                panic!("{line}")
+            };
             assert_eq!(
                 [RotationPart::Simulation, RotationPart::Migration].map(|part| choice.has(part)),
                 parts

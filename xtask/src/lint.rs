@@ -26,14 +26,17 @@ fn checked(extension: &str) -> anyhow::Result<Vec<PathBuf>> {
 fn python(files: &[PathBuf]) -> anyhow::Result<()> {
     install(&["ruff", "mypy"])?;
     let cache = cache()?;
-    // One by one: the scripts are independent, and mypy rejects two modules of the same name.
-    for file in files {
-        run(Command::new(cache.join("bin/ruff")).args(["check", "--no-cache"]).arg(file))?;
-        if !is_test(file.strip_prefix(root())?) {
-            run(Command::new(cache.join("bin/mypy"))
-                .args(["--strict", "--ignore-missing-imports", "--follow-imports=silent", "--cache-dir"])
-                .args([&cache.join("mypy"), file]))?;
-        }
+    run(Command::new(cache.join("bin/ruff")).args(["check", "--no-cache"]).args(files))?;
+
+    // Folder by folder, and each with its own cache: mypy rejects two modules of the same name.
+    let root = root();
+    let sources =
+        Vec::from_iter(files.iter().filter_map(|it| it.strip_prefix(&root).ok()).filter(|it| !is_test(it)));
+    for folder in BTreeSet::from_iter(sources.iter().filter_map(|file| file.parent())) {
+        run(Command::new(cache.join("bin/mypy"))
+            .args(["--strict", "--ignore-missing-imports", "--follow-imports=silent", "--cache-dir"])
+            .arg(cache.join("mypy").join(folder))
+            .args(sources.iter().filter(|file| file.parent() == Some(folder))))?;
     }
     Ok(())
 }

@@ -29,6 +29,7 @@ mod port;
 mod restart;
 mod rotate;
 mod site;
+mod suites;
 mod tasks;
 mod templates;
 mod test;

@@ -1,35 +1,51 @@
 //! Certificates and keys for the servers and clients of a conformance run.
+//!
+//! The program `openssl` creates them. A library would make every task wait for a second build of AWS-LC.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+
+use crate::control_plane::program;
+use crate::peers::install;
+
+/// A key and a certificate, without the extensions of the system's configuration.
+const NEW_CERTIFICATE: &str =
+    "req -x509 -config /dev/null -days 365 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256";
 
 /// A certificate authority in a directory.
 pub(crate) struct Pki {
     directory: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
 }
 
 impl Pki {
     /// Makes one, with a key for service accounts.
     pub(crate) fn create(directory: &Path) -> anyhow::Result<Self> {
+        install(&["openssl"])?;
         std::fs::create_dir_all(directory)?;
-        let key = KeyPair::generate()?;
-        let mut parameters = CertificateParams::default();
-        parameters.distinguished_name.push(DnType::CommonName, "conformance-ca");
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let certificate = parameters.self_signed(&key)?;
-        std::fs::write(directory.join("ca.crt"), certificate.pem())?;
-        std::fs::write(directory.join("ca.key"), key.serialize_pem())?;
-        let accounts = KeyPair::generate()?;
-        std::fs::write(directory.join("sa.key"), accounts.serialize_pem())?;
-        std::fs::write(directory.join("sa.pub"), accounts.public_key_pem())?;
-        Ok(Self { directory: directory.to_owned(), issuer: Issuer::new(parameters, key) })
+        let pki = Self { directory: directory.to_owned() };
+        pki.openssl(&format!(
+            "{NEW_CERTIFICATE} -keyout ca.key -out ca.crt -subj /CN=conformance-ca \
+             -addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign,digitalSignature"
+        ))?;
+        pki.openssl("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out sa.key")?;
+        pki.openssl("pkey -in sa.key -pubout -out sa.pub")?;
+        Ok(pki)
+    }
+
+    fn openssl(&self, arguments: &str) -> anyhow::Result<()> {
+        let output = Command::new(program("openssl")?)
+            .args(arguments.split(' '))
+            .current_dir(&self.directory)
+            .output()?;
+        anyhow::ensure!(
+            output.status.success(),
+            "openssl {arguments}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(())
     }
 
     /// A file of the directory.
@@ -50,19 +66,17 @@ impl Pki {
         group: &str,
         names: &[&str],
     ) -> anyhow::Result<()> {
-        let key = KeyPair::generate()?;
-        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let mut parameters = CertificateParams::new(names)?;
-        parameters.distinguished_name.push(DnType::CommonName, user);
-        if !group.is_empty() {
-            parameters.distinguished_name.push(DnType::OrganizationName, group);
+        let organization = if group.is_empty() { String::new() } else { format!("/O={group}") };
+        let mut arguments = format!(
+            "{NEW_CERTIFICATE} -CA ca.crt -CAkey ca.key -keyout {file}.key -out {file}.crt \
+             -subj /CN={user}{organization} -addext extendedKeyUsage=serverAuth,clientAuth"
+        );
+        if !names.is_empty() {
+            let kind = |name: &str| if name.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
+            let names = Vec::from_iter(names.iter().map(|name| format!("{}:{name}", kind(name))));
+            arguments += &format!(" -addext subjectAltName={}", names.join(","));
         }
-        parameters.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let certificate = parameters.signed_by(&key, &self.issuer)?;
-        std::fs::write(self.path(&format!("{file}.crt")), certificate.pem())?;
-        std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem())?;
-        Ok(())
+        self.openssl(&arguments)
     }
 
     /// Writes a kubeconfig that uses `FILE.crt`.
@@ -79,5 +93,23 @@ impl Pki {
         let path = self.path(&format!("{file}.kubeconfig"));
         std::fs::write(&path, text).with_context(|| path.display().to_string())?;
         Ok(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control_plane::{ControlPlane, Options};
+    use crate::peers::stdout;
+
+    #[test]
+    fn kube_apiserver_and_kubectl_accept_the_certificates() {
+        let directory = tempfile::tempdir().unwrap();
+        let plane =
+            ControlPlane::start(directory.path(), &Options { upstream: true, ..Options::default() }).unwrap();
+        let mut kubectl = Command::new(program("kubectl").unwrap());
+        kubectl.args(["auth", "whoami"]).env("KUBECONFIG", &plane.kubeconfig).env("HOME", directory.path());
+        let user = stdout(&mut kubectl).unwrap();
+        assert!(user.contains("admin") && user.contains("system:masters"), "{user}");
     }
 }

@@ -6,8 +6,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::cluster::Maker;
 use crate::{
-    api, arrows, bench, chart, citations, cluster, conformance, crds, deny, dist, fuzz, generate, gitops,
-    keys, kubernetes, lint, node, peers, restart, rotate, site, templates, test, trace,
+    api, arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, fuzz, generate,
+    gitops, keys, kubernetes, lint, node, peers, restart, rotate, site, suites, templates, test, trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -17,9 +17,9 @@ const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance s
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", args_override_self = true, after_help = ESO)]
 pub(crate) enum Task {
-    /// Run the Rust lints and every test that needs no peer
+    /// Run every test that needs no peer, on the build of `cargo quick`
     Test {
-        /// Also install the peers, and run their tests and the other linters. Needs Python 3, apt and root
+        /// Also install the peers, and run their tests and all linters. Needs Python 3, apt and root
         #[arg(long)]
         peers: bool,
         /// Deprecated: this is the default.
@@ -37,6 +37,8 @@ pub(crate) enum Task {
     Deny,
     /// Lint and type-check Python, Go and JavaScript
     Lint,
+    /// Lint Rust, on the build of `test --peers` and `test --only`
+    Clippy,
     /// Regenerate the CRDs, the plain manifests, the generated pages, and the output of changed Go generators
     Generate {
         /// Fail if a file is stale instead of rewriting it
@@ -73,9 +75,18 @@ pub(crate) enum Task {
     Site(site::Arguments),
     /// Regenerate only the Helm chart's plain manifests
     Chart,
-    /// Run a long suite
-    #[command(subcommand, after_help = ESO)]
-    Conformance(Conformance),
+    /// Run a long suite, and record its result
+    #[command(after_help = ESO, arg_required_else_help = true, args_conflicts_with_subcommands = true)]
+    Conformance {
+        /// List the suites that have not passed on the present sources, and fail if there is one
+        #[arg(long)]
+        stale: bool,
+        /// Run those suites. After an interruption, the same command continues with the unfinished one
+        #[arg(long, requires = "stale")]
+        run: bool,
+        #[command(subcommand)]
+        suite: Option<Conformance>,
+    },
     /// Run a benchmark
     #[command(subcommand, after_help = ESO)]
     Bench(Bench),
@@ -96,6 +107,11 @@ pub(crate) enum Conformance {
     Gitops(gitops::Arguments),
     /// Run the peer tests and their long variants against a live kube-apiserver
     Differential {
+        /// Run only the tests whose CRATE/TARGET::NAME contains one of these
+        filters: Vec<String>,
+    },
+    /// Run the tests that CI leaves out because it has shorter ones of their kind (needs root)
+    Long {
         /// Run only the tests whose CRATE/TARGET::NAME contains one of these
         filters: Vec<String>,
     },
@@ -281,10 +297,12 @@ impl Task {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Test { only: Some(filters), .. } => test::only(&borrow(&filters)),
-            Self::Test { peers, .. } => test::all(peers),
+            Self::Test { peers: true, .. } => test::with_peers(),
+            Self::Test { .. } => test::without_peers(),
             Self::CheckArrows => arrows::check(),
             Self::CheckDocs => citations::check(),
             Self::Deny => deny::check(),
+            Self::Clippy => clippy::check(),
             Self::Lint => lint::check(),
             Self::Generate { check, upstream } => match (check, upstream) {
                 (false, false) => generate::write(),
@@ -303,7 +321,9 @@ impl Task {
             Self::Publish(publication) => dist::publish(&publication),
             Self::Site(arguments) => site::task(&arguments),
             Self::Chart => chart::render(),
-            Self::Conformance(suite) => suite.run(),
+            Self::Conformance { suite: Some(suite), .. } => suites::record(|| suite.run()),
+            Self::Conformance { run: true, .. } => suites::run_stale(),
+            Self::Conformance { .. } => suites::list_stale(),
             Self::Bench(benchmark) => benchmark.run(),
         }
     }
@@ -317,6 +337,7 @@ impl Conformance {
             Self::Install => chart::conformance(),
             Self::Gitops(arguments) => gitops::conformance(&arguments),
             Self::Differential { filters } => test::live(&borrow(&filters)),
+            Self::Long { filters } => test::long(&borrow(&filters)),
             Self::Linearizability { minutes } => conformance::linearizability(minutes),
             Self::Backup => conformance::backup(),
             Self::Etcd => conformance::etcd(),
@@ -422,7 +443,7 @@ mod tests {
         assert!(matches!(parse("peers --list"), Ok(Task::Peers { names }) if names == ["--list"]));
         assert!(matches!(
             parse("conformance providers aws --nocapture"),
-            Ok(Task::Conformance(Conformance::Providers { names })) if names == ["aws", "--nocapture"]
+            Ok(Task::Conformance { suite: Some(Conformance::Providers { names }), .. }) if names == ["aws", "--nocapture"]
         ));
     }
 
@@ -445,6 +466,8 @@ mod tests {
             ("conformance dr migration", ErrorKind::InvalidValue),
             ("conformance keys --kubernetes 1.2", ErrorKind::InvalidValue),
             ("conformance keys --seeds many", ErrorKind::ValueValidation),
+            ("conformance --run", ErrorKind::MissingRequiredArgument),
+            ("conformance --stale api", ErrorKind::ArgumentConflict),
             ("bench sync 0", ErrorKind::ValueValidation),
         ] {
             assert_eq!(parse(line).err(), Some(expected), "{line}");

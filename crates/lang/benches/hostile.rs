@@ -12,12 +12,14 @@ mod hostile_rules;
 
 use std::time::Duration;
 
-use hostile_rules::{MILLISECONDS, Surroundings, hostile};
+use hostile_rules::{Surroundings, hostile};
 use peak_alloc::PeakAlloc;
 
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
 
+/// What one rule may take of a thread's time.
+const MILLISECONDS: u64 = 50;
 const MEMORY: usize = 16 << 20;
 const STACK: usize = 2 << 20;
 const TRIES: usize = 3;

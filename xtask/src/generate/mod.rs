@@ -3,7 +3,7 @@
 pub(crate) mod upstream;
 
 use crate::peers::{install, run};
-use crate::{binaries, chart};
+use crate::{binaries, chart, suites};
 
 /// Tests that compare generated files with the committed ones, and rewrite them under `COFFER_UPDATE=1`.
 struct Generators {
@@ -36,6 +36,7 @@ pub(crate) fn write() -> anyhow::Result<()> {
     upstream::write_changed()?;
     CRDS.run("1")?;
     chart::render()?;
+    suites::write_table()?;
     PAGES.run("1")
 }
 
@@ -43,6 +44,7 @@ pub(crate) fn write() -> anyhow::Result<()> {
 pub(crate) fn check() -> anyhow::Result<()> {
     install(PEERS)?;
     upstream::check()?;
+    suites::check_table()?;
     CRDS.run("0")?;
     PAGES.run("0")
 }
@@ -50,7 +52,7 @@ pub(crate) fn check() -> anyhow::Result<()> {
 impl Generators {
     fn run(&self, update: &str) -> anyhow::Result<()> {
         let mut missing = self.tests.to_vec();
-        for binary in binaries::build(&[&["--all-features"], self.targets].concat())? {
+        for binary in binaries::build(binaries::Build::Full, self.targets)? {
             let mut tests = binary.tests()?;
             tests.retain(|test| self.tests.contains(&function(test)));
             missing.retain(|name| tests.iter().all(|test| function(test) != *name));

@@ -1,95 +1,77 @@
 //! `cargo xtask test`: the checks, cheapest first, then the tests.
 
+#[cfg(test)]
+mod ci_copy;
+mod lists;
 mod plan;
 mod runner;
-
-use std::sync::Mutex;
-use std::time::Instant;
+mod timing;
 
 use self::plan::Tier;
-use crate::clippy::linting_cargo;
+use self::timing::Timing;
 use crate::peers::{cargo, install, run};
 use crate::{arrows, citations, clippy, deny, generate, lint};
 
-/// The Rust lints and the tests that need no peer. `peers` adds the other tests and linters.
-///
-/// Both tiers use one build. A peer that cannot be installed is a failure.
-pub(crate) fn all(peers: bool) -> anyhow::Result<()> {
-    let stages = Stages::start();
-    source_checks(&stages)?;
-    let tier = if peers { Tier::Gate } else { Tier::Quick };
+/// The tests that need no peer, on the build of the demo.
+pub(crate) fn without_peers() -> anyhow::Result<()> {
+    let timing = Timing::start();
+    source_checks(&timing)?;
+    tests(&timing, Tier::Quick, &[]).and(doc_tests(&timing, Tier::Quick))
+}
+
+/// All that CI checks. A peer that cannot be installed is a failure.
+pub(crate) fn with_peers() -> anyhow::Result<()> {
+    let timing = Timing::start();
+    source_checks(&timing)?;
     let jobs = std::thread::scope(|scope| {
-        let jobs = scope.spawn(|| stages.run("compile and lint", || plan::jobs(tier, &[])));
-        let checks = if peers { checks_with_peers(&stages) } else { Ok(()) };
-        checks.and(jobs.join().expect("the build does not panic"))
+        let jobs = scope.spawn(|| {
+            timing.stage("compile and lint", || clippy::check().and_then(|()| plan::jobs(Tier::Gate, &[])))
+        });
+        checks_with_peers(&timing).and(jobs.join().expect("the build does not panic"))
     })?;
     std::thread::scope(|scope| {
-        let tests = scope.spawn(|| stages.run("tests", || runner::run(jobs)));
-        let clippy = stages.run("  other targets, lints", clippy::check);
-        let docs = stages.run("  doc tests", || {
-            run(linting_cargo().args(["test", "--workspace", "--all-features", "--doc"]))
-        });
-        tests.join().expect("the runner does not panic").and(clippy).and(docs)
+        let docs = scope.spawn(|| doc_tests(&timing, Tier::Gate));
+        let tests = timing.stage("tests", || runner::run(jobs, &timing));
+        tests.and(docs.join().expect("the doc tests do not panic"))
     })
+}
+
+/// The tests that CI leaves out because it has shorter ones of their kind.
+pub(crate) fn long(filters: &[&str]) -> anyhow::Result<()> {
+    tests(&Timing::start(), Tier::Long, filters)
 }
 
 /// The tests of both tiers whose names contain one of the filters, without the other checks.
 pub(crate) fn only(filters: &[&str]) -> anyhow::Result<()> {
-    tests(&Stages::start(), Tier::Gate, filters)
+    tests(&Timing::start(), Tier::Gate, filters)
 }
 
 /// The tests with peers, long ones included, with a live kube-apiserver in place of the recordings.
 pub(crate) fn live(filters: &[&str]) -> anyhow::Result<()> {
-    tests(&Stages::start(), Tier::Live, filters)
+    tests(&Timing::start(), Tier::Live, filters)
 }
 
-fn source_checks(stages: &Stages) -> anyhow::Result<()> {
-    stages.run("format", || run(cargo().args(["fmt", "--all", "--check"])))?;
-    stages.run("layers", arrows::check)?;
-    stages.run("cited tests", citations::check)
+fn source_checks(timing: &Timing) -> anyhow::Result<()> {
+    timing.stage("format", || run(cargo().args(["fmt", "--all", "--check"])))?;
+    timing.stage("layers", arrows::check)?;
+    timing.stage("cited tests", citations::check)
 }
 
-fn tests(stages: &Stages, tier: Tier, filters: &[&str]) -> anyhow::Result<()> {
-    let jobs = stages.run("compile tests", || plan::jobs(tier, filters))?;
+fn tests(timing: &Timing, tier: Tier, filters: &[&str]) -> anyhow::Result<()> {
+    let jobs = timing.stage("compile tests", || plan::jobs(tier, filters))?;
     if jobs.iter().any(|job| job.needs_peers) {
-        stages.run("peers", || install(&[]))?;
+        timing.stage("peers", || install(&[]))?;
     }
-    stages.run("tests", || runner::run(jobs))
+    timing.stage("tests", || runner::run(jobs, timing))
 }
 
-fn checks_with_peers(stages: &Stages) -> anyhow::Result<()> {
-    stages.run("  peers", || install(&[]))?;
-    stages.run("  dependencies", deny::check)?;
-    stages.run("  Python, Go, JavaScript", lint::check)?;
-    stages.run("  generated files", generate::upstream::check)
+fn checks_with_peers(timing: &Timing) -> anyhow::Result<()> {
+    timing.stage("peers", || install(&[]))?;
+    timing.stage("dependencies", deny::check)?;
+    timing.stage("Python, Go, JavaScript", lint::check)?;
+    timing.stage("generated files", generate::upstream::check)
 }
 
-/// Times the stages of a run, and prints the table when dropped. Indented stages run during the next one.
-struct Stages {
-    started: Instant,
-    rows: Mutex<String>,
-}
-
-impl Stages {
-    fn start() -> Self {
-        Self { started: Instant::now(), rows: Mutex::default() }
-    }
-
-    fn run<T>(&self, name: &str, stage: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let started = Instant::now();
-        let result = stage();
-        let verdict = if result.is_ok() { "" } else { "  FAILED" };
-        *self.rows.lock().expect("not poisoned") += &format!("{}{verdict}\n", row(name, started));
-        result
-    }
-}
-
-impl Drop for Stages {
-    fn drop(&mut self) {
-        eprintln!("{}{}", self.rows.lock().expect("not poisoned"), row("total", self.started));
-    }
-}
-
-fn row(name: &str, started: Instant) -> String {
-    format!("xtask: {name:<25} {:>5} s", started.elapsed().as_secs())
+fn doc_tests(timing: &Timing, tier: Tier) -> anyhow::Result<()> {
+    timing.stage("doc tests", || run(tier.build().cargo_test().arg("--doc")))
 }

@@ -5,36 +5,47 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
+use super::timing::Timing;
 
 /// A binary that runs this long is stuck. Killing it reveals its output, which names the test.
 const TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
+/// The busy jobs at a time for each core, and as many waiting ones. A job has at most one test's servers, so this
+/// limits the clusters too. More jobs would only slow each other down, until one misses a timeout.
+const JOBS_PER_CORE: usize = 2;
+
 /// One run of a test binary.
 pub(super) struct Job {
+    /// `folder/target`.
+    pub(super) binary: String,
+    /// The binary, and its test or module if the job has only one.
     pub(super) name: String,
     pub(super) command: Command,
-    /// Whether it mostly waits, and so starts at once without a worker.
+    /// Whether it mostly waits for timers, and so does not count among the busy jobs.
     pub(super) waits: bool,
     pub(super) needs_peers: bool,
 }
 
-/// Runs every job, with one worker per core, and fails with the names of those that failed.
-pub(super) fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
+/// Runs every job, and fails with the names of those that failed.
+pub(super) fn run(jobs: Vec<Job>, timing: &Timing) -> anyhow::Result<()> {
     anyhow::ensure!(!jobs.is_empty(), "no test matches");
     let (waiting, busy): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| job.waits);
-    let (queue, failures) = (Mutex::new(busy.into_iter()), Mutex::new(Vec::new()));
-    let next = || queue.lock().expect("not poisoned").next();
+    let queues = [waiting, busy].map(|jobs| Mutex::new(jobs.into_iter()));
+    let failures = Mutex::new(Vec::new());
     let execute = |mut job: Job| {
-        if let Err(error) = job.execute() {
+        if let Err(error) = job.execute(timing) {
             failures.lock().expect("not poisoned").push(format!("{}: {error:#}", job.name));
         }
     };
     std::thread::scope(|scope| {
-        for job in waiting {
-            scope.spawn(|| execute(job));
-        }
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| std::iter::from_fn(next).for_each(execute));
+        for queue in &queues {
+            for _ in 0..workers() {
+                scope.spawn(|| {
+                    std::iter::from_fn(|| queue.lock().expect("not poisoned").next()).for_each(execute)
+                });
+            }
         }
     });
     let failures = failures.into_inner().expect("not poisoned");
@@ -42,22 +53,38 @@ pub(super) fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn workers() -> usize {
+    JOBS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 impl Job {
-    fn execute(&mut self) -> anyhow::Result<()> {
+    fn execute(&mut self, timing: &Timing) -> anyhow::Result<()> {
         // A file, because a server that outlives its test would keep a pipe open.
         let log = tempfile::NamedTempFile::new()?;
         self.command
             .stdin(Stdio::null())
             .stdout(log.as_file().try_clone()?)
             .stderr(log.as_file().try_clone()?);
-        let status = wait(&mut self.command, TIMEOUT)?;
+        let (status, cpu_time) = wait(&mut self.command, TIMEOUT)?;
         let output = std::fs::read(log.path())?;
         let output = String::from_utf8_lossy(&output);
-        print!("     Running {}\n{output}", self.name);
+        print!("     Running {} ({:.1} s of CPU time)\n{output}", self.name, cpu_time.as_secs_f32());
+        timing.processes.add(self.name.clone(), cpu_time);
+        for (test, time) in output.lines().filter_map(test_time) {
+            timing.tests.add(format!("{}::{test}", self.binary), time);
+        }
+
         anyhow::ensure!(status.success(), "{status}\n{}", failures(&output));
         anyhow::ensure!(output.contains("test result: ok."), "exited without a test result");
         Ok(())
     }
+}
+
+/// Reads a line such as `test kv::get ... ok <0.25s>`.
+fn test_time(line: &str) -> Option<(&str, Duration)> {
+    let (test, result) = line.strip_prefix("test ")?.split_once(" ... ")?;
+    let (_, seconds) = result.strip_suffix("s>")?.rsplit_once('<')?;
+    Some((test, Duration::try_from_secs_f32(seconds.parse().ok()?).ok()?))
 }
 
 /// The failed tests and the first line of each panic, because a CI service may show only the end of a log.
@@ -66,7 +93,7 @@ fn failures(output: &str) -> String {
     let mut follows_panic = false;
     for line in output.lines() {
         let is_panic = line.contains("panicked at");
-        if is_panic || follows_panic || line.ends_with("... FAILED") {
+        if is_panic || follows_panic || line.contains("... FAILED") {
             found.push(format!("{line:.400}"));
         }
         follows_panic = is_panic;
@@ -74,17 +101,28 @@ fn failures(output: &str) -> String {
     found.join("\n")
 }
 
-fn wait(command: &mut Command, timeout: Duration) -> anyhow::Result<ExitStatus> {
-    let (mut child, started) = (command.spawn().context("cannot start")?, Instant::now());
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(status);
-        }
+/// Also returns the CPU time of the process and its children.
+fn wait(command: &mut Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
+    let mut child = command.spawn().context("cannot start")?;
+    let started = Instant::now();
+    // The process stays in /proc until it is reaped.
+    let without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    while waitid(WaitId::Pid(Pid::from_child(&child)), without_reaping)?.is_none() {
         if timeout < started.elapsed() {
             child.kill()?;
         }
         std::thread::sleep(Duration::from_millis(50));
     }
+    let cpu_time = cpu_time(child.id())?;
+    Ok((child.wait()?, cpu_time))
+}
+
+/// The sum of `utime`, `stime`, `cutime` and `cstime` in proc_pid_stat(5).
+fn cpu_time(process: u32) -> anyhow::Result<Duration> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, fields) = stat.rsplit_once(") ").context("unexpected content in /proc")?;
+    let ticks = fields.split(' ').skip(11).take(4).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+    Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
 }
 
 #[cfg(test)]
@@ -96,7 +134,33 @@ mod tests {
     fn job(script: &str, waits: bool) -> Job {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
-        Job { name: script.to_owned(), command, waits, needs_peers: false }
+        Job { binary: "a/it".to_owned(), name: script.to_owned(), command, waits, needs_peers: false }
+    }
+
+    fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
+        super::run(jobs, &Timing::start())
+    }
+
+    #[test]
+    fn waiting_jobs_are_limited_too() {
+        let running = tempfile::tempdir().unwrap();
+        let script = format!(
+            "cd {} && touch $$ && sleep 0.2 && test $(ls | wc -l) -le {} && rm $$ && {PASS}",
+            running.path().display(),
+            workers()
+        );
+        run((0..3 * workers()).map(|_| job(&script, true)).collect()).unwrap();
+    }
+
+    #[test]
+    fn the_slowest_test_is_listed_first_also_after_a_failure() {
+        let timing = Timing::start();
+        let script = "echo 'test quick ... ok <2.001s>'; echo 'test slow ... FAILED <31.5s>'; false";
+        super::run(vec![job(script, false)], &timing).unwrap_err();
+        assert_eq!(
+            timing.tests.longest("tests"),
+            "xtask: tests\n     31 s  a/it::slow\n      2 s  a/it::quick\n"
+        );
     }
 
     #[test]
@@ -125,6 +189,6 @@ mod tests {
 
     #[test]
     fn a_stuck_binary_is_killed() {
-        assert!(!wait(Command::new("sleep").arg("600"), Duration::ZERO).unwrap().success());
+        assert!(!wait(Command::new("sleep").arg("600"), Duration::ZERO).unwrap().0.success());
     }
 }

@@ -52,7 +52,7 @@ fn the_cargo_commands_of_the_readme_are_those_of_ci_and_the_suites() {
                 assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
             }
             // The flag only adds the second tier.
-            ["cargo", "xtask", "test"] => has(".ci/run", "\ncargo xtask test --peers\n"),
+            ["cargo", "xtask", "test"] => has(".ci/run", " cargo xtask test --peers\n"),
             // The suite installs the same package from the last commit.
             ["cargo", "install", "--locked", "--path", package] => {
                 has(&format!("{package}/Cargo.toml"), "[package]\nname = \"coffer\"\n");

@@ -6,9 +6,6 @@ use coffer_lang::cel::program::Budget;
 use coffer_lang::cel::types::Type;
 use coffer_lang::cel::value::Value;
 
-/// What one of them may take of a thread's time in a release build.
-pub(crate) const MILLISECONDS: u64 = 50;
-
 const COST: &str = "actual cost limit exceeded";
 const MEMORY: &str = "operation cancelled: the expression's values need too much memory";
 const RECURSION: &str = "recursion limit exceeded";

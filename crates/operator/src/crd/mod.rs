@@ -4,7 +4,7 @@
 //! features. `deploy/crds` holds them as YAML.
 
 pub(crate) mod fields;
-#[cfg(test)]
+#[cfg(all(test, feature = "peers"))]
 mod generate;
 mod widen;
 

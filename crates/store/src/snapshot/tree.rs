@@ -184,6 +184,6 @@ pub(super) fn run_length(meta: &Meta, id: PageId, header: &[u8]) -> Result<usize
     if run > LONGEST_RUN || id + overflow >= meta.end {
         return Err(damaged("it is longer than it can be"));
     }
-    debug_assert!(meta.page_size >= SMALLEST_PAGE);
+    assert!(meta.page_size >= SMALLEST_PAGE);
     usize::try_from(run).map_err(|_| damaged("it is longer than it can be"))
 }

@@ -150,12 +150,17 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("argo", command::an_argo_rollout_is_restarted_through_its_own_field),
 ];
 
-/// Two cores are busy with this many. More would only lengthen each step, and with it the risk of a timeout.
-const AT_ONCE: usize = 20;
+/// The scenarios that CI runs: a few of each kind, and those about a request that the simulation does not model.
+/// `cargo xtask conformance long` runs the others.
+const IN_CI: &str = "fleet,recovered,cut-over,copies,unannotated,reverts,withheld,pair,probation,downtime,refused,\
+    quoted,unsynced,lasting,drained,immutable,second,failure,reverted,same,windows,config-maps,csi,selectors,\
+    annotations,operator-role,advice,missing,budget,waves,dry-run,chosen,everywhere,only-pod,terminating,argo";
 
-/// The scenarios with these comma-separated names, or all. An error is a name that none has.
-fn select(names: Option<&str>) -> Result<Vec<(&'static str, Scenario)>, &str> {
-    let Some(names) = names else { return Ok(SCENARIOS.to_vec()) };
+/// More would only lengthen each step, and with it the risk of a timeout.
+const AT_ONCE: usize = 8;
+
+/// The scenarios with these comma-separated names. An error is a name that none has.
+fn select(names: &str) -> Result<Vec<(&'static str, Scenario)>, &str> {
     match names.split(',').find(|name| SCENARIOS.iter().all(|it| it.0 != *name)) {
         Some(unknown) => Err(unknown),
         None => {
@@ -166,23 +171,31 @@ fn select(names: Option<&str>) -> Result<Vec<(&'static str, Scenario)>, &str> {
 
 #[test]
 fn only_scenarios_that_exist_can_be_selected() {
-    for (names, expected) in [
-        (None, Ok(SCENARIOS.len())),
-        (Some("argo,fleet,argo"), Ok(2)),
-        (Some("argo,flee"), Err("flee")),
-        (Some(""), Err("")),
-    ] {
+    for (names, expected) in [("argo,fleet,argo", Ok(2)), ("argo,flee", Err("flee")), ("", Err(""))] {
         assert_eq!(select(names).map(|it| it.len()), expected, "{names:?}");
     }
 }
 
-/// The scenarios share one server, each in its own namespace. `COFFER_SCENARIOS` selects some.
+/// `COFFER_SCENARIOS` selects other scenarios than those of CI.
 #[test]
 fn restarts_cause_no_outage_under_upstreams_controllers() {
-    let scenarios = select(std::env::var("COFFER_SCENARIOS").ok().as_deref()).unwrap_or_else(|unknown| {
+    let names = std::env::var("COFFER_SCENARIOS").unwrap_or_else(|_| IN_CI.to_owned());
+    let scenarios = select(&names).unwrap_or_else(|unknown| {
         let known = Vec::from_iter(SCENARIOS.iter().map(|it| it.0));
         panic!("COFFER_SCENARIOS: no scenario is named {unknown:?}; choose from {}", known.join(", "))
     });
+    run_scenarios(&scenarios);
+}
+
+#[test]
+fn the_remaining_scenarios_cause_no_outage() {
+    let mut scenarios = SCENARIOS.to_vec();
+    scenarios.retain(|(name, _)| IN_CI.split(',').all(|it| it != *name));
+    run_scenarios(&scenarios);
+}
+
+/// The scenarios share one server, each in its own namespace.
+fn run_scenarios(scenarios: &[(&'static str, Scenario)]) {
     let (cluster, next) = (Cluster::start(), std::sync::atomic::AtomicUsize::new(0));
     let fails = |(name, scenario): &&(&'static str, Scenario)| {
         let run = || {

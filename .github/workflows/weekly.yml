@@ -1,0 +1,107 @@
+# Runs the long suites, and checks the dependencies for advisories, which appear without any commit.
+name: weekly
+
+on:
+  schedule:
+    - cron: "23 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95-bookworm
+    env:
+      COFFER_PEERS: /var/cache/coffer-peers
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
+      - run: python3 peers/install.py cargo-deny && "$COFFER_PEERS/bin/cargo-deny" --locked check advisories
+
+  suite:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # A test compares this list with xtask/src/suites/catalog.rs.
+        suite:
+          - api
+          - backup
+          - cel
+          - clients
+          - coffer-node
+          - collector
+          - delivery
+          - differential
+          - dr
+          - etcd
+          - features
+          - fuzz --minutes 5
+          - gitops
+          - install
+          - keys
+          - kubernetes
+          - kubernetes --alone
+          - kubernetes --json
+          - linearizability
+          - long
+          - node
+          - operator
+          - packages
+          - providers
+          - restart
+          - rotate
+          - seeds
+          - simulation
+          - switch
+          - templates
+          - trace
+          - upgrade
+          - vault
+          - witnesses
+    container:
+      # The same container as in ci.yml, whose cache of the peers this job reads.
+      image: rust:1.95-bookworm
+      options: --privileged --shm-size=1g --init
+    env:
+      CARGO_INCREMENTAL: "0"
+      COFFER_PEERS: /var/cache/coffer-peers
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          # The suites `api` and `upgrade` build earlier commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 iptables python3-venv zstd
+      - if: matrix.suite == 'packages'
+        run: |
+          apt-get install --yes --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user gcc-mingw-w64-x86-64 nasm
+          rustup target add aarch64-unknown-linux-gnu
+      - run: rustup component add clippy
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # Reloader needs a newer Go than peers/install.py installs.
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: peers/go/reloader/go.mod
+          cache: false
+      - uses: actions/cache/restore@v5
+        with:
+          path: ${{ env.COFFER_PEERS }}
+          key: peers-${{ hashFiles('.github/workflows/ci.yml', 'peers/install.py', 'peers/go/**') }}
+      - run: cargo xtask conformance ${{ matrix.suite }}
+      - if: ${{ !cancelled() }}
+        run: mkdir record && git ls-files --modified --others xtask/results | xargs -r cp -t record
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          name: record ${{ matrix.suite }}
+          path: record

@@ -1,0 +1,81 @@
+//! The tests that need another treatment than the rest of their binary.
+
+/// Tests by binary (`folder/target`) and the start of their name.
+pub(super) type Selection = &'static [(&'static str, &'static str)];
+
+/// Tests outside the `peers` binaries that need a peer, Python or root.
+pub(super) const WITH_PEERS: Selection = &[
+    ("control-plane/coffer_control_plane", "watched_file::tests::k13_a_file_replaced_behind_"),
+    ("providers/behaviour", "cloud::"),
+    ("providers/behaviour", "kubernetes::"),
+    ("providers/behaviour", "local_generators::openssh_"),
+    ("providers/behaviour", "tls_advice::a_server_that_renegotiates_"),
+    ("providers/behaviour", "tls_advice::a_server_with_only_cbc_"),
+    ("providers/behaviour", "vault::"),
+    ("providers/behaviour", "vault_requests::an_empty_auth_namespace_"),
+    ("xtask/xtask", "peers::"),
+    ("xtask/xtask", "pki::"),
+];
+
+/// Tests that mostly wait for a peer's timer.
+pub(super) const WAITING: Selection = &[
+    // kube-apiserver reads its encryption configuration once a minute.
+    ("coffer/peers", "reload::k7_"),
+    // Servers cache the status of a KMS plugin for 20 seconds.
+    ("coffer/peers", "kms::a_stock_apiserver_uses_our_plugin"),
+    ("coffer/peers", "kms::coffer_uses_an_independent_plugin"),
+    // Webhooks time out and are retried, and so is a failed issuer.
+    ("coffer/peers", "access::authorizers::webhooks_have_"),
+    ("coffer/peers", "access::reload::issuers_change_"),
+    // Clients retry until their deadline while etcd or the plugin's backend is down.
+    ("coffer/peers", "canary::faults::a_lost_etcd_"),
+    ("coffer/peers", "kms::field_case_k43_"),
+    // The page polls, and waits for outages to end.
+    ("coffer/peers", "console::"),
+    // A crashing pod has 30 seconds to recover.
+    ("coffer/peers", "restart::"),
+    // etcd's leases expire in real time.
+    ("store/peers", "promises::leases_end_their_keys_when_their_time_is_over"),
+    ("store/peers", "registry_store::write::create_with_ttl"),
+    ("store/peers", "registry_store::unready::guaranteed_update_with_ttl"),
+];
+
+/// Long variants of tests that CI has. `cargo xtask conformance long` runs them.
+pub(super) const LONG: Selection = &[
+    // store/it runs the same tests on the same engine, with fewer rounds.
+    ("store/peers", "kv::crash::"),
+    ("store/peers", "kv::kill::"),
+    ("store/peers", "linearizability::"),
+    // CI has aesgcm, and crypto/peers checks every cipher against upstream's code.
+    ("coffer/peers", "interchange::each_reads_what_the_other_wrote_identity"),
+    ("coffer/peers", "interchange::each_reads_what_the_other_wrote_aescbc"),
+    ("coffer/peers", "interchange::each_reads_what_the_other_wrote_secretbox"),
+    // CI has every kind in protobuf, and a migration from other encodings.
+    ("coffer/peers", "stored_forms::every_kind_is_stored_as_upstream_stores_it_in_json"),
+    ("coffer/peers", "stored_forms::every_kind_is_stored_as_upstream_stores_it_in_yaml"),
+    // CI has this scenario on Coffer, and migrates through kube-apiserver in reload::k7.
+    ("coffer/peers", "migrate::through_a_stock_server"),
+    // CI audits another snapshot of kube-apiserver's data.
+    ("coffer/peers", "audit::k41_"),
+    // CI runs the same code with 10 swaps.
+    ("coffer/peers", "access::reload::fifty_swaps_"),
+    // operator/field checks what the operator requests and keeps of other Secrets.
+    ("coffer/peers", "memory::"),
+    // operator/field checks each limit, cancellation and undecodable objects.
+    ("coffer/peers", "isolation::"),
+    // CI has a few scenarios of each kind, and trace's simulation checks the rules.
+    ("coffer/peers", "restart::the_remaining_scenarios_"),
+    // CI takes over each issuer and each state of the latest release once.
+    ("coffer/peers", "release::credentials::every_"),
+];
+
+/// Tests that only `cargo xtask conformance dr` and `upgrade` run. Most need peers that only those install.
+pub(super) const OWN_TASK: Selection = &[
+    ("coffer/peers", "dr::members::"),
+    ("coffer/peers", "dr::rollouts::"),
+    ("coffer/peers", "dr::upgrade::"),
+    ("coffer/peers", "dr::volumes::"),
+];
+
+/// Tests of `coffer/peers` that share a server, and so run in one process.
+pub(super) const SHARING: Selection = &[];

@@ -71,9 +71,9 @@ fn lease(case: &Case<'_>) -> Option<(Term, Resolved)> {
 async fn extend(case: &Case<'_>, term: Term, issuer: &Resolved) -> Result<Option<Lifetime>, ProviderError> {
     let (_, context) = case.shared.resolver.connections.generator_context(&case.key.namespace);
     let known = Lifetime::new(term.expires, term.limit);
-    let result = match identity::unknown_server(case, issuer).await {
-        Ok(None) => issuer.generator().renew(issuer.spec(), &case.spec.state, known, &context).await,
-        Ok(Some(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
+    let result = match identity::permitted_login(case, issuer.clone()).await {
+        Ok(Ok(by)) => by.generator().renew(by.spec(), &case.spec.state, known, &context).await,
+        Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
         Err(error) => Err(ProviderError::Retryable(error.to_string())),
     };
     result.inspect_err(|error| tracing::warn!(state = %case.key, %error, "cannot renew a lease"))

@@ -87,11 +87,7 @@ impl Controller {
     }
 
     async fn maintain(&self, case: &Case<'_>) -> Result<Outcome, ApiError> {
-        // The generator may be gone by the time of the revocation.
-        if let Some(issuer) = case.issuer() {
-            identity::unknown_server(case, &issuer).await?;
-        }
-
+        identity::remember_recipient(case).await?;
         let left = case.time_left();
         if left == Some(Duration::ZERO) {
             let resource_version = case.object.metadata.resource_version.as_deref().unwrap_or_default();

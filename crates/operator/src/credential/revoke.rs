@@ -24,11 +24,20 @@ pub(super) async fn attempt(
         let error = Some(format!("could not get generator: unknown kind {}", case.spec.resource["kind"]));
         return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: false });
     };
-    if let Some(unknown) = identity::unknown_server(case, &issuer).await? {
-        let error = Some(unknown.to_string());
-        return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: true });
-    }
-    let issuer = issuer.with_administrator(case.shared).await?;
+    let issuer = match identity::permitted_login(case, issuer).await? {
+        Ok(issuer) => issuer.with_administrator(case.shared).await?,
+        Err(unknown) => {
+            // Waiting for the generator gains nothing after the lease's term, so its end is reported as unconfirmed.
+            let has_expired = case.state.term.is_some_and(|it| it.expires <= case.shared.clock.now());
+            let evidence = if has_expired { Evidence::StaysValid } else { Evidence::Response };
+            return Ok(Attempt {
+                error: Some(unknown.to_string()),
+                evidence,
+                former_error: None,
+                lacks_login: true,
+            });
+        }
+    };
     // The present spec has the corrections and the moves since the issue.
     let (by, former) = match case.present(&issuer).await? {
         Some((Relation::Moved, present)) => (present, Some(issuer)),

@@ -256,6 +256,7 @@ mod tests {
             (json!({"gcp": {"role": "r"}}), &lease, true),
             (json!({"kubernetes": {"role": "r", "serviceAccountRef": {"name": "a"}}}), &lease, false),
             (json!({"kubernetes": {"role": "r", "secretRef": secret}}), &lease, false),
+            (json!({"iam": {"vaultRole": "r", "jwt": {"serviceAccountRef": {"name": "a"}}}}), &lease, false),
             (json!({"tokenSecretRef": secret}), &lease, false),
             // ESO's state has no lease, and ends without a login.
             (json!({"kubernetes": {"role": "r"}}), &Json::Null, false),

@@ -59,3 +59,16 @@ async fn a_deleted_generator_is_remembered_until_a_restart_and_can_then_be_resto
         assert_eq!(site.live(), [0; 0], "{restarts}");
     }
 }
+
+#[tokio::test]
+async fn after_an_edit_of_its_generator_and_a_restart_a_state_still_ends() {
+    for (spec, is_revoked) in [(json!({}), true), (json!({"sendsIdentityTo": "https://moved"}), false)] {
+        let mut site = site((600, 360_000)).await;
+        site.world.api.edit("tokens", "ns", "t", |it| it["spec"] = spec);
+        site.start().await;
+        site.delete().await;
+        site.pass(900).await;
+        assert_eq!(site.outside().leases[0].is_revoked, is_revoked);
+        assert_eq!(site.world.api.all(STATES).len(), 0);
+    }
+}

@@ -36,7 +36,11 @@ impl super::Spec {
             .kubernetes
             .as_ref()
             .is_some_and(|it| it.service_account_ref.is_none() && it.secret_ref.is_none());
-        uses_pod_token || auth.iam.is_some() || auth.gcp.is_some()
+        let uses_aws_identity =
+            auth.iam.as_ref().is_some_and(|it| it.jwt.is_none() && it.secret_ref.is_none());
+        let uses_google_identity =
+            auth.gcp.as_ref().is_some_and(|it| it.workload_identity.is_none() && it.secret_ref.is_none());
+        uses_pod_token || uses_aws_identity || uses_google_identity
     }
 }
 

@@ -6,7 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value as Json;
+
 use crate::render::Rendered;
+use crate::spec::ExternalSecret;
 
 const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
 const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
@@ -27,7 +30,14 @@ pub(crate) fn protect(labels: &BTreeMap<String, String>, annotations: &mut BTree
 
 /// Passes the label and its options only together to a Secret that others write too. `inherited` is the metadata that
 /// does not conflict with theirs, and `present` has the annotations of that Secret.
-pub fn keep_label_with_options(inherited: &mut Rendered, present: Option<&BTreeMap<String, String>>) {
+pub fn keep_label_with_options(
+    owner: &ExternalSecret,
+    inherited: &mut Rendered,
+    present: Option<&BTreeMap<String, String>>,
+) {
+    if !is_tracked_by_label(&owner.labels, &owner.annotations) {
+        return;
+    }
     let labels = [OWN_LABEL, DEFAULT_LABEL];
     let foreign_options = present
         .and_then(|it| it.get(SYNC_OPTIONS))
@@ -40,6 +50,19 @@ pub fn keep_label_with_options(inherited: &mut Rendered, present: Option<&BTreeM
     if labels.iter().all(|name| !inherited.labels.contains_key(*name)) {
         inherited.annotations.remove(SYNC_OPTIONS);
         inherited.annotations.remove(COMPARE_OPTIONS);
+    }
+}
+
+/// Removes the tracking ID that ESO or an earlier release has copied from `owner` to a generic target. A merge into such
+/// a target removes no other annotation.
+pub(crate) fn remove_copied_id(owner: &ExternalSecret, target: &mut Json) {
+    if let Some(annotations) = target.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut)
+        && owner
+            .annotations
+            .get(TRACKING_ID)
+            .is_some_and(|id| annotations.get(TRACKING_ID).is_some_and(|it| it == id))
+    {
+        annotations.remove(TRACKING_ID);
     }
 }
 

@@ -185,7 +185,7 @@ pub(crate) fn build(
             content
                 .annotations
                 .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
-            argo_cd::keep_label_with_options(&mut content, secret.metadata.annotations.as_ref());
+            argo_cd::keep_label_with_options(owner, &mut content, secret.metadata.annotations.as_ref());
         }
         content.apply(spec, &mut secret);
         if let Some(existing) = existing.filter(|it| it.data == secret.data && spec.target.template.is_none())

@@ -63,8 +63,36 @@ async fn a_secret_keeps_its_own_marks() {
     for policy in ["Merge", "Orphan"] {
         assert_eq!(marks(policy, &tracked("es"), &tracked("secret")).await, ["", "secret", ""], "{policy}");
     }
+    let explicit = json!({"annotations": {TRACKING_ID: "es", OPTIONS: "Delete=false"}});
+    assert_eq!(marks("Merge", &explicit, &tracked("secret")).await, ["", "secret", "Delete=false"]);
     for (options, label) in [("Replace=true", ""), (PROTECTED, "shop")] {
         let secret = json!({"annotations": {OPTIONS: options}});
         assert_eq!(marks("Merge", &by_label, &secret).await, [label, "", options]);
+    }
+}
+
+#[tokio::test]
+async fn a_merged_config_map_loses_only_the_tracking_id_of_its_external_secret() {
+    for (id, expected) in [("es", Json::Null), ("own", json!("own"))] {
+        let mut world = World::new();
+        world.options.generic_targets = true;
+        world.store("store", json!({}));
+        world.remote.set("key", "one");
+        world.api.put(
+            "configmaps",
+            "ns",
+            "app",
+            json!({"metadata": {"annotations": {TRACKING_ID: id}}, "data": {}}),
+        );
+        let target =
+            json!({"creationPolicy": "Merge", "manifest": {"apiVersion": "v1", "kind": "ConfigMap"}});
+        let mut object = with(external_secret("store", "1m", &["a=key"]), "target", target);
+        object["metadata"]["annotations"][TRACKING_ID] = "es".into();
+        world.api.put(ES, "ns", "app", object);
+        let _operator = world.start("operator", |_| {}).await;
+
+        let map = world.api.get("configmaps", "ns", "app").unwrap();
+        assert_eq!(map["data"]["a"], "one");
+        assert_eq!(map["metadata"]["annotations"][TRACKING_ID], expected);
     }
 }

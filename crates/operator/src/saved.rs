@@ -20,6 +20,8 @@ use crate::internal::{self, CREDENTIAL, STATE};
 const FINALIZER: &str = "coffer.dev/saved-credential";
 /// The only key of the Secret. Another format gets another key.
 const KEY: &str = "v1.json";
+/// How the name of a secret value ends, in lower case and without separators.
+const SECRET_ENDINGS: [&str; 7] = ["password", "pass", "pwd", "secret", "secretid", "token", "key"];
 /// A shorter value under the name of a secret is a placeholder, such as the `null` in Vault's `security_token`.
 const MIN_SECRET_LENGTH: usize = 8;
 
@@ -52,16 +54,20 @@ impl Saved {
 
     /// The values that let a holder log in. A host or a user name can be part of another credential too.
     ///
-    /// A service or a manifest chooses the keys, so they are recognized by name, or else the longest value counts.
+    /// A service or a manifest chooses the keys, so they are recognized by name. If none is, any may be the secret.
     pub(crate) fn secrets(&self) -> Vec<&SecretBytes> {
         let is_secret = |key: &str| {
             let key = key.to_lowercase().replace(['_', '-'], "");
-            ["password", "secret", "secretid", "token", "key"].iter().any(|word| key.ends_with(word))
+            SECRET_ENDINGS.iter().any(|word| key.ends_with(word)) && !key.contains("public")
         };
         let named =
             self.values.iter().filter(|(key, value)| is_secret(key) && MIN_SECRET_LENGTH <= value.len());
         let named = Vec::from_iter(named.map(|(_, value)| value));
-        if named.is_empty() { Vec::from_iter(self.values.values().max_by_key(|it| it.len())) } else { named }
+        if named.is_empty() {
+            Vec::from_iter(self.values.values().filter(|it| MIN_SECRET_LENGTH <= it.len()))
+        } else {
+            named
+        }
     }
 
     /// What is saved for the GeneratorState `state`, with its Secret. `None` if that is absent or has other content.
@@ -135,7 +141,8 @@ mod tests {
             ("username=shop_db_a password=7Kq2xWv9 host=db.example.com", "7Kq2xWv9"),
             ("secret_id=7Kq2xWv9 secret_id_accessor=an-accessor role_id=the-same-role", "7Kq2xWv9"),
             ("API-KEY=7Kq2xWv9 refreshToken=9vWx2qK7 security_token=null", "7Kq2xWv9 9vWx2qK7"),
-            ("pat=7Kq2xWv9 user=ci", "7Kq2xWv9"),
+            ("db_pass=7Kq2xWv9 public_key=the-same-for-all", "7Kq2xWv9"),
+            ("pat=7Kq2xWv9 url=git.example.com user=ci", "7Kq2xWv9 git.example.com"),
         ] {
             let pairs = values.split(' ').filter_map(|it| it.split_once('='));
             let values = pairs.map(|(key, value)| (key.to_owned(), value.to_owned().into())).collect();

@@ -46,7 +46,7 @@ impl Case<'_> {
                 continue;
             }
 
-            // What a service returns with every credential, such as its public key, identifies none of them.
+            // What a service returns with every credential, such as its account's key, identifies none of them.
             for successor in named {
                 let values = self.saved(successor).await?.unwrap_or_default().values;
                 found.retain(|secret| values.values().all(|it| it != *secret));

@@ -208,11 +208,12 @@ impl Case<'_> {
         if let Ok(report) = &mut report {
             Box::pin(self.await_sessions(&mut companion, report)).await.map_err(Failure::Passing)?;
         }
-        let mut unnamed = self.originals_in(target.as_ref(), &states).await.map_err(Failure::Passing)?;
+        let mut found_by_value =
+            self.originals_in(target.as_ref(), &states).await.map_err(Failure::Passing)?;
         if let Some((delivered, credentials)) = companion.current_values().zip(credentials.as_ref()) {
-            let named = credentials.states().collect();
-            unnamed.extend(
-                self.delivered_by_other_sources(delivered, &named, &states)
+            let generated = credentials.states().collect();
+            found_by_value.extend(
+                self.delivered_by_other_sources(delivered, &generated, &states)
                     .await
                     .map_err(Failure::Passing)?,
             );
@@ -224,7 +225,7 @@ impl Case<'_> {
         let waiting = waiting.unwrap_or_default();
         let in_use = credentials
             .as_ref()
-            .map(|it| it.states().chain(waiting.iter().chain(&unnamed).map(String::as_str)).collect());
+            .map(|it| it.states().chain(waiting.iter().chain(&found_by_value).map(String::as_str)).collect());
         let named = self.emergency();
         let awaits_successor =
             credentials.iter().flat_map(Credentials::states).any(|name| named.contains(name));

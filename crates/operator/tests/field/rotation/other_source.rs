@@ -32,7 +32,7 @@ async fn a_credential_stays_valid_for_as_long_as_a_store_delivers_it() {
 
 #[tokio::test]
 async fn a_value_that_comes_with_every_credential_keeps_none_valid() {
-    let mut site = site_with_constant("public_key", "the-same-for-all").await;
+    let mut site = site_with_constant("account_key", "the-same-for-all").await;
     site.rotate_and_pass(600).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
 }

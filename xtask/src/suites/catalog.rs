@@ -50,7 +50,7 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "cel",
         method: "random expressions, compared with kube-apiserver's environment",
         package: Some("coffer-lang"),
-        paths: &["peers/go/cel", "crates/lang/tests"],
+        paths: &["crates/crypto/tests", "peers/go/cel", "crates/lang/tests"],
     },
     Suite {
         arguments: "clients",
@@ -74,7 +74,7 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "crds PATH",
         method: "ESO's schemas, without the `conditions` of a ClusterGenerator",
         package: None,
-        paths: &["deploy/crds"],
+        paths: &["crates/operator/src/crd/generated.jsonl", "deploy/crds"],
     },
     Suite {
         arguments: "delivery",
@@ -128,7 +128,14 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "keys",
         method: "seeded simulation; kube-apiserver 1.37 and 1.30 under writes",
         package: Some("coffer"),
-        paths: &["deploy", "peers", "crates/coffer/tests", "crates/keys/tests", "docs/encryption"],
+        paths: &[
+            "crates/crypto/tests",
+            "deploy",
+            "peers",
+            "crates/coffer/tests",
+            "crates/keys/tests",
+            "docs/encryption",
+        ],
     },
     Suite {
         arguments: "kubernetes",
@@ -182,7 +189,7 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "providers",
         method: "ESO and Coffer on the same mocks",
         package: Some("coffer"),
-        paths: &["deploy", "peers", "crates/operator/tests/providers"],
+        paths: &["crates/providers/tests", "deploy", "peers", "crates/operator/tests/providers"],
     },
     Suite {
         arguments: "restart",
@@ -200,7 +207,7 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "seeds",
         method: "the random tests, with new seeds",
         package: Some("coffer"),
-        paths: &["crates", "peers/go/cel"],
+        paths: &["deploy", "crates", "peers/go/cel"],
     },
     Suite {
         arguments: "simulation",
@@ -241,13 +248,13 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "vault",
         method: "Vault 2.0.1, with OpenLDAP and moto",
         package: Some("coffer-providers"),
-        paths: &["crates/providers/tests"],
+        paths: &["crates/operator/src/crd/generated.jsonl", "crates/providers/tests"],
     },
     Suite {
         arguments: "witnesses",
         method: "Barbican 23, goiardi 0.11.10, and twelve vendors' SDKs on the mocks",
         package: Some("coffer-providers"),
-        paths: &["peers", "crates/providers/tests"],
+        paths: &["crates/operator/src/crd/generated.jsonl", "peers", "crates/providers/tests"],
     },
 ];
 

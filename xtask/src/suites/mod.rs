@@ -92,7 +92,9 @@ fn run_and_record(
         date: jiff::Timestamp::now().strftime("%F").to_string(),
         seconds: Some(started.elapsed().as_secs()),
         inputs: after.filter(|it| *it == before),
-        note: String::new(),
+        note: std::env::var_os("COFFER_ESO")
+            .map_or("", |_| "`COFFER_ESO` selected another ESO than 0.16.2.")
+            .to_owned(),
     };
     if record.inputs.is_none() {
         eprintln!("xtask: the suite stays stale, because its inputs have changed during the run");

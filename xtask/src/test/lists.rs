@@ -30,6 +30,7 @@ pub(super) const WAITING: Selection = &[
     // Clients retry until their deadline while etcd or the plugin's backend is down.
     ("coffer/peers", "canary::faults::a_lost_etcd_"),
     ("coffer/peers", "kms::field_case_k43_"),
+    ("coffer/peers", "canary::s17_files_"),
     // The page polls, and waits for outages to end.
     ("coffer/peers", "console::"),
     // A crashing pod has 30 seconds to recover.
@@ -67,6 +68,30 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "restart::the_remaining_scenarios_"),
     // CI takes over each issuer and each state of the latest release once.
     ("coffer/peers", "release::credentials::every_"),
+    // CI rotates logins and a lease on PostgreSQL, and takes over MariaDB's accounts. operator/field has the rules.
+    ("coffer/peers", "restart::database_login::logins_outlast_"),
+    ("coffer/peers", "restart::database_login::two_passwords_"),
+    ("coffer/peers", "restart::neighbours::a_synced_copy_"),
+    ("coffer/peers", "restart::rotate::a_deletion_"),
+    ("coffer/peers", "restart::rotate::a_new_pod_"),
+    ("coffer/peers", "restart::rotate::a_password_is_delivered_"),
+    ("coffer/peers", "restart::rotate::a_rotation_outside_"),
+    // CI rotates, derives, migrates and recovers keys on real servers. keys/it has the rules.
+    ("coffer/peers", "rotation::a_request_that_follows_"),
+    ("coffer/peers", "rotation::a_rollback_passes_"),
+    ("coffer/peers", "rotation::a_value_under_a_pruned_key_"),
+    ("coffer/peers", "rotation::derived::a_backup_"),
+    ("coffer/peers", "rotation::escrow::two_nodes_warn_"),
+    ("coffer/peers", "rotation::joining::"),
+    // CI runs the runbooks and the demo of a pair. keys/it has the replicator's rules.
+    ("coffer/peers", "dr::a_missing_bundle_"),
+    ("coffer/peers", "dr::procedures::"),
+    // CI has the same steps on the embedded store, and store/peers compares that store with etcd.
+    ("coffer/peers", "trip::the_whole_trip_on_etcd"),
+    // It measures an accuracy. CI finds each kind of reference.
+    ("coffer/peers", "trace::projects::"),
+    // CI keeps the fields of newer CRDs in an upgrade of the chart.
+    ("coffer/peers", "chart::newer::a_swap_keeps_"),
 ];
 
 /// Tests that only `cargo xtask conformance dr` and `upgrade` run. Most need peers that only those install.
@@ -76,6 +101,3 @@ pub(super) const OWN_TASK: Selection = &[
     ("coffer/peers", "dr::upgrade::"),
     ("coffer/peers", "dr::volumes::"),
 ];
-
-/// Tests of `coffer/peers` that share a server, and so run in one process.
-pub(super) const SHARING: Selection = &[];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::lists::{LONG, OWN_TASK, SHARING, Selection, WAITING, WITH_PEERS};
+use super::lists::{LONG, OWN_TASK, Selection, WAITING, WITH_PEERS};
 use super::runner::Job;
 use crate::binaries::{self, Binary, Build};
 
@@ -23,7 +23,7 @@ pub(super) enum Tier {
     Gate,
     /// Only [`LONG`].
     Long,
-    /// All that need a peer, without recordings.
+    /// The `peers` targets, without recordings.
     Live,
 }
 
@@ -33,7 +33,7 @@ impl Tier {
     }
 
     fn runs(self, binary: &str, test: &str) -> bool {
-        let is_listed = |selection| entry(selection, binary, test).is_some();
+        let is_listed = |selection| lists(selection, binary, test);
         match self {
             _ if is_listed(OWN_TASK) => false,
             Self::Quick => !needs_peers(binary, test) && !is_listed(LONG),
@@ -55,10 +55,10 @@ struct Group {
 impl Group {
     fn of(binary: &str, test: &str) -> Self {
         let name = match binary {
-            SPLIT => format!("{binary}::{}", entry(SHARING, binary, test).unwrap_or(test)),
+            SPLIT => format!("{binary}::{test}"),
             _ => binary.to_owned(),
         };
-        Self { name, waits: entry(WAITING, binary, test).is_some(), needs_peers: needs_peers(binary, test) }
+        Self { name, waits: lists(WAITING, binary, test), needs_peers: needs_peers(binary, test) }
     }
 
     fn job(self, binary: &Binary, tier: Tier, tests: &[String]) -> anyhow::Result<Job> {
@@ -81,7 +81,7 @@ pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
         let tests = binary.tests()?;
         // The build of the demo lacks the tests behind a feature.
         if tier != Tier::Quick {
-            check_entries(&[WITH_PEERS, WAITING, LONG, OWN_TASK, SHARING], &binary.name, &tests)?;
+            check_entries(&[WITH_PEERS, WAITING, LONG, OWN_TASK], &binary.name, &tests)?;
         }
 
         let mut groups = BTreeMap::<Group, Vec<String>>::new();
@@ -103,15 +103,11 @@ pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
 }
 
 fn needs_peers(binary: &str, test: &str) -> bool {
-    binary.ends_with("/peers") || entry(WITH_PEERS, binary, test).is_some()
+    binary.ends_with("/peers") || lists(WITH_PEERS, binary, test)
 }
 
-/// The prefix with which `selection` lists a test.
-fn entry(selection: Selection, binary: &str, test: &str) -> Option<&'static str> {
-    selection
-        .iter()
-        .find(|(name, prefix)| *name == binary && test.starts_with(prefix))
-        .map(|(_, prefix)| *prefix)
+fn lists(selection: Selection, binary: &str, test: &str) -> bool {
+    selection.iter().any(|(name, prefix)| *name == binary && test.starts_with(prefix))
 }
 
 /// Fails if an entry for `binary` selects none of its tests.
@@ -130,8 +126,8 @@ mod tests {
     #[test]
     fn a_selection_takes_only_its_own_tests_and_must_match() {
         let selection = &[("a/peers", "kv::"), ("b/peers", "watch::")];
-        assert_eq!(entry(selection, "a/peers", "kv::one"), Some("kv::"));
-        assert_eq!(entry(selection, "a/peers", "watch::kv::two"), None);
+        assert!(lists(selection, "a/peers", "kv::one"));
+        assert!(!lists(selection, "a/peers", "watch::kv::two"));
         assert!(check_entries(&[selection], "a/peers", &["kv::one".to_owned()]).is_ok());
         assert!(check_entries(&[selection], "a/peers", &["watch::kv::two".to_owned()]).is_err());
     }

@@ -12,7 +12,7 @@ use super::timing::Timing;
 /// A binary that runs this long is stuck. Killing it reveals its output, which names the test.
 const TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-/// The busy jobs at a time for each core, and as many waiting ones. A job has at most one test's servers, so this
+/// The busy jobs at a time for each core, and as many waiting ones. A test of `coffer/peers` is one job, so this
 /// limits the clusters too. More jobs would only slow each other down, until one misses a timeout.
 const JOBS_PER_CORE: usize = 2;
 
@@ -20,7 +20,7 @@ const JOBS_PER_CORE: usize = 2;
 pub(super) struct Job {
     /// `folder/target`.
     pub(super) binary: String,
-    /// The binary, and its test or module if the job has only one.
+    /// The binary, and its test if the job has only one.
     pub(super) name: String,
     pub(super) command: Command,
     /// Whether it mostly waits for timers, and so does not count among the busy jobs.

@@ -84,6 +84,7 @@ fn every_object_of_the_released_data_directory_is_read() {
                 let new = items.find(|new| new["metadata"]["uid"] == old["metadata"]["uid"]);
                 let new = new.unwrap_or_else(|| panic!("{name} is lost"));
                 assert!(contains(new, &lasting_part(old, new)), "{name} has changed");
+                assert_eq!(generations(new), generations(old), "{name}");
                 count += 1;
             }
         }
@@ -121,6 +122,18 @@ fn one_command_rotates_the_keys_of_the_released_data_directory() {
         assert!(!before.is_empty() && values() == before, "a Secret has changed");
         release.assert_clean_audit("--api-server");
     });
+}
+
+/// The number and the GeneratorStates of each generation in a companion's record.
+fn generations(object: &Value) -> Vec<Value> {
+    let record = object["metadata"]["annotations"]["coffer.dev/rotation"].as_str().unwrap_or("{}");
+    let record: Value = serde_json::from_str(record).expect("JSON");
+    record["generations"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|it| json!([it["number"], it["states"]]))
+        .collect()
 }
 
 /// The server may upgrade its own objects, such as CRDs and roles, and update the status of a user's.

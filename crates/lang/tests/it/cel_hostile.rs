@@ -1,7 +1,12 @@
 //! Expressions that mean harm are refused or stopped, soon. `cargo xtask bench cel` measures their
 //! time and memory in a release build.
 
+use std::time::{Duration, Instant};
+
 use crate::hostile_rules::{Kind, Surroundings, hostile};
+
+/// A rule that takes this long has escaped its limits, however busy the machine is.
+const RUNAWAY: Duration = Duration::from_secs(120);
 
 fn stopped(kind: Kind) {
     // Frames of unoptimized builds are several times as large as those of release builds.
@@ -18,7 +23,9 @@ fn stopped(kind: Kind) {
 fn stopped_here(kind: Kind) {
     let surroundings = Surroundings::new();
     for hostile in hostile().iter().filter(|hostile| hostile.kind == kind) {
+        let started = Instant::now();
         surroundings.stop(hostile);
+        assert!(started.elapsed() < RUNAWAY, "{}", hostile.shown());
     }
 }
 

@@ -9,7 +9,12 @@ use super::cluster::Cluster;
 
 #[test]
 fn two_logins_take_turns_and_no_other_is_changed() {
-    run("database_login.py", &["postgres", "turns", "untraced", "held", "tenants", "rebuilt", "pruned"]);
+    run("database_login.py", &["postgres", "turns", "tenants"]);
+}
+
+#[test]
+fn logins_outlast_holders_rebuilds_and_prunes() {
+    run("database_login.py", &["postgres", "untraced", "held", "rebuilt", "pruned"]);
 }
 
 #[test]

@@ -182,7 +182,7 @@ fn restarts_cause_no_outage_under_upstreams_controllers() {
     let names = std::env::var("COFFER_SCENARIOS").unwrap_or_else(|_| IN_CI.to_owned());
     let scenarios = select(&names).unwrap_or_else(|unknown| {
         let known = Vec::from_iter(SCENARIOS.iter().map(|it| it.0));
-        panic!("COFFER_SCENARIOS: no scenario is named {unknown:?}; choose from {}", known.join(", "))
+        panic!("no scenario is named {unknown:?}; choose from {}", known.join(", "))
     });
     run_scenarios(&scenarios);
 }

@@ -208,12 +208,23 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
         None if rotation.current().is_some_and(|it| it.cut_over) => {
             format!("{found}, and the server rejects the earlier login.")
         }
+        None if delivers_earlier_credential(rotation) => {
+            "Another source delivers the earlier credential, so it is still in use and stays valid."
+                .to_owned()
+        }
         None if is_foreign || not_revoked.is_empty() => format!("{found}. Coffer has revoked nothing."),
         None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),
     };
     let caution = " An earlier credential is still valid, because it may be from a backup or a clone; \
                    revoke it only if its original is not in use.";
     text + if is_foreign { caution } else { "" }
+}
+
+/// Whether the current generation has a credential that it has not got from a generator.
+fn delivers_earlier_credential(rotation: &Rotation) -> bool {
+    let Some(current) = rotation.current() else { return false };
+    let Some(generated) = current.credentials() else { return false };
+    current.states.iter().any(|state| generated.states().all(|it| it != state))
 }
 
 fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::annotations::rotation::{Fate, Rotation};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{ApiError, ObjectKey};
 
@@ -26,16 +27,30 @@ impl Case<'_> {
         Ok(names)
     }
 
-    /// The issued credentials whose secret was `delivered` from another source, such as a store to which it was pushed.
+    /// The credentials of valid generations that `delivered` still has, beside the `named` ones. The generation of these
+    /// values lists them, so that their revocation also ends that generation and its undo.
+    pub(super) async fn carried_over(
+        &self,
+        record: &Rotation,
+        delivered: &SecretMap,
+        named: &[String],
+    ) -> Result<Vec<String>, ApiError> {
+        let valid = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+        let candidates = valid.flat_map(|it| &it.states).map(String::as_str).collect();
+        self.delivered_by_other_sources(delivered, &named.iter().map(String::as_str).collect(), &candidates)
+            .await
+    }
+
+    /// The `candidates` whose secret was `delivered` from another source, such as a store to which it was pushed.
     /// `named` are those that the target has from its generators.
     pub(super) async fn delivered_by_other_sources(
         &self,
         delivered: &SecretMap,
         named: &BTreeSet<&str>,
-        states: &States,
+        candidates: &BTreeSet<&str>,
     ) -> Result<Vec<String>, ApiError> {
         let mut names = Vec::new();
-        for (name, _) in states.iter().filter(|(name, it)| !it.is_doomed && !named.contains(name.as_str())) {
+        for &name in candidates.difference(named) {
             // Rendered values include those of the other sources, which stay in the target through any rotation.
             let Some(saved) = self.saved(name).await?.filter(|it| !it.is_rendered || named.is_empty()) else {
                 continue;
@@ -51,7 +66,7 @@ impl Case<'_> {
                 let values = self.saved(successor).await?.unwrap_or_default().values;
                 found.retain(|secret| values.values().all(|it| it != *secret));
             }
-            names.extend((!found.is_empty()).then(|| name.clone()));
+            names.extend((!found.is_empty()).then(|| name.to_owned()));
         }
         Ok(names)
     }

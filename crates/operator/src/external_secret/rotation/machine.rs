@@ -137,6 +137,7 @@ fn update_fates(record: &mut Rotation, facts: &Facts<'_>, evidence: Evidence) ->
             && !current.logged_in
             && generation.fate == Fate::Kept
             && !generation.failed
+            && generation.states.is_empty()
             && generation.credentials().is_none_or(|it| it.entries.is_empty());
 
         let own = Vec::from_iter(generation.states.iter().filter(|name| facts.is_free(name)));

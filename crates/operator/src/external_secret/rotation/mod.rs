@@ -212,8 +212,9 @@ impl Case<'_> {
             self.originals_in(target.as_ref(), &states).await.map_err(Failure::Passing)?;
         if let Some((delivered, credentials)) = companion.current_values().zip(credentials.as_ref()) {
             let generated = credentials.states().collect();
+            let kept = states.iter().filter(|(_, it)| !it.is_doomed).map(|(name, _)| name.as_str()).collect();
             found_by_value.extend(
-                self.delivered_by_other_sources(delivered, &generated, &states)
+                self.delivered_by_other_sources(delivered, &generated, &kept)
                     .await
                     .map_err(Failure::Passing)?,
             );
@@ -328,6 +329,9 @@ impl Case<'_> {
                 }
             }
         }
+        let carried =
+            self.carried_over(&companion.record, &values, &states).await.map_err(Failure::Passing)?;
+        states.extend(carried);
         let names = [provenance::annotation(self.object), credentials::annotation(name)];
         let annotations =
             names.into_iter().filter_map(|name| Some((target.annotation(&name)?.to_owned(), name)));

@@ -28,6 +28,16 @@ async fn a_credential_stays_valid_for_as_long_as_a_store_delivers_it() {
     site.world.remote.set("token", "from-the-team");
     site.pass(600).await;
     assert_eq!(site.state(), (0, vec![], Stage::Finished));
+
+    let replaced = site.record().previous().last().unwrap().clone();
+    assert_eq!(replaced.fate, Fate::Revoked);
+    site.undo(replaced.number);
+    site.pass(60).await;
+    assert_eq!(
+        site.services.delivered().unwrap(),
+        "from-the-team",
+        "an undo must not deliver a revoked credential"
+    );
 }
 
 #[tokio::test]

@@ -213,6 +213,7 @@ pub(crate) enum Conformance {
     /// Compare the CRDs with upstream's
     Crds {
         /// The output of `kubectl get crd -o json`
+        #[arg(value_parser = existing_file)]
         path: String,
     },
     /// Compare random CEL expressions with upstream
@@ -401,6 +402,11 @@ impl Bench {
     }
 }
 
+/// A mistyped path is wrong usage, and must not be recorded as a failure of its suite.
+fn existing_file(path: &str) -> std::io::Result<String> {
+    std::fs::metadata(path).map(|_| path.to_owned())
+}
+
 fn borrow(words: &[String]) -> Vec<&str> {
     words.iter().map(String::as_str).collect()
 }
@@ -468,6 +474,7 @@ mod tests {
             ("conformance keys --seeds many", ErrorKind::ValueValidation),
             ("conformance --run", ErrorKind::MissingRequiredArgument),
             ("conformance --stale api", ErrorKind::ArgumentConflict),
+            ("conformance crds missing.json", ErrorKind::ValueValidation),
             ("bench sync 0", ErrorKind::ValueValidation),
         ] {
             assert_eq!(parse(line).err(), Some(expected), "{line}");

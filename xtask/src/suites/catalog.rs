@@ -276,7 +276,10 @@ mod tests {
         assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from_iter(suites));
         for Suite { arguments, paths, .. } in SUITES {
             assert!(
-                Task::try_parse_from(format!("xtask conformance {arguments}").split(' ')).is_ok(),
+                Task::try_parse_from(
+                    format!("xtask conformance {}", arguments.replace("PATH", "Cargo.toml")).split(' ')
+                )
+                .is_ok(),
                 "{arguments}"
             );
             assert!(paths.iter().all(|path| root().join(path).exists()), "{paths:?}");

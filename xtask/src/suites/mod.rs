@@ -123,6 +123,7 @@ fn stale<'a>(root: &Path, suites: &'a [Suite]) -> anyhow::Result<Vec<Stale<'a>>>
         let has_same_inputs = inputs == Some(sources.digest(suite)?);
         let reason = match result {
             Outcome::Passed if has_same_inputs => continue,
+            Outcome::Passed if inputs.is_none() => format!("passed on {date}, with unknown inputs"),
             Outcome::Passed => format!("passed on {date}, with other inputs"),
             Outcome::Failed => format!("failed on {date}"),
             Outcome::Incomplete => format!("ran only in part on {date}"),

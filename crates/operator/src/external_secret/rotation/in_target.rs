@@ -2,21 +2,36 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::rotation::{Fate, Rotation};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{ApiError, ObjectKey};
 
 use super::Case;
+use super::companion::Companion;
 use super::states::States;
 use crate::saved::{Saved, contains};
 
 impl Case<'_> {
-    /// The original credentials that `target` has or may have, as before the first delivery and after its undo.
-    pub(super) async fn originals_in(
+    /// The `states` whose credential `target` has without naming it.
+    pub(super) async fn found_by_value(
         &self,
         target: Option<&Secret>,
+        companion: &Companion,
         states: &States,
     ) -> Result<Vec<String>, ApiError> {
+        let mut found = self.originals_in(target, states).await?;
+        let credentials = target.and_then(|it| Credentials::of(&it.metadata, &self.object.key.name));
+        if let Some((delivered, credentials)) = companion.current_values().zip(credentials) {
+            let named = credentials.states().collect();
+            let kept = states.iter().filter(|(_, it)| !it.is_doomed).map(|(name, _)| name.as_str()).collect();
+            found.extend(self.delivered_by_other_sources(delivered, &named, &kept).await?);
+        }
+        Ok(found)
+    }
+
+    /// The original credentials that `target` has or may have, as before the first delivery and after its undo.
+    async fn originals_in(&self, target: Option<&Secret>, states: &States) -> Result<Vec<String>, ApiError> {
         let mut names = Vec::new();
         for (name, _) in states.iter().filter(|(_, it)| it.is_original && !it.is_doomed) {
             let saved = self.saved(name).await?;
@@ -43,7 +58,7 @@ impl Case<'_> {
 
     /// The `candidates` whose secret was `delivered` from another source, such as a store to which it was pushed.
     /// `named` are those that the target has from its generators.
-    pub(super) async fn delivered_by_other_sources(
+    async fn delivered_by_other_sources(
         &self,
         delivered: &SecretMap,
         named: &BTreeSet<&str>,

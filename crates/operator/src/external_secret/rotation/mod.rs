@@ -208,17 +208,8 @@ impl Case<'_> {
         if let Ok(report) = &mut report {
             Box::pin(self.await_sessions(&mut companion, report)).await.map_err(Failure::Passing)?;
         }
-        let mut found_by_value =
-            self.originals_in(target.as_ref(), &states).await.map_err(Failure::Passing)?;
-        if let Some((delivered, credentials)) = companion.current_values().zip(credentials.as_ref()) {
-            let generated = credentials.states().collect();
-            let kept = states.iter().filter(|(_, it)| !it.is_doomed).map(|(name, _)| name.as_str()).collect();
-            found_by_value.extend(
-                self.delivered_by_other_sources(delivered, &generated, &kept)
-                    .await
-                    .map_err(Failure::Passing)?,
-            );
-        }
+        let found_by_value =
+            self.found_by_value(target.as_ref(), &companion, &states).await.map_err(Failure::Passing)?;
         let record = &mut companion.record;
         machine::retarget(record, object.target().name);
         record.synced.clone_from(&object.status.synced);

@@ -23,6 +23,21 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - run: python3 peers/install.py cargo-deny && "$COFFER_PEERS/bin/cargo-deny" --locked check advisories
 
+  # CI builds with all features. The README's commands use the default ones.
+  readme:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --shm-size=1g --init
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      - run: cargo quick demo --once && cargo xtask test
+
   suite:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

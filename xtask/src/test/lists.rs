@@ -3,7 +3,7 @@
 /// Tests by binary (`folder/target`) and the start of their name.
 pub(super) type Selection = &'static [(&'static str, &'static str)];
 
-/// Tests outside the `peers` binaries that need a peer, Python or root.
+/// Tests outside the `peers` binaries that need a peer, Python, root or an optional provider.
 pub(super) const WITH_PEERS: Selection = &[
     ("control-plane/coffer_control_plane", "watched_file::tests::k13_a_file_replaced_behind_"),
     ("providers/behaviour", "cloud::"),
@@ -13,6 +13,7 @@ pub(super) const WITH_PEERS: Selection = &[
     ("providers/behaviour", "tls_advice::a_server_with_only_cbc_"),
     ("providers/behaviour", "vault::"),
     ("providers/behaviour", "vault_requests::an_empty_auth_namespace_"),
+    ("resolver/coffer_resolver", "store_check::tests::a_passbolt_"),
     ("xtask/xtask", "peers::"),
     ("xtask/xtask", "pki::"),
 ];

@@ -135,6 +135,7 @@ KUBERNETES_FLAGS = " ".join(
     ]
 )
 
+CONTROLLER_RUNTIME = "sigs.k8s.io/controller-runtime"
 EXTERNAL_SECRETS = "github.com/external-secrets/external-secrets"
 HELM_CONTROLLER = "github.com/fluxcd/helm-controller"
 KUSTOMIZE_CONTROLLER = "github.com/fluxcd/kustomize-controller"
@@ -172,6 +173,12 @@ PROGRAMS = {
     "helm-controller": ("go/flux", HELM_CONTROLLER, "-s -w"),
     "kustomize-controller": ("go/flux", KUSTOMIZE_CONTROLLER, "-s -w"),
 }
+# controller-runtime's own suites, for `cargo xtask conformance envtest`.
+ENVTEST_SUITES = {
+    f"controller-runtime-{path.split('/')[-1]}.test": ("go/clients", f"{CONTROLLER_RUNTIME}/pkg/{path}", "-s -w")
+    for path in ("client", "cache", "controller/controllerutil", "envtest")
+}
+PROGRAMS.update(ENVTEST_SUITES)
 # More flags of `go build`, by module folder. Flux shares no compiled package with the other peers, and optimizing it
 # takes much longer than its few runs. The tag leaves out a large part of the client for Google Cloud Storage.
 BUILD_FLAGS = {"go/flux": ["-gcflags=all=-N -l -dwarf=false", "-tags=disable_grpc_modules"]}
@@ -184,6 +191,7 @@ BY_NAME = {
     *CONDA,
     *RELEASES,
     *CRATES,
+    *ENVTEST_SUITES,
     *("slapd", "zig", "cargo-zigbuild"),
     *("etcd-3.4", "etcd-3.5", "etcd-3.6", "containerd", "docker-registry"),
     *("external-secrets", "external-secrets.test", "reloader"),

@@ -10,7 +10,9 @@ use coffer_types::time::Clock;
 use http::{Method, Request};
 use http_body_util::BodyExt as _;
 
-use crate::pool::{MAX_AGE, Pool};
+use crate::local::names_local;
+use crate::pool::Pool;
+use crate::resolve::{ForReqwest, NameResolver, SystemResolver};
 use crate::tls::{Trust, client_config};
 use crate::{
     Answer, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError, request_url,
@@ -27,26 +29,51 @@ const IDLE: usize = 32;
 pub struct SystemNetwork {
     proxies: Arc<Proxies>,
     clock: Arc<dyn Clock>,
+    resolver: Arc<dyn NameResolver>,
     shared: OnceLock<Result<Arc<Pool>, HttpsError>>,
+    /// A connection in `shared` may lead to a local address.
+    shared_remote_only: OnceLock<Result<Arc<Pool>, HttpsError>>,
 }
 
 impl SystemNetwork {
     /// Creates a network that connects through `proxies`.
     pub fn new(proxies: Proxies, clock: Arc<dyn Clock>) -> Self {
-        Self { proxies: Arc::new(proxies), clock, shared: OnceLock::new() }
+        Self {
+            proxies: Arc::new(proxies),
+            clock,
+            resolver: Arc::new(SystemResolver),
+            shared: OnceLock::new(),
+            shared_remote_only: OnceLock::new(),
+        }
+    }
+
+    /// Resolves names with `resolver` instead of the system's. Call it before the first client is created.
+    #[must_use]
+    pub fn with_resolver(self, resolver: Arc<dyn NameResolver>) -> Self {
+        Self { resolver, ..self }
     }
 
     /// Creates a client.
     pub fn client(&self, options: Options) -> Result<Https, HttpsError> {
         let has_default_tls = options.tls == Tls::default() && options.server_name.is_none();
         let pool = if has_default_tls && !options.single_connection && !options.grpc {
-            self.shared.get_or_init(|| self.pool(&options)).clone()?
+            let shared = if options.remote_only { &self.shared_remote_only } else { &self.shared };
+            shared.get_or_init(|| self.pool(&options)).clone()?
         } else {
             self.pool(&options)?
         };
-        let Options { timeout, body_limit, grpc, .. } = options;
+        let Options { timeout, body_limit, grpc, remote_only, .. } = options;
         let (proxies, clock) = (self.proxies.clone(), self.clock.clone());
-        Ok(Https { pool, proxies, clock, timeout, body_limit, keep_trailers: grpc })
+        Ok(Https {
+            pool,
+            proxies,
+            created: clock.monotonic(),
+            clock,
+            timeout,
+            body_limit,
+            keep_trailers: grpc,
+            remote_only,
+        })
     }
 
     fn pool(&self, options: &Options) -> Result<Arc<Pool>, HttpsError> {
@@ -65,12 +92,16 @@ impl SystemNetwork {
             tls.alpn_protocols = vec![b"h2".to_vec()];
         }
         let idle = if options.single_connection { 1 } else { IDLE };
-        // The steps of an NTLM handshake need the same connection, however long they take.
-        let max_age = if options.single_connection { Duration::MAX } else { MAX_AGE };
         let proxies = self.proxies.clone();
-        let is_grpc = options.grpc;
-        Ok(Arc::new(Pool::new(max_age, move || {
-            let builder = client_builder(tls.clone(), proxies.clone()).pool_max_idle_per_host(idle);
+        let resolver = self.resolver.clone();
+        let Options { grpc: is_grpc, remote_only, .. } = *options;
+        Ok(Arc::new(Pool::new(options.single_connection, move |url| {
+            // With a proxy, the client resolves only the proxy's name, which the administrator has chosen.
+            let has_proxy = matches!(proxies.select(url), Ok(Some(_)));
+            let resolver = ForReqwest { resolver: resolver.clone(), remote_only: remote_only && !has_proxy };
+            let builder = client_builder(tls.clone(), proxies.clone())
+                .dns_resolver(resolver)
+                .pool_max_idle_per_host(idle);
             // gRPC servers close connections that are pinged while idle.
             if is_grpc { builder.http2_prior_knowledge().http2_keep_alive_while_idle(false) } else { builder }
         })))
@@ -84,7 +115,7 @@ impl Network for SystemNetwork {
     }
 
     async fn addresses(&self, host: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
-        Ok(tokio::net::lookup_host((host, port)).await?.collect())
+        self.resolver.addresses(host, port).await
     }
 }
 
@@ -114,6 +145,9 @@ pub struct Https {
     timeout: Duration,
     body_limit: usize,
     keep_trailers: bool,
+    remote_only: bool,
+    /// On the monotonic clock.
+    created: Duration,
 }
 
 impl Https {
@@ -135,18 +169,20 @@ impl Https {
     async fn without_deadline(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let (mut head, body) = request.into_parts();
         let url = request_url(&head.uri.to_string())?;
+        if self.remote_only && names_local(&url) {
+            return Err(TransportError::local_address());
+        }
         let proxy =
             self.proxies.select(&url).map_err(|error| TransportError::new(ErrorKind::InvalidProxy, error))?;
         // Go announces an empty body, and some servers respond with 411 otherwise.
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
-        let connections = self.pool.connections(&url, self.clock.monotonic())?;
+        let connections = self.pool.connections(&url, self.created, self.clock.monotonic())?;
         let response =
             connections.client.request(head.method, url).headers(head.headers).body(body).send().await;
-        // A load balancer sends a new connection to a healthy server, for example after a Vault node was sealed.
-        if response.as_ref().is_ok_and(|response| response.status().is_server_error()) {
-            self.pool.retire(&connections);
+        if response.as_ref().map_or(true, |response| response.status().is_server_error()) {
+            connections.lifetime.end();
         }
         let response = response.map_err(|error| match proxy {
             Some(_) => TransportError::from(error).through_proxy(),

@@ -7,6 +7,7 @@ use std::{fmt, io};
 use rustls::{AlertDescription, CertificateError};
 
 use crate::HttpsError;
+use crate::local::LocalAddress;
 
 /// Why there was no response. Its message includes those of its sources, and never a body, a header or a query.
 ///
@@ -48,6 +49,8 @@ pub enum ErrorKind {
     TooLarge,
     /// The server redirected the client.
     Redirect,
+    /// The server has only addresses that [`crate::remote_only`] excludes.
+    LocalAddress,
 }
 
 /// Why a server's certificate was rejected.
@@ -85,9 +88,17 @@ impl TransportError {
     pub fn new(kind: ErrorKind, summary: HttpsError) -> Self {
         let is_unsent = matches!(
             kind,
-            ErrorKind::Dns | ErrorKind::ConnectionRefused | ErrorKind::Proxy | ErrorKind::Certificate(_)
+            ErrorKind::Dns
+                | ErrorKind::ConnectionRefused
+                | ErrorKind::Proxy
+                | ErrorKind::Certificate(_)
+                | ErrorKind::LocalAddress
         );
         Self { kind, is_unsent, summary, source: None }
+    }
+
+    pub(crate) fn local_address() -> Self {
+        Self::new(ErrorKind::LocalAddress, HttpsError::Invalid(LocalAddress.to_string()))
     }
 
     /// The cause.
@@ -125,6 +136,9 @@ impl Error for TransportError {
 
 impl From<reqwest::Error> for TransportError {
     fn from(error: reqwest::Error) -> Self {
+        if causes(&error).any(|cause| cause.is::<LocalAddress>()) {
+            return Self::local_address();
+        }
         // Only the outermost error has the URL. Its causes name addresses and TLS alerts, never content.
         let error = error.without_url();
         let first = error.source().unwrap_or(&error);

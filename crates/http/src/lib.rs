@@ -18,9 +18,13 @@
 //! ```
 
 mod client;
+pub mod dial;
 mod error;
+mod lifetime;
+mod local;
 mod pool;
 mod proxy;
+mod resolve;
 pub mod tls;
 mod url;
 
@@ -34,7 +38,10 @@ use http::{HeaderMap, Request};
 
 pub use client::{Https, SystemNetwork, client_builder};
 pub use error::{CertificateFailure, ErrorKind, TlsFailure, TransportError};
+pub use lifetime::Lifetime;
+pub use local::{is_local, remote_only};
 pub use proxy::Proxies;
+pub use resolve::NameResolver;
 pub use url::{redact_url, request_url};
 
 /// The default limit of a response body. A Secret is at most 1 MiB; lists of names are larger.
@@ -101,6 +108,8 @@ pub struct Options {
     pub timeout: Duration,
     /// The largest response body, in bytes.
     pub body_limit: usize,
+    /// Connect to no local address. [`remote_only`] sets it for a whole network.
+    pub remote_only: bool,
 }
 
 impl Default for Options {
@@ -119,6 +128,7 @@ impl From<Tls> for Options {
             grpc: false,
             timeout: DEADLINE,
             body_limit: BODY_LIMIT,
+            remote_only: false,
         }
     }
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coffer_http::Lifetime;
 use coffer_http::tls::{Trust, client_config};
 use coffer_runtime::client::webhook::Users;
 use coffer_types::go::quote::go_quote as quote;
@@ -33,7 +34,29 @@ const ANSWER_LIMIT: usize = 64 * 1024 * 1024;
 /// Idle connections that are kept.
 const IDLE: usize = 4;
 
-type Pool = Client<HttpsConnector<Dial>, Pieces>;
+/// The open connections.
+#[derive(Clone)]
+struct Pool {
+    client: Client<HttpsConnector<Dial>, Pieces>,
+    connector: HttpsConnector<Dial>,
+    lifetime: Lifetime,
+}
+
+impl Pool {
+    fn new(connector: HttpsConnector<Dial>, now: Duration) -> Self {
+        let client =
+            Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE).build(connector.clone());
+        Self { client, connector, lifetime: Lifetime::starting(now) }
+    }
+
+    /// The connections for a request at the monotonic time `now`.
+    fn at(&mut self, now: Duration) -> Self {
+        if self.lifetime.is_over(now) {
+            *self = Self::new(self.connector.clone(), now);
+        }
+        self.clone()
+    }
+}
 
 /// A client of one webhook, with connections of its own.
 pub struct WebhookClient {
@@ -51,7 +74,7 @@ pub struct WebhookClient {
 impl WebhookClient {
     /// Creates a client; fails if the CA bundle is invalid.
     pub fn new(target: Target, services: Arc<dyn Resolve>, clock: Arc<dyn Clock>) -> Result<Self, String> {
-        let dial = Dial { service: target.service.clone(), services };
+        let dial = Dial { service: target.service.clone(), services, clock: clock.clone() };
         let pool = Mutex::new((None, pool(&target.bundle, None, dial.clone())?));
         Ok(Self { target, dial, pool, users: None, clock, answer_limit: ANSWER_LIMIT, overdue: OVERDUE })
     }
@@ -63,7 +86,7 @@ impl WebhookClient {
 
     /// Adds credentials to a request and returns the connections to send it on.
     async fn authenticate(&self, request: &mut Request<Pieces>) -> Result<Pool, String> {
-        let Some(users) = &self.users else { return Ok(self.pool.lock().1.clone()) };
+        let Some(users) = &self.users else { return Ok(self.pool.lock().1.at(self.clock.monotonic())) };
         let port = if request.uri().port().is_some() { "" } else { ":443" };
         let login = users.credentials(&format!("{}{port}", self.target.authority), &*self.clock).await?;
         request.headers_mut().extend(login.headers);
@@ -74,7 +97,7 @@ impl WebhookClient {
         if current.0.as_deref() != certificate {
             *current = (certificate.map(Vec::from), pool(&self.target.bundle, identity, self.dial.clone())?);
         }
-        Ok(current.1.clone())
+        Ok(current.1.at(self.clock.monotonic()))
     }
 
     /// Sends JSON and gives the JSON that is answered. `limit` is for all of it, the answer included.
@@ -105,7 +128,10 @@ impl WebhookClient {
 
     async fn exchange(&self, mut request: Request<Pieces>, answered: &mut bool) -> Result<Bytes, Failure> {
         let pool = self.authenticate(&mut request).await.map_err(Failure::Call)?;
-        let response = pool.request(request).await;
+        let response = pool.client.request(request).await;
+        if response.as_ref().map_or(true, |response| response.status().is_server_error()) {
+            pool.lifetime.end();
+        }
         let response = response.map_err(|error| Failure::Call(cause(&error)))?;
         *answered = true;
         let code = response.status().as_u16();
@@ -180,9 +206,10 @@ fn pool(bundle: &[u8], identity: Option<(&[u8], &[u8])>, dial: Dial) -> Result<P
     const UNREADABLE: &str = "unable to load root certificates: unable to parse bytes as PEM block";
     let trust = Trust::new((!bundle.is_empty()).then_some(bundle)).map_err(|_| UNREADABLE)?;
     let tls = client_config(trust, identity).map_err(|error| error.to_string())?;
+    let now = dial.clock.monotonic();
     let connector =
         HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(dial);
-    Ok(Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE).build(connector))
+    Ok(Pool::new(connector, now))
 }
 
 /// Opens connections: to where the address says, or to an endpoint of the service.
@@ -190,6 +217,7 @@ fn pool(bundle: &[u8], identity: Option<(&[u8], &[u8])>, dial: Dial) -> Result<P
 struct Dial {
     service: Option<(String, String, u16)>,
     services: Arc<dyn Resolve>,
+    clock: Arc<dyn Clock>,
 }
 
 /// Why no connection was opened, in Go's words.
@@ -230,20 +258,10 @@ impl Dial {
             }
         };
         let addresses = tokio::net::lookup_host((host.as_str(), port)).await;
-        let addresses: Vec<_> =
-            addresses.map_err(|_| format!("dial tcp: lookup {host}: no such host"))?.collect();
-        let mut failure = format!("dial tcp: lookup {host}: no such host");
-        for address in addresses {
-            match TcpStream::connect(address).await {
-                Ok(stream) => {
-                    // Small requests that are answered at once.
-                    let _ = stream.set_nodelay(true);
-                    return Ok(stream);
-                }
-                Err(error) => failure = format!("dial tcp {address}: connect: {}", in_go(&error)),
-            }
-        }
-        Err(failure)
+        let addresses = addresses.map(Vec::from_iter).unwrap_or_default();
+        let last = addresses.last().ok_or_else(|| format!("dial tcp: lookup {host}: no such host"))?;
+        let stream = coffer_http::dial::connect(&addresses, &*self.clock).await;
+        stream.map_err(|error| format!("dial tcp {last}: connect: {}", in_go(&error)))
     }
 }
 
@@ -434,6 +452,31 @@ mod tests {
                 }
             }
             assert_eq!(text, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_replaced_at_its_maximum_age_and_after_a_server_error() {
+        use coffer_sim::mocks::{self, MockServer};
+
+        for (status, seconds, is_replaced) in
+            [(200, 29, false), (200, 30, true), (404, 0, false), (503, 0, true)]
+        {
+            let server = MockServer::http(move |_: &mocks::Request| Some(mocks::Response::new(status, "")));
+            let clock = coffer_sim::SimClock::new(coffer_types::time::Timestamp::UNIX_EPOCH);
+            let hook =
+                WebhookClient::new(target(server.url()), Arc::new(At(0)), Arc::new(clock.clone())).unwrap();
+            for _ in 0..2 {
+                hook.post(Vec::new().into(), LIMIT).await.expect_err("no body");
+                tokio::task::yield_now().await;
+                clock.advance(Duration::from_secs(seconds));
+            }
+            let requests = server.requests();
+            assert_eq!(
+                requests[0].request.connection != requests[1].request.connection,
+                is_replaced,
+                "{status}"
+            );
         }
     }
 

@@ -44,3 +44,14 @@ async fn a_server_error_replaces_the_connection_to_that_server_only() {
         assert!(!connects(&client, &other).await, "{status}");
     }
 }
+
+#[tokio::test]
+async fn a_new_client_shares_only_a_connection_of_the_last_second() {
+    let server = MockServer::http(always(Response::new(200, "")));
+    let clock = SimClock::new(Timestamp::UNIX_EPOCH);
+    let network = SystemNetwork::new(Proxies::default(), Arc::new(clock.clone()));
+    for expected in [true, false, true] {
+        assert_eq!(connects(&network.client(Options::default()).unwrap(), &server).await, expected);
+        clock.advance(Duration::from_secs(1));
+    }
+}

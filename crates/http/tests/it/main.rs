@@ -1,5 +1,6 @@
 //! The client against servers on loopback.
 
+mod addresses;
 mod certificates;
 mod connections;
 mod errors;

@@ -8,11 +8,11 @@ use std::task::{Context, Poll, ready};
 
 use async_trait::async_trait;
 use coffer_http::tls::{Trust, client_config};
+use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Fuse};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio::io::{AsyncRead, Join, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
@@ -60,6 +60,7 @@ pub(super) async fn connect(
     database: &Database,
     addresses: &[SocketAddr],
     credential: &Credential,
+    clock: &dyn Clock,
 ) -> Result<Box<dyn Connection>> {
     let trust = match database.tls {
         TlsMode::Require => Ok(Trust::insecure()),
@@ -81,7 +82,8 @@ pub(super) async fn connect(
         .dbname(database.name.as_str())
         .application_name("coffer")
         .ssl_mode(if database.tls == TlsMode::Disable { SslMode::Disable } else { SslMode::Require });
-    let (inner, writer) = TcpStream::connect(addresses).await.map_err(|error| failure(&error))?.into_split();
+    let (inner, writer) =
+        coffer_http::dial::connect(addresses, clock).await.map_err(|error| failure(&error))?.into_split();
     let stream = tokio::io::join(Guarded { inner, start: Vec::new(), length: 0 }, writer);
     let (client, driver) = settings.connect_raw(stream, tls).await.map_err(login_error)?;
     Ok(Box::new(Postgresql { client: Some(client), driver: driver.boxed().fuse() }))

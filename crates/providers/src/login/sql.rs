@@ -206,9 +206,13 @@ impl Database {
         let addresses = context.network().addresses(&self.host, self.port).await;
         match (self.engine, addresses.map_err(|error| failure(&error))?) {
             #[cfg(feature = "postgresql")]
-            (Engine::Postgresql, addresses) => super::postgresql::connect(self, &addresses, credential).await,
+            (Engine::Postgresql, addresses) => {
+                super::postgresql::connect(self, &addresses, credential, &**context.clock()).await
+            }
             #[cfg(feature = "mysql")]
-            (Engine::Mysql, addresses) => super::mysql::connect(self, &addresses, credential).await,
+            (Engine::Mysql, addresses) => {
+                super::mysql::connect(self, &addresses, credential, &**context.clock()).await
+            }
             #[cfg(not(all(feature = "postgresql", feature = "mysql")))]
             _ => Err(config("this build of Coffer has no client for this kind of database")),
         }

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_http::tls::{Trust, client_config};
-use coffer_http::{HttpsError, Proxies, Tls};
+use coffer_http::{HttpsError, Lifetime, Proxies, Tls};
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
@@ -20,7 +21,15 @@ pub(super) struct Pool {
     tls: rustls::ClientConfig,
     proxies: Arc<Proxies>,
     dial: Option<Dial>,
-    clients: Mutex<Vec<Arc<reqwest::Client>>>,
+    connections: Mutex<Vec<Connection>>,
+}
+
+/// A client with one connection. Each clone counts as one of its streams.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pub(super) client: Arc<reqwest::Client>,
+    /// `None` once it has carried a watch, which would keep it open beside its replacement.
+    pub(super) lifetime: Option<Lifetime>,
 }
 
 impl Pool {
@@ -49,31 +58,38 @@ impl Pool {
             tls,
             proxies,
             dial,
-            clients: Mutex::default(),
+            connections: Mutex::default(),
         })
     }
 
-    /// Returns a client with a free stream, which counts as used until the result is dropped.
-    pub(super) fn client(&self) -> Result<Arc<reqwest::Client>, HttpsError> {
-        let mut clients = self.clients.lock();
-        if let Some(client) = clients.iter().find(|client| Arc::strong_count(client) <= STREAMS) {
-            return Ok(client.clone());
+    /// Returns a connection with a free stream at the monotonic time `now`.
+    pub(super) fn connection(&self, is_watch: bool, now: Duration) -> Result<Connection, HttpsError> {
+        let mut connections = self.connections.lock();
+        connections.retain(|it| it.lifetime.as_ref().is_none_or(|lifetime| !lifetime.is_over(now)));
+        if let Some(open) = connections.iter_mut().find(|it| Arc::strong_count(&it.client) <= STREAMS) {
+            if is_watch {
+                open.lifetime = None;
+            }
+            return Ok(open.clone());
         }
         // The connection's window covers all streams, so an unread watch stalls no other request.
         let builder = self
             .builder(self.tls.clone())
             .http2_initial_stream_window_size(STREAM_WINDOW)
             .http2_initial_connection_window_size(STREAM_WINDOW * STREAMS as u32);
-        let client = Arc::new(builder.build()?);
-        clients.push(client.clone());
-        Ok(client)
+        let connection = Connection {
+            client: Arc::new(builder.build()?),
+            lifetime: (!is_watch).then(|| Lifetime::starting(now)),
+        };
+        connections.push(connection.clone());
+        Ok(connection)
     }
 
     /// Returns a client for one WebSocket, which needs an HTTP/1.1 connection of its own.
-    pub(super) fn upgrading_client(&self) -> Result<Arc<reqwest::Client>, HttpsError> {
+    pub(super) fn upgrading_client(&self) -> Result<Connection, HttpsError> {
         let mut tls = self.tls.clone();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Arc::new(self.builder(tls).http1_only().build()?))
+        Ok(Connection { client: Arc::new(self.builder(tls).http1_only().build()?), lifetime: None })
     }
 
     fn builder(&self, tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
@@ -93,5 +109,28 @@ impl Resolve for Dial {
     fn resolve(&self, _: Name) -> Resolving {
         let host = self.0.clone();
         Box::pin(async move { Ok(Box::new(tokio::net::lookup_host(host).await?) as Addrs) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_connection_without_a_watch_is_replaced_for_its_age() {
+        for is_watch in [false, true] {
+            let pool = Pool {
+                base: String::new(),
+                tls: client_config(Trust::insecure(), None).unwrap(),
+                proxies: Arc::default(),
+                dial: None,
+                connections: Mutex::default(),
+            };
+            let client =
+                |is_watch, seconds| pool.connection(is_watch, Duration::from_secs(seconds)).unwrap().client;
+            let first = client(false, 0);
+            assert!(Arc::ptr_eq(&first, &client(is_watch, 29)));
+            assert_eq!(Arc::ptr_eq(&first, &client(false, 30)), is_watch);
+        }
     }
 }

@@ -18,7 +18,7 @@ use tower::BoxError;
 
 use super::Config;
 use super::credentials::{Credentials, RELOAD, impersonation};
-use super::pool::Pool;
+use super::pool::{Connection, Pool};
 
 /// How long the server may be silent during a request. It ends slow writes itself after 34 s.
 pub(super) const DEADLINE: Duration = Duration::from_secs(40);
@@ -128,15 +128,22 @@ impl Transport {
         let mut headers = request.headers().clone();
         headers.extend(self.impersonation.clone());
         headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
-        let client = if headers.contains_key(UPGRADE) {
+        let mut query = request.uri().query().unwrap_or_default().split('&');
+        let watch = query.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"));
+        let Connection { client, lifetime } = if headers.contains_key(UPGRADE) {
             login.pool.upgrading_client()?
         } else {
-            login.pool.client()?
+            login.pool.connection(watch, self.clock.monotonic())?
         };
         let sent =
             client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
         let received = self.within_deadline(sent.send(), false).await;
         self.count(request.method(), received.as_ref().ok().map(reqwest::Response::status));
+        if let Some(lifetime) = lifetime
+            && received.as_ref().map_or(true, |it| it.status().is_server_error())
+        {
+            lifetime.end();
+        }
         let mut received = received?;
         let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
         // They carry the connection of an upgrade.
@@ -144,8 +151,6 @@ impl Transport {
         if status.is_redirection() {
             return Err(HttpsError::Redirect(status.as_u16()).into());
         }
-        let mut query = request.uri().query().unwrap_or_default().split('&');
-        let watch = query.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"));
         let chunks = futures::stream::try_unfold(
             (self.clone(), received, client),
             move |(this, mut received, client)| async move {

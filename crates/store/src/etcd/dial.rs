@@ -6,11 +6,11 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use coffer_http::HttpsError;
 use coffer_http::tls::{Trust, client_config};
+use coffer_types::time::Clock;
 use http::Uri;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{EtcdConfig, ReloadCertificates};
@@ -28,6 +28,7 @@ pub(super) struct Dialer {
     address: Address,
     tls: Option<(ArcSwap<ClientConfig>, ServerName<'static>)>,
     reload: Option<ReloadCertificates>,
+    clock: Arc<dyn Clock>,
 }
 
 enum Address {
@@ -65,16 +66,15 @@ impl Dialer {
             Some(path) => Address::Unix(path.into()),
             None => Address::Tcp(host, uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 })),
         };
-        Ok(Self { uri, address, tls, reload })
+        Ok(Self { uri, address, tls, reload, clock: config.clock.clone() })
     }
 
     pub(super) async fn dial(&self) -> Result<Box<dyn Connection>, BoxError> {
         let socket: Box<dyn Connection> = match &self.address {
             Address::Unix(path) => Box::new(crate::platform::connect(path).await?),
             Address::Tcp(host, port) => {
-                let socket = TcpStream::connect((host.as_str(), *port)).await?;
-                socket.set_nodelay(true)?;
-                Box::new(socket)
+                let addresses = Vec::from_iter(tokio::net::lookup_host((host.as_str(), *port)).await?);
+                Box::new(coffer_http::dial::connect(&addresses, &*self.clock).await?)
             }
         };
         let Some((tls, name)) = &self.tls else { return Ok(socket) };

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use coffer_http::Lifetime;
 use coffer_types::time::Clock;
 use futures::future::{Either, select};
 use h2::client::SendRequest;
@@ -36,7 +37,7 @@ pub(super) const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// What is reserved for an answer on the server's word that it will be as long.
 const MAX_RESERVED: usize = 16 * 1024 * 1024;
 
-/// The way to one server. The connection is made when it is needed, and again when it broke.
+/// The way to one server. The connection is made when it is needed, and again when it broke or its lifetime is over.
 pub(super) struct Line {
     scheme: Scheme,
     authority: Authority,
@@ -48,9 +49,15 @@ pub(super) struct Line {
     keepalive_time: Duration,
     keepalive_timeout: Duration,
     /// Held for a copy only.
-    open: Mutex<Option<SendRequest<Bytes>>>,
+    open: Mutex<Option<Open>>,
     /// Held while a connection is made: who comes meanwhile uses it too.
     dialling: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone)]
+struct Open {
+    sender: SendRequest<Bytes>,
+    lifetime: Lifetime,
 }
 
 impl Line {
@@ -80,7 +87,20 @@ impl Line {
         request: &impl prost::Message,
     ) -> Result<Bytes, Status> {
         let body = framed(request)?;
-        let mut sender = self.sender().await?;
+        let Open { sender, lifetime } = self.connection().await?;
+        let result = self.exchange(sender, path, body).await;
+        if result.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
+            lifetime.end();
+        }
+        result
+    }
+
+    async fn exchange(
+        &self,
+        mut sender: SendRequest<Bytes>,
+        path: &'static str,
+        body: Bytes,
+    ) -> Result<Bytes, Status> {
         let (answer, mut stream) = sender.send_request(self.head(path)?, false).map_err(unsent)?;
         self.used.store(true, Ordering::Relaxed);
         stream.send_data(body, true).map_err(broken)?;
@@ -114,27 +134,46 @@ impl Line {
     }
 
     /// The open connection, or a new one.
-    async fn sender(&self) -> Result<SendRequest<Bytes>, Status> {
-        if let Some(ready) = self.known().await {
-            return Ok(ready);
+    async fn connection(&self) -> Result<Open, Status> {
+        if let Some(known) = self.known().await {
+            let is_over = known.lifetime.is_over(self.clock.monotonic());
+            return Ok(if is_over { self.replace(known).await } else { known });
         }
         let _alone = self.dialling.lock().await;
-        if let Some(ready) = self.known().await {
-            return Ok(ready);
+        match self.known().await {
+            Some(known) => Ok(known),
+            None => self.connect().await,
         }
-        let sender = match select(std::pin::pin!(self.dial()), self.clock.sleep(self.dial_timeout)).await {
+    }
+
+    /// The old connection serves the other callers meanwhile. It also stays if no new one opens, so that an outage
+    /// of DNS does not become one of the API server.
+    async fn replace(&self, old: Open) -> Open {
+        let Ok(_alone) = self.dialling.try_lock() else { return old };
+        self.connect().await.unwrap_or_else(|error| {
+            tracing::warn!(server = %self.authority, error = error.message(), "cannot renew the connection to etcd; keeping the open one");
+            self.keep(old.sender)
+        })
+    }
+
+    async fn connect(&self) -> Result<Open, Status> {
+        let sender = match select(Box::pin(self.dial()), self.clock.sleep(self.dial_timeout)).await {
             Either::Left((dialled, _)) => dialled,
             Either::Right(((), _)) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
         };
-        let sender = sender.map_err(unsent)?;
-        *self.open.lock() = Some(sender.clone());
-        sender.ready().await.map_err(unsent)
+        Ok(self.keep(sender.map_err(unsent)?.ready().await.map_err(unsent)?))
+    }
+
+    fn keep(&self, sender: SendRequest<Bytes>) -> Open {
+        let open = Open { sender, lifetime: Lifetime::starting(self.clock.monotonic()) };
+        *self.open.lock() = Some(open.clone());
+        open
     }
 
     /// The open connection, if it still takes requests.
-    async fn known(&self) -> Option<SendRequest<Bytes>> {
-        let open = self.open.lock().clone()?;
-        open.ready().await.ok()
+    async fn known(&self) -> Option<Open> {
+        let Open { sender, lifetime } = self.open.lock().clone()?;
+        Some(Open { sender: sender.ready().await.ok()?, lifetime })
     }
 
     async fn dial(&self) -> Result<SendRequest<Bytes>, BoxError> {

@@ -8,9 +8,12 @@ mod user;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use coffer_http::dial::first_to_connect;
+use coffer_types::time::Clock;
 use data_encoding::HEXUPPER;
 use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
@@ -46,10 +49,15 @@ struct Mysql {
     database: String,
 }
 
+/// When the next address is tried. The client opens its own socket, so this covers a whole login. A bare TCP probe
+/// would count towards the server's `max_connect_errors`.
+const NEXT_ADDRESS: Duration = Duration::from_secs(2);
+
 pub(super) async fn connect(
     database: &Database,
     addresses: &[SocketAddr],
     credential: &Credential,
+    clock: &dyn Clock,
 ) -> Result<Box<dyn Connection>> {
     let password = str::from_utf8(credential.password.expose())
         .map_err(|_| config("the password is not valid UTF-8"))?;
@@ -64,8 +72,6 @@ pub(super) async fn connect(
     let options = OptsBuilder::default()
         .prefer_socket(false)
         .ip_or_hostname(database.host.as_str())
-        .resolved_ips(Some(Vec::from_iter(addresses.iter().map(SocketAddr::ip))))
-        .tcp_port(addresses.first().map_or(database.port, SocketAddr::port))
         .ssl_opts(is_encrypted.then_some(tls))
         .enable_cleartext_plugin(is_encrypted)
         .max_allowed_packet(Some(RESPONSE_LIMIT))
@@ -74,7 +80,19 @@ pub(super) async fn connect(
         .db_name(Some(database.name.as_str()).filter(|name| !name.is_empty()))
         // A server can ignore the character set of the handshake, and quoting depends on it.
         .init(vec!["SET NAMES utf8mb4, autocommit = 1, wait_timeout = 15"]);
-    let client = Conn::new(options).await.map_err(login_error)?;
+    let attempt = |address: SocketAddr| {
+        let login =
+            Conn::new(options.clone().resolved_ips(Some(vec![address.ip()])).tcp_port(address.port()));
+        async {
+            match login.await {
+                Err(Error::Io(mysql_async::IoError::Io(unreachable))) => Err(Error::from(unreachable)),
+                // A server's response is final, so that a rejected password is sent only once.
+                response => Ok(response),
+            }
+        }
+    };
+    let client =
+        first_to_connect(addresses, NEXT_ADDRESS, clock, attempt).await.flatten().map_err(login_error)?;
     Ok(Box::new(Mysql { client: Some(client), database: database.name.clone() }))
 }
 

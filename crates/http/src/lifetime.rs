@@ -1,0 +1,40 @@
+//! How long a connection that only carries requests gets new ones.
+//!
+//! A busy connection never becomes idle, so it would stay with its server after a DNS name or a load balancer has
+//! moved to another one. Requests that are under way finish on the old connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// A server that has moved is reached after this time, at the price of two handshakes a minute.
+const MAX_AGE: Duration = Duration::from_secs(30);
+
+/// Says when a connection is replaced: at the age of 30 seconds, or after a failure. Clones share their state.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Lifetime {
+    pub(crate) start: Duration,
+    has_failed: Arc<AtomicBool>,
+}
+
+impl Lifetime {
+    /// That of a connection which opens at the monotonic time `now`.
+    pub fn starting(now: Duration) -> Self {
+        Self { start: now, has_failed: Arc::default() }
+    }
+
+    /// Reports a server error or a broken exchange. A load balancer sends the next connection to a healthy server.
+    pub fn end(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a request at the monotonic time `now` needs a new connection.
+    pub fn is_over(&self, now: Duration) -> bool {
+        self.has_failed() || MAX_AGE <= now.saturating_sub(self.start)
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+}

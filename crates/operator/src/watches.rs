@@ -49,12 +49,16 @@ impl Watches {
         }
         let caches = &self.shared.caches;
         let (controller, shared) = (secrets.clone(), self.shared.clone());
+        let validations = stores.clone();
         let keep = move |object| shared.caches.keep_external_secret(object, &shared.resolver.engine);
         tasks.spawn(self.feed(
             (&EXTERNAL_SECRETS, Detail::Whole),
             &caches.external_secrets,
             keep,
-            move |change| controller.changed(&change),
+            move |change| {
+                controller.changed(&change);
+                validations.user_changed(&change);
+            },
         ));
 
         for (resource, cache, validated) in [

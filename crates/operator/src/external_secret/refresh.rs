@@ -201,9 +201,8 @@ impl Refresh<'_> {
     fn freshness(self) -> Freshness {
         let Self { controller, object, spec, why, .. } = self;
         let attempt = hash::digest(&object.synced_version(None));
-        let edited = controller
-            .remember(object, |memory| memory.attempted.replace(attempt))
-            .is_some_and(|last| last != attempt);
+        let last_attempt = controller.remember(object, |memory| memory.attempted.replace(attempt));
+        let edited = last_attempt.map_or(why == Why::Changed, |last| last != attempt);
         let max_age = match why {
             // Somebody changed it and expects what is there now.
             Why::Changed | Why::Expiring => Duration::ZERO,
@@ -218,7 +217,8 @@ impl Refresh<'_> {
             }
             _ => memory.noticed.unwrap_or_default(),
         });
-        Freshness::within(max_age).since(since)
+        if edited && max_age.is_zero() { Freshness::requested() } else { Freshness::within(max_age) }
+            .since(since)
     }
 
     /// Prepares the generators. The tokens that a failed attempt has issued are used again.

@@ -9,6 +9,7 @@ use coffer_model::eso::store::StoreKey;
 use coffer_providers::catalog;
 use coffer_providers::client::ignored_variables;
 use coffer_providers::contract::{Capabilities, Maintenance, ProviderError, Validation};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{CLUSTER_SECRET_STORES, SECRET_STORES};
 use coffer_runtime::api::ObjectKey;
@@ -91,6 +92,22 @@ impl Controller {
         let users = self.users.lock().get(change.key).cloned().unwrap_or_default();
         for user in users {
             self.queue.add(user.clone(), user, Urgency::Fresh);
+        }
+    }
+
+    /// After a requested refresh, the failed stores of an ExternalSecret are validated at once, which releases
+    /// their other users too.
+    pub(crate) fn user_changed(&self, change: &Change<'_, ExternalSecret>) {
+        let (Some(old), Some(new)) = (&change.old, &change.new) else { return };
+        let settings = &self.shared.settings;
+        for key in new.stores() {
+            let is_validated = if key.cluster { settings.cluster_stores } else { settings.secret_stores };
+            if is_validated
+                && self.shared.store(&key).is_some_and(|store| !store.is_ready())
+                && old.synced_version(None) != new.synced_version(None)
+            {
+                self.queue.add(key.clone(), key, Urgency::Fresh);
+            }
         }
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{
+    Answer, CertificateFailure, ErrorKind, HttpsError, Network, Options, Transport, TransportError,
+};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
@@ -25,6 +27,8 @@ const VALIDATION_INTERVAL: Duration = Duration::from_secs(300);
 struct Vault {
     clock: SimClock,
     state: Arc<Mutex<State>>,
+    /// The CA that this client trusts.
+    trusted: Option<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -34,6 +38,8 @@ struct State {
     /// The keys that each live token may read.
     tokens: BTreeMap<String, Vec<&'static str>>,
     logins: usize,
+    /// The CA of the server's certificate.
+    authority: Option<Vec<u8>>,
     reads: u64,
     /// The duration of each read.
     delay: Duration,
@@ -69,14 +75,22 @@ impl State {
 }
 
 impl Network for Vault {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
-        Ok(Arc::new(self.clone()))
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+        Ok(Arc::new(Self { trusted: options.tls.authority, ..self.clone() }))
     }
 }
 
 #[async_trait]
 impl Transport for Vault {
     async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        Ok(self.exchange(request).await?)
+    }
+
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
+        if self.trusted != self.state.lock().authority {
+            let kind = ErrorKind::Certificate(CertificateFailure::UnknownIssuer);
+            return Err(TransportError::new(kind, HttpsError::Unreachable("unknown issuer".to_owned())));
+        }
         let (path, delay) = (request.uri().path(), self.state.lock().delay);
         if path.contains("/data/") && !delay.is_zero() {
             self.clock.sleep(delay).await;
@@ -99,7 +113,7 @@ impl Transport for Vault {
 fn world() -> (World, Arc<Mutex<State>>) {
     let mut world = World::new();
     let state = Arc::new(Mutex::new(State { role: Some(vec!["plum"]), ..State::default() }));
-    let network = Arc::new(Vault { clock: world.clock.clone(), state: state.clone() });
+    let network = Arc::new(Vault { clock: world.clock.clone(), state: state.clone(), trusted: None });
     world.options.ambient = Some(Ambient { network, environment: Arc::new(StaticEnvironment::default()) });
     world.api.put(SECRETS, "ns", "login", json!({"data": {"token": encode("secret-id")}}));
     world.api.put(STORES, "ns", "bao", store("vault.invalid", app_role()));
@@ -176,6 +190,53 @@ async fn validations_keep_a_login_until_it_stops_working() {
         world.pass(2 * VALIDATION_INTERVAL).await;
         assert_eq!(status(&world, STORES, "bao"), expected);
     }
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_requested_refresh_does_not_wait_for_the_old_status_of_its_store() {
+    let (world, vault) = world();
+    world.api.put(ES, "ns", "requested", external_secret("bao", "1h", &["k=plum#k"]));
+    let operator = start(&world, VALIDATION_INTERVAL).await;
+    let role = vault.lock().role.take();
+    force_sync(&world, STORES, "bao");
+    world.settle().await;
+    world.api.put(ES, "ns", "waiting", external_secret("bao", "1h", &["k=plum#k"]));
+    world.pass(seconds(150)).await;
+    vault.lock().role = role;
+    assert_eq!(status(&world, ES, "waiting"), FAILED);
+    let logins = vault.lock().logins;
+
+    force_sync(&world, ES, "requested");
+    world.settle().await;
+    assert!(!world.events("requested").contains("not ready"), "{}", world.events("requested"));
+    assert_eq!(status(&world, STORES, "bao"), "True Valid");
+    assert_eq!(["requested", "waiting"].map(|name| status(&world, ES, name)), [SYNCED; 2]);
+    assert_eq!(vault.lock().logins, logins + 1);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_rejected_certificate_makes_the_store_read_its_ca_again() {
+    let (world, vault) = world();
+    let renew = || {
+        let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        world.api.put("configmaps", "ns", "ca", json!({"data": {"ca": pem}}));
+        vault.lock().authority = Some(pem.into_bytes());
+    };
+    renew();
+    world.api.edit(STORES, "ns", "bao", |store| {
+        store["spec"]["provider"]["vault"]["caProvider"] =
+            json!({"type": "ConfigMap", "name": "ca", "key": "ca"});
+    });
+    world.api.put(ES, "ns", "plum", external_secret("bao", "10s", &["k=plum#k"]));
+    let operator = start(&world, VALIDATION_INTERVAL).await;
+    assert_eq!(status(&world, ES, "plum"), SYNCED);
+
+    renew();
+    world.pass(seconds(30)).await;
+    assert_eq!(status(&world, ES, "plum"), SYNCED);
+    assert_eq!(vault.lock().logins, 2);
     operator.end().await;
 }
 

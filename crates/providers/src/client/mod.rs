@@ -34,6 +34,13 @@ use crate::contract::{Ambient, Cause, CauseObserver, Context, Environment, Provi
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
 
+/// The failures of a login's clients that a new login may end.
+#[derive(Default)]
+pub(crate) struct Failures {
+    pub(crate) denied: AtomicBool,
+    pub(crate) tls: AtomicBool,
+}
+
 /// Sends a provider's requests. Create one with [`crate::contract::ProviderContext::http`].
 #[derive(Clone)]
 pub struct HttpClient {
@@ -43,7 +50,7 @@ pub struct HttpClient {
     environment: Arc<dyn Environment>,
     pauses: Pauses,
     causes: CauseObserver,
-    denied: Arc<AtomicBool>,
+    failures: Arc<Failures>,
     certificate_advice: Option<String>,
     is_success: fn(&Answer) -> bool,
     is_transient: fn(&Answer) -> bool,
@@ -59,7 +66,7 @@ impl HttpClient {
         ambient: &Ambient,
         pauses: Pauses,
         causes: CauseObserver,
-        denied: Arc<AtomicBool>,
+        failures: Arc<Failures>,
     ) -> Result<Self> {
         options.timeout = options.timeout.min(MAX_TIMEOUT);
         Ok(Self {
@@ -69,7 +76,7 @@ impl HttpClient {
             environment: ambient.environment.clone(),
             pauses,
             causes,
-            denied,
+            failures,
             certificate_advice: None,
             is_success: |answer| answer.status < 300,
             is_transient: |_| false,
@@ -127,7 +134,13 @@ impl HttpClient {
             let success = result.as_ref().is_ok_and(self.is_success);
             self.context.calls.observe(self.provider, call, success);
             if result.as_ref().is_ok_and(|answer| matches!(answer.status, 401 | 403)) {
-                self.denied.store(true, Ordering::Relaxed);
+                self.failures.denied.store(true, Ordering::Relaxed);
+            }
+            if result
+                .as_ref()
+                .is_err_and(|error| matches!(error.kind(), ErrorKind::Certificate(_) | ErrorKind::Tls(_)))
+            {
+                self.failures.tls.store(true, Ordering::Relaxed);
             }
             let throttled =
                 result.as_ref().is_ok_and(|answer| answer.status == 429 || (self.is_throttled)(answer));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use coffer_http::{Network, Options};
 use coffer_types::SecretBytes;
@@ -14,7 +14,7 @@ use super::{
     Ambient, Calls, Cause, CauseObserver, Context, ProviderError, Result, RetrySettings, Scope, SecretMap,
     ServiceAccount, config,
 };
-use crate::client::{HttpClient, Pauses, Rejections};
+use crate::client::{Failures, HttpClient, Pauses, Rejections};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
 /// Resolves the references of one store or generator for one caller. Clones are cheap and share state.
@@ -32,7 +32,7 @@ struct Inner {
     usage: Arc<Mutex<Usage>>,
     pauses: Pauses,
     causes: CauseObserver,
-    denied: Arc<AtomicBool>,
+    failures: Arc<Failures>,
     warnings: Option<WarningObserver>,
 }
 
@@ -47,8 +47,8 @@ struct Usage {
 impl ProviderContext {
     /// Binds `base` and `ambient` to `scope`.
     pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
-        let (usage, pauses, causes, denied) = Default::default();
-        Self(Arc::new(Inner { scope, base, ambient, usage, pauses, causes, denied, warnings: None }))
+        let (usage, pauses, causes, failures) = Default::default();
+        Self(Arc::new(Inner { scope, base, ambient, usage, pauses, causes, failures, warnings: None }))
     }
 
     /// The same context, whose requests slow down when any other holder of `pauses` is throttled.
@@ -134,7 +134,7 @@ impl ProviderContext {
 
     /// Creates an HTTP client. `provider` is the label of its call metrics.
     pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
-        let Inner { base, ambient, pauses, causes, denied, .. } = &*self.0;
+        let Inner { base, ambient, pauses, causes, failures, .. } = &*self.0;
         HttpClient::new(
             provider,
             options,
@@ -142,7 +142,7 @@ impl ProviderContext {
             ambient,
             pauses.clone(),
             causes.clone(),
-            denied.clone(),
+            failures.clone(),
         )
     }
 
@@ -153,7 +153,12 @@ impl ProviderContext {
 
     /// Whether a server has responded to one of this context's clients with 401 or 403.
     pub fn was_denied(&self) -> bool {
-        self.0.denied.load(Ordering::Relaxed)
+        self.0.failures.denied.load(Ordering::Relaxed)
+    }
+
+    /// Whether a TLS handshake of one of this context's clients has failed.
+    pub fn had_tls_failure(&self) -> bool {
+        self.0.failures.tls.load(Ordering::Relaxed)
     }
 
     /// All environment variables of the operator.

@@ -220,7 +220,11 @@ impl<'a> Reader<'a> {
     /// A connection that is checked for class, namespace and readiness.
     async fn connection(&self, key: &StoreKey) -> Result<Connection, Error> {
         let namespace = &self.owner.key.namespace;
-        let store = self.resolver.readable_store(key, namespace)?;
+        let store = if self.freshness.is_requested {
+            self.resolver.usable_store(key, namespace)?
+        } else {
+            self.resolver.readable_store(key, namespace)?
+        };
         // A "not found" during login says nothing about the secret.
         let connection =
             self.resolver.connections.connect(&store, namespace, self.freshness.max_age.is_zero()).await;

@@ -152,9 +152,13 @@ struct Made {
 
 impl Made {
     fn is_expired(&self, epoch: u64, now: Duration) -> bool {
-        let limit = if self.context.was_denied() {
+        let is_unwatched = self.recording.unwatched.load(Ordering::Relaxed);
+        let limit = if is_unwatched && self.result.is_ok() && self.context.had_tls_failure() {
+            // The ConfigMap of `caProvider` may already have the server's new CA.
+            FRESH_AGE
+        } else if self.context.was_denied() {
             DENIED_AGE
-        } else if self.recording.unwatched.load(Ordering::Relaxed) {
+        } else if is_unwatched {
             UNWATCHED_AGE
         } else {
             MAX_AGE

@@ -40,12 +40,18 @@ pub struct Freshness {
     /// With zero, only a read that begins from now on counts, and no earlier failure either.
     pub(crate) max_age: Duration,
     since: Duration,
+    pub(crate) is_requested: bool,
 }
 
 impl Freshness {
     /// A value whose read began at most `max_age` ago, or a failure that still backs off.
     pub fn within(max_age: Duration) -> Self {
-        Self { max_age, since: Duration::ZERO }
+        Self { max_age, since: Duration::ZERO, is_requested: false }
+    }
+
+    /// For the first attempt after a person's request. Nothing earlier counts, not even the store's status.
+    pub fn requested() -> Self {
+        Self { is_requested: true, ..Self::within(Duration::ZERO) }
     }
 
     /// Also rules out every read that began before this monotonic time.
@@ -126,7 +132,7 @@ impl Reads {
         &self,
         client: u64,
         what: ReadKey,
-        Freshness { max_age, since }: Freshness,
+        Freshness { max_age, since, .. }: Freshness,
         read: impl FnOnce() -> Fut,
     ) -> Result<ReadResult, ProviderError>
     where

@@ -226,6 +226,16 @@ class Delivery(unittest.TestCase):
         self.assertEqual(full.read_text(), f"{MARK}-2")
         until(lambda: not pods[1].directory.exists() and not other.exists())
 
+    def test_a_terminating_pod_gets_updates_after_a_restart_of_the_node(self):
+        secret("db", k=f"{MARK}-1")
+        script = "trap '' TERM; until grep -q -- -2 /v/k; do sleep 1; done"
+        pod = Pod("draining", container(script, ["v:/v"]), volumes=[volume("db")]).reaches("Running")
+        with down("node"):
+            call("DELETE", f"{pod.path}?gracePeriodSeconds=600")
+        self.assertEqual((pod.process() / "root/v/k").read_text(), f"{MARK}-1")
+        rotate("db", k=f"{MARK}-2")
+        until(lambda: not call("GET", "pods")["items"], 60)
+
     def test_pulls_are_explained_and_cached_images_need_credentials(self):
         private = container("true", image=registry.push("private"))
         secret("opaque", **docker_config())

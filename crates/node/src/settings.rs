@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coffer_types::codec::{json, yaml};
+use coffer_types::names::{is_label_value, is_qualified_name};
+use k8s_openapi::api::core::v1::Taint;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value as Json;
@@ -49,6 +51,7 @@ pub struct KubeletConfiguration {
     pub(crate) resolv_conf: Option<PathBuf>,
     pub(crate) cgroup_driver: String,
     pub(crate) max_pods: Option<u32>,
+    pub(crate) register_with_taints: Option<Vec<Taint>>,
     pub(crate) seccomp_default: bool,
     pub(crate) allowed_unsafe_sysctls: Vec<String>,
     pub(crate) image_pull_credentials_verification_policy: Verification,
@@ -82,6 +85,9 @@ impl KubeletConfiguration {
         if !matches!(file.cgroup_driver.as_str(), "" | "cgroupfs" | "systemd") {
             return Err("cgroupDriver: expected cgroupfs or systemd".to_owned());
         }
+        for (index, taint) in file.register_with_taints.iter().flatten().enumerate() {
+            check_taint(taint).map_err(|problem| format!("registerWithTaints[{index}].{problem}"))?;
+        }
         file.image_pull_credentials_verification_policy
             .check(&file.preloaded_images_verification_allowlist)?;
         Ok(file)
@@ -98,6 +104,22 @@ impl KubeletConfiguration {
     pub(crate) fn accepts_tokens(&self) -> bool {
         self.authentication["webhook"]["enabled"] != false
     }
+}
+
+fn check_taint(taint: &Taint) -> Result<(), String> {
+    if let Some(problem) = is_qualified_name(&taint.key).first() {
+        return Err(format!("key: {problem}"));
+    }
+    if let Some(problem) = is_label_value(taint.value.as_deref().unwrap_or_default()).first() {
+        return Err(format!("value: {problem}"));
+    }
+    if !matches!(taint.effect.as_str(), "NoSchedule" | "PreferNoSchedule" | "NoExecute") {
+        return Err("effect: expected NoSchedule, PreferNoSchedule or NoExecute".to_owned());
+    }
+    if taint.time_added.is_some() {
+        return Err("timeAdded: must not be set".to_owned());
+    }
+    Ok(())
 }
 
 /// Decodes a document of the group `kubelet.config.k8s.io`.
@@ -154,6 +176,10 @@ mod tests {
             "syncFrequency: 10",
             "port: 70000",
             "tlsCertFile: a",
+            "registerWithTaints: [{effect: NoSchedule}]",
+            "registerWithTaints: [{key: a, value: 'b c', effect: NoSchedule}]",
+            "registerWithTaints: [{key: a, effect: Never}]",
+            "registerWithTaints: [{key: a, effect: NoExecute, timeAdded: '2026-01-01T00:00:00Z'}]",
             "preloadedImagesVerificationAllowlist: [a.example/*]",
         ] {
             let error = parse(line).err().expect(line);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use coffer_types::time::rfc3339;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Error, ResourceExt};
@@ -16,6 +17,13 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 const LEASE_SECONDS: i32 = 40;
 /// How the node's writes are named in managed fields.
 pub(super) const MANAGER: &str = "coffer-node";
+/// The conditions besides `Ready` that become Unknown while a node is silent, with the kubelet's reasons.
+/// Like a kubelet without eviction thresholds, the node reports them as False.
+const PRESSURES: [(&str, &str); 3] = [
+    ("MemoryPressure", "KubeletHasSufficientMemory"),
+    ("DiskPressure", "KubeletHasNoDiskPressure"),
+    ("PIDPressure", "KubeletHasSufficientPID"),
+];
 
 /// Creates the Node unless it is there, and says that it is ready.
 pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
@@ -34,6 +42,10 @@ pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
             labels: Some(labels),
             ..ObjectMeta::default()
         },
+        spec: Some(NodeSpec {
+            taints: agent.settings.file.register_with_taints.clone(),
+            ..NodeSpec::default()
+        }),
         ..Node::default()
     };
     match nodes
@@ -44,7 +56,7 @@ pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
         Err(Error::Api(status)) if status.code == 409 => {}
         Err(error) => return Err(refused(error)),
     }
-    report(agent, &nodes, status(agent).await).await.map_err(refused)?;
+    report(agent, &nodes, status(agent).await, &[]).await.map_err(refused)?;
     heartbeat(config).await;
     // A node without this right would wait for pods for ever.
     let pods: Api<Pod> = Api::all(config.client.clone());
@@ -57,9 +69,9 @@ pub(super) fn mine(config: &NodeConfig) -> String {
     format!("spec.nodeName={}", config.node_name)
 }
 
-/// The Node's status, without times. Its only condition is `Ready`.
+/// The Node's status, without times.
 async fn status(agent: &Agent) -> serde_json::Value {
-    match &agent.settings.runtime {
+    let mut status = match &agent.settings.runtime {
         Some(runtime) => runtime.node_status(agent).await,
         None => json!({"conditions": [{
             "type": "Ready",
@@ -67,12 +79,32 @@ async fn status(agent: &Agent) -> serde_json::Value {
             "reason": "SecretsOnly",
             "message": "materialises Secrets; runs no containers",
         }]}),
+    };
+    if let Some(conditions) = status["conditions"].as_array_mut() {
+        let message = "this node has no eviction thresholds";
+        conditions.extend(PRESSURES.map(
+            |(kind, reason)| json!({"type": kind, "status": "False", "reason": reason, "message": message}),
+        ));
     }
+    status
 }
 
-async fn report(agent: &Agent, nodes: &Api<Node>, mut status: serde_json::Value) -> Result<(), Error> {
-    for field in ["lastHeartbeatTime", "lastTransitionTime"] {
-        status["conditions"][0][field] = json!(coffer_types::time::rfc3339(agent.config.clock.now()));
+/// The stored condition that has the type and the status of `wanted`.
+fn unchanged<'a>(stored: &'a [NodeCondition], wanted: &serde_json::Value) -> Option<&'a NodeCondition> {
+    stored.iter().find(|condition| wanted["type"] == condition.type_ && wanted["status"] == condition.status)
+}
+
+async fn report(
+    agent: &Agent,
+    nodes: &Api<Node>,
+    mut status: serde_json::Value,
+    stored: &[NodeCondition],
+) -> Result<(), Error> {
+    let now = agent.config.clock.now();
+    for condition in status["conditions"].as_array_mut().into_iter().flatten() {
+        let since = unchanged(stored, condition).and_then(|stored| stored.last_transition_time.as_ref());
+        condition["lastTransitionTime"] = json!(rfc3339(since.map_or(now, |time| time.0)));
+        condition["lastHeartbeatTime"] = json!(rfc3339(now));
     }
     let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
     let patch = Patch::Strategic(json!({"status": status}));
@@ -81,7 +113,7 @@ async fn report(agent: &Agent, nodes: &Api<Node>, mut status: serde_json::Value)
     Ok(())
 }
 
-/// Corrects the Node if it is absent or its `Ready` condition is wrong. A failure is only logged.
+/// Corrects the Node if it is absent or one of its conditions is wrong. A failure is only logged.
 pub(super) async fn still_ready(agent: &Agent) {
     let config = &agent.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
@@ -90,13 +122,11 @@ pub(super) async fn still_ready(agent: &Agent) {
         Ok(Some(node)) => {
             agent.manager.set_ttl(node.annotations());
             let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
-            let wanted = &status["conditions"][0];
-            let same = conditions.iter().any(|held| {
-                held.type_ == "Ready"
-                    && wanted["status"] == held.status
-                    && wanted["message"].as_str() == held.message.as_deref()
+            let same = status["conditions"].as_array().into_iter().flatten().all(|wanted| {
+                unchanged(&conditions, wanted)
+                    .is_some_and(|stored| wanted["message"].as_str() == stored.message.as_deref())
             });
-            same || report(agent, &nodes, status).await.is_ok()
+            same || report(agent, &nodes, status, &conditions).await.is_ok()
         }
         Ok(None) => register(agent).await.is_ok(),
         Err(_) => false,

@@ -42,9 +42,7 @@ impl Agent {
 
     /// Keeps the pod's volumes and status current until `ended`.
     async fn deliver(&self, handle: &PodHandle, ended: &CancellationToken) {
-        if handle.deleted.is_cancelled()
-            || (self.settings.runtime.is_some() && containers::has_ended(&handle.pod()))
-        {
+        if !self.needs_volumes(handle) {
             return;
         }
         let mut state = self.load(handle);
@@ -66,6 +64,19 @@ impl Agent {
                 () = clock.sleep(due.saturating_sub(clock.monotonic())) => {}
             }
         }
+    }
+
+    /// Whether a container of the pod may still read its volumes.
+    fn needs_volumes(&self, handle: &PodHandle) -> bool {
+        if self.settings.runtime.is_none() {
+            return !handle.deleted.is_cancelled();
+        }
+        if handle.removed.is_cancelled() || containers::has_ended(&handle.pod()) {
+            return false;
+        }
+        // A terminating pod starts no container, but those of an earlier run of the node have their grace period.
+        !handle.deleted.is_cancelled()
+            || self.config.mounter.is_mount_point(&self.pod_directory(&handle.uid)).unwrap_or(false)
     }
 
     /// Reads what an earlier run left on the tmpfs, and emits the warnings about the pod's spec.

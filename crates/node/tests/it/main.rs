@@ -3,6 +3,7 @@
 mod api;
 mod delivery;
 mod passes;
+mod registration;
 mod rows;
 mod told;
 mod world;

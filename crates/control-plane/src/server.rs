@@ -14,6 +14,7 @@ use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
 use coffer_server::endpoints::Reconciler;
+use coffer_server::health::HealthCheck;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::ports::Objects;
 use coffer_server::security::{Security, SecurityConfig};
@@ -59,6 +60,8 @@ pub struct ServerOptions {
     pub kubelets: Option<Kubelets>,
     /// Which requests are logged, and where.
     pub audit_log: Option<(coffer_config::audit::Policy, Sink)>,
+    /// Health checks in addition to the server's own.
+    pub health_checks: Vec<Arc<dyn HealthCheck>>,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.
@@ -80,6 +83,7 @@ impl ServerOptions {
             endpoint: None,
             kubelets: None,
             audit_log: None,
+            health_checks: Vec::new(),
             clock: Arc::new(SystemClock::new()),
             random: Arc::new(SystemRandom::new()),
         }
@@ -120,6 +124,7 @@ impl ControlPlane {
             endpoint,
             kubelets,
             audit_log,
+            health_checks,
         } = options;
         let Configured { encryption, watched, metrics } = encryption;
         let (guard, transformers) =
@@ -170,6 +175,7 @@ impl ControlPlane {
         let timeouts = CheckTimeouts::new(settings.health_timeout, settings.ready_timeout);
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, timeouts));
         policy.health_checks.extend(encryption.health_checks());
+        policy.health_checks.extend(health_checks);
         let server = foundation.build_with(policy, serving);
         let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
         let endpoints =

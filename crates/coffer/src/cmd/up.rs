@@ -1,8 +1,11 @@
 //! `coffer up`: the whole chain in one process.
 
+mod readiness;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use coffer_control_plane::{ControlPlane, DataDir, ErrorKind, ServerOptions, certificate};
 use coffer_keys::escrow::Recipients;
@@ -124,6 +127,8 @@ impl Chain {
         server.prefix.clone_from(&options.etcd.etcd_prefix);
         (server.clock, server.random) = (clock.clone(), random.clone());
         (server.kubelets, server.audit_log) = (kubelets, audit_log);
+        let components = Arc::new(readiness::Components::default());
+        server.health_checks.push(components.clone());
         let control_plane = ControlPlane::start(server).map_err(|error| match error.kind() {
             ErrorKind::Security => Failure::problem(format!("{}: {error}", data.pki_path().display())).next(
                 "restore that directory from a backup, or move it away: new keys are then generated, which \
@@ -149,6 +154,7 @@ impl Chain {
             random: random.clone(),
             admin: client(admin()),
             retire: options.retire,
+            synced: components.operator.clone(),
         };
         let (mut operator, stop_operator) = (JoinSet::new(), CancellationToken::new());
         operator.spawn(operator::start(operator_parts, stop_operator.clone()));
@@ -162,8 +168,12 @@ impl Chain {
             recipients,
             metrics: control_plane.metrics.clone(),
         };
+        keys.announce();
+        components.keys.store(true, Ordering::Release);
+        let reported = components.clone();
+        let report = move |is_current| reported.escrow.store(is_current, Ordering::Release);
         // The server is announced only afterwards, so that even the first snapshot has the escrow.
-        if let Some(escrow) = keys.start_escrow().await {
+        if let Some(escrow) = keys.start_escrow(report).await {
             let escrow = stop.clone().run_until_cancelled_owned(Box::pin(escrow));
             parts.spawn(async move {
                 escrow.await;
@@ -173,7 +183,10 @@ impl Chain {
         parts.spawn(keys.run(stop.clone()));
         let node_client = client(node_user(&options.node_name));
         let metrics = control_plane.metrics.clone();
-        let node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
+        let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
+        let (started, registered) = tokio::sync::oneshot::channel();
+        node.started = Some(started);
+        tokio::spawn(async move { components.node.store(registered.await.is_ok(), Ordering::Release) });
         let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
         let node_stop = stop.clone();
         let url = format!("https://{address}");

@@ -49,6 +49,11 @@ impl Copier {
         self.failure = failure;
     }
 
+    /// Whether the last check failed.
+    pub fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
     async fn reconcile(&self) -> Result<(), Error> {
         let leases = list(&self.api, &LEASES, ESCROW).await?;
         let escrows: Vec<NodeEscrow> = leases.iter().filter_map(NodeEscrow::of).collect();

@@ -17,6 +17,7 @@ use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::kv::Kv;
 use coffer_types::random::uuid;
+use coffer_types::time::Clock as _;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
@@ -189,8 +190,14 @@ pub(crate) struct Embedded {
 
 impl Embedded {
     /// Stores the escrow, and returns the task that keeps it up to date. Returns `None` without a recipient.
-    pub(crate) async fn start_escrow(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+    ///
+    /// After each check, `report` receives whether a new snapshot would have the escrow that was requested.
+    pub(crate) async fn start_escrow<R: Fn(bool) + Send>(
+        &self,
+        report: R,
+    ) -> Option<impl Future<Output = ()> + Send + use<R>> {
         if self.recipients.is_unset() {
+            report(true);
             return None;
         }
         let api = Api::new(self.client.clone());
@@ -204,8 +211,19 @@ impl Embedded {
         let interval = self.timing.poll_interval;
         let gauge = escrow_gauge(&self.metrics, &self.recipients);
         Some(async move {
-            futures::future::join(keeper.run(interval, gauge), copier.run(&*clock, interval)).await;
+            loop {
+                let is_current = keeper.check().await;
+                gauge(is_current);
+                copier.check().await;
+                report(is_current && !copier.has_failed());
+                clock.sleep(interval).await;
+            }
         })
+    }
+
+    /// Publishes the metric by which `coffer keys` recognizes this server.
+    pub(crate) fn announce(&self) {
+        self.metrics.gauge(EMBEDDED, "1 if this process can rotate its own keys.", &[]).set(&[], 1.0);
     }
 
     fn node(&self) -> String {
@@ -214,7 +232,6 @@ impl Embedded {
 
     /// Does nothing until rotation is set up. A change of role restarts only the manager.
     pub(crate) async fn run(self, stop: CancellationToken) -> Result<(), Failure> {
-        self.metrics.gauge(EMBEDDED, "1 if this process can rotate its own keys.", &[]).set(&[], 1.0);
         let node = self.node();
         let mut manager = new_manager(Api::new(self.client.clone()), self.timing, self.metrics)?;
         manager.store = Some(self.store);

@@ -139,12 +139,15 @@ pub(crate) struct Parts {
     pub(crate) admin: Client,
     /// `None` selects the quick rotations of the demo.
     pub(crate) retire: Option<RetireFlags>,
+    /// Cancelled once the caches are filled.
+    pub(crate) synced: CancellationToken,
 }
 
 /// Runs an operator until `stop`.
 pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), Failure> {
     let mut config = OperatorConfig::new(parts.client, parts.clock, parts.random);
     config.concurrent = CONCURRENT;
+    config.synced = parts.synced;
     let mut options = default_options(&config);
     options.rotations = match &parts.retire {
         Some(flags) => {

@@ -1,43 +1,70 @@
 //! `coffer kms-plugin`: a KMS v2 plugin on a Unix socket.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
-use coffer_keys::kms_plugin::transit::{Transit, TransitConfig, TransitError};
-use coffer_keys::kms_plugin::{Backend, BackendError, KeyFileError, LocalKeys, Socket, SocketError, serve};
+use coffer_keys::kms_plugin::transit::{AppRole, Transit, TransitConfig, TransitError};
+use coffer_keys::kms_plugin::{Backend, BackendError, KeyFileError, LocalKeys, Plugin, Socket, SocketError};
 use coffer_runtime::clock::SystemClock;
+use coffer_runtime::health;
+use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::kms::socket_name;
-use coffer_types::SecretBytes;
 use coffer_types::random::Random;
+use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::cli::KmsPlugin;
+use crate::cmd::operator::process;
 use crate::exit::{Exit, Failure};
 use crate::say;
 use crate::signals::{self, Signals};
 
-/// Runs until it is asked to end. Nothing is served before the backend has shown that it works.
+/// Runs until it is asked to end.
 pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     let path = socket_name(&flags.listen).map_err(|error| {
         Failure::usage(format!("--listen: {error}")).next("write it as: --listen unix:///run/coffer/kms.sock")
     })?;
-    if !path.starts_with('/') {
+    if !path.starts_with(['/', '@']) || path == "@" {
         return Err(Failure::usage(format!("--listen {:?} has no path", flags.listen))
             .next("write it as: --listen unix:///run/coffer/kms.sock"));
     }
-    let backend = backend(flags, &random).await?;
-    let key = try_out(&*backend, &*random).await?;
-    let (listener, socket) = Socket::bind(path.as_ref()).map_err(|error| match error {
+    let metrics = Arc::new(Registry::default());
+    let plugin = Plugin::new(backend(flags, &random).await?, Arc::new(SystemClock::new()), &metrics);
+    let state = match plugin.check().await {
+        Ok(key) => format!("under key {key}"),
+        // A pod that exits is restarted up to five minutes later, which would prolong an outage of the backend.
+        Err(error) if flags.healthz_addr.0.is_some() => {
+            tracing::warn!(%error, "the backend is unhealthy");
+            "without a working key".to_owned()
+        }
+        Err(error) => return Err(refused(&error)),
+    };
+
+    let (listener, socket) = bind(&path).map_err(|error| match &error {
         SocketError::InUse(_) => {
             Failure::problem(&error).next("stop it, or specify another path with --listen")
         }
+        SocketError::Files { source, .. } if source.kind() == ErrorKind::PermissionDenied => Failure::problem(&error)
+            .next("run the plugin as the owner of the socket's directory, or specify another path with --listen"),
         _ => Failure::problem(&error).next("specify another path with --listen"),
     })?;
     let stop = CancellationToken::new();
-    let serving = tokio::spawn(serve(listener, backend, stop.clone()));
-    say(&format!("coffer: the KMS plugin serves unix://{path} under key {key} until Ctrl-C"));
+    let mut line = format!(
+        "coffer: the KMS plugin serves unix:///{} {state} until Ctrl-C",
+        path.trim_start_matches('/')
+    );
+    if let Some(address) = flags.healthz_addr.0 {
+        let (listener, address) = process::bind(address, "--healthz-addr").await?;
+        tokio::spawn(health::serve(listener, Some(plugin.health()), Some(metrics), stop.clone()));
+        line += &format!("; probes and metrics at http://{address}");
+    }
+    let only_uid = socket.is_none().then(|| rustix::process::geteuid().as_raw());
+    let serving = tokio::spawn(plugin.serve(listener, only_uid, stop.clone()));
+    say(&line);
+
     signals.asked_to_end().await;
     // New calls find nobody; those on their way are answered.
     drop(socket);
@@ -45,6 +72,19 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
     serving.await.map_err(|_| Failure::problem("the plugin stopped"))?;
     signals::ended();
     Ok(Exit::Done)
+}
+
+/// Returns the listener, and its file unless the socket is abstract.
+fn bind(path: &str) -> Result<(UnixListener, Option<Socket>), SocketError> {
+    let Some(name) = path.strip_prefix('@') else {
+        return Socket::bind(path.as_ref()).map(|(listener, socket)| (listener, Some(socket)));
+    };
+    match UnixListener::bind(format!("\0{name}")) {
+        Ok(listener) => Ok((listener, None)),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(SocketError::InUse(path.into())),
+        Err(error) if error.kind() == ErrorKind::InvalidInput => Err(SocketError::TooLong(path.into())),
+        Err(source) => Err(SocketError::Files { action: "bind", path: path.into(), source }),
+    }
 }
 
 async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn Backend>, Failure> {
@@ -65,9 +105,7 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
     if let Some(token) = token(&flags.pkcs11, random)? {
         return Ok(token);
     }
-    let (Some(address), Some(key), Some(token_file)) =
-        (&flags.transit_address, &flags.transit_key, &flags.transit_token_file)
-    else {
+    let (Some(address), Some(key)) = (&flags.transit_address, &flags.transit_key) else {
         return Err(Failure::usage("no backend was specified").next(
             "specify one with --key-file, or with --transit-address, --transit-key and --transit-token-file",
         ));
@@ -81,21 +119,30 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         mount: flags.transit_mount.clone(),
         key: key.clone(),
         namespace: flags.transit_namespace.clone(),
-        token_file: token_file.clone(),
+        token_file: flags.transit_token_file.clone().unwrap_or_default(),
         authority,
         proxies: crate::environment::proxies(),
         clock: Arc::new(SystemClock::new()),
     };
-    Ok(Arc::new(Transit::new(config).map_err(invalid_transit)?))
+    let transit = match flags.transit_role_id_file.clone().zip(flags.transit_secret_id_file.clone()) {
+        Some((role_id, secret_id)) => {
+            Transit::with_app_role(config, AppRole::new(&flags.transit_approle_mount, role_id, secret_id))
+                .map_err(|error| {
+                    invalid_transit(error, "each of --transit-role-id-file and --transit-secret-id-file")
+                })
+        }
+        None => Transit::new(config).map_err(|error| invalid_transit(error, "--transit-token-file")),
+    };
+    Ok(Arc::new(transit?))
 }
 
-fn invalid_transit(error: TransitError) -> Failure {
+fn invalid_transit(error: TransitError, file_flags: &str) -> Failure {
     let usage = Failure::usage(format!("--transit-{error}"));
     match error {
         TransitError::Address(_) => usage.next("write it as http://HOST:PORT or https://HOST:PORT"),
         TransitError::Name { .. } => usage.next("use only letters, digits, '-', '_', '.' and '/'"),
         TransitError::Token(_) => {
-            Failure::unreachable(error).next("set --transit-token-file to a readable file")
+            Failure::unreachable(error).next(format!("set {file_flags} to a readable file"))
         }
         TransitError::Tls(_) => Failure::problem(error),
     }
@@ -126,27 +173,13 @@ fn token(
     Ok(Some(Arc::new(token)))
 }
 
-/// Encrypts and decrypts once; gives the key's name.
-async fn try_out(backend: &dyn Backend, random: &dyn Random) -> Result<String, Failure> {
-    let key = backend.current_key_id().await.map_err(|error| refused(&error))?;
-    let mut bytes = vec![0; 32];
-    random.fill(&mut bytes).map_err(Failure::problem)?;
-    let probe = SecretBytes::new(bytes);
-    let encrypted = backend.encrypt(&probe).await.map_err(|error| refused(&error))?;
-    let decrypted = backend.decrypt(&encrypted).await.map_err(|error| refused(&error))?;
-    if decrypted != probe {
-        return Err(Failure::problem("the backend failed an encrypt and decrypt round trip"));
-    }
-    Ok(key)
-}
-
 fn refused(error: &BackendError) -> Failure {
     match error {
         BackendError::Denied(_) => Failure::problem(error).next(
-            "the token must be allowed to read MOUNT/keys/KEY and to update MOUNT/encrypt/KEY and MOUNT/decrypt/KEY",
+            "the credentials must be valid, and allowed to read MOUNT/keys/KEY and to update MOUNT/encrypt/KEY and MOUNT/decrypt/KEY",
         ),
         BackendError::Unavailable(_) => {
-            Failure::unreachable(error).next("start it, or specify another with --transit-address")
+            Failure::unreachable(error).next("start or unseal it, or specify another with --transit-address")
         }
         BackendError::NoSuchKey(_) => {
             Failure::problem(error).next("specify an existing key, or create one with: bao write -f MOUNT/keys/KEY")

@@ -60,7 +60,7 @@ impl From<Error> for Failure {
             ErrorKind::StoreRequest => unreachable(error),
             ErrorKind::InvalidEncryption => problem(error).next("check it with: coffer config check FILE"),
             ErrorKind::PluginUnhealthy => {
-                unreachable(error).next("start it on the configured endpoint, or remove it from the file")
+                unreachable(error).next("start the plugin or fix the cause that it reports, and keep its provider in the file: stored values need it")
             }
             ErrorKind::ForeignSecrets => problem(error)
                 .next("restore the keys that they were written under from a backup, or specify another store"),

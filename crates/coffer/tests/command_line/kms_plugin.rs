@@ -1,10 +1,16 @@
 //! `coffer kms-plugin` and what keeps it from starting.
 
+use std::io::Write as _;
+use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
+use std::sync::Arc;
 
-use coffer_sim::peers::{Process, run};
+use coffer_keys::kms_plugin::{LocalKeys, Plugin};
+use coffer_sim::peers::{Process, free_port, request, run, until};
+use coffer_sim::{SeededRandom, SimClock};
+use tokio::io::AsyncReadExt as _;
 
 use super::fixture::{Fixture, coffer};
 
@@ -50,9 +56,9 @@ fn what_keeps_it_from_starting() {
          unix:///run/coffer/kms.sock\n",
     );
     check(
-        &["--key-file=keys", "--listen=unix:///@abstract"],
+        &["--key-file=keys", "--listen=unix:///@"],
         2,
-        "coffer: --listen \"unix:///@abstract\" has no path\n  write it as: --listen unix:///run/coffer/kms.sock\n",
+        "coffer: --listen \"unix:///@\" has no path\n  write it as: --listen unix:///run/coffer/kms.sock\n",
     );
     check(
         &["--transit-address=localhost", "--transit-key=k", "--transit-token-file=token", &listen],
@@ -74,6 +80,27 @@ fn what_keeps_it_from_starting() {
         3,
         "coffer: cannot read missing: No such file or directory (os error 2)\n  set --transit-token-file to a readable file\n",
     );
+    write(&at.join("empty"), "\n", 0o600);
+    write(&at.join("largest"), &"a".repeat(16_384), 0o600);
+    write(&at.join("large"), &"a".repeat(16_385), 0o600);
+    for (file, problem) in
+        [("empty", "contains no secret ID"), ("large", "is too large for a secret ID: at most 16384 bytes")]
+    {
+        let secret_id = format!("--transit-secret-id-file={file}");
+        check(
+            &[
+                "--transit-address=http://localhost:1",
+                "--transit-key=k",
+                "--transit-role-id-file=largest",
+                &secret_id,
+                &listen,
+            ],
+            3,
+            &format!(
+                "coffer: {file} {problem}\n  set each of --transit-role-id-file and --transit-secret-id-file to a readable file\n"
+            ),
+        );
+    }
     let in_use =
         "coffer: another plugin serves DIR/kms.sock\n  stop it, or specify another path with --listen\n";
     let other = UnixListener::bind(&socket).expect("can be bound");
@@ -112,4 +139,52 @@ fn it_serves_until_it_is_asked_to_end() {
         "{log}"
     );
     assert!(!log.contains("QUFB"), "{log}");
+}
+
+#[test]
+fn with_a_health_port_it_outlasts_its_backend_and_explains_an_old_servers_call() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let at = directory.path();
+    write(&at.join("id"), "CANARY", 0o600);
+    let name = format!("coffer-test-{}", std::process::id());
+    let [health, absent] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let line = format!(
+        "kms-plugin --listen=unix:///@{name} --healthz-addr={health} --transit-address=http://{absent} \
+         --transit-key=k --transit-role-id-file=id --transit-secret-id-file=id"
+    );
+    let mut plugin = Process::start("plugin", coffer(at).env("COFFER_LOG", "warn").args(line.split(' ')), at);
+    let get = |path| request(&format!("http://{health}"), "GET", path, &[], "");
+    plugin.wait_until(|| get("/healthz").is_some_and(|response| response.status == 200));
+    assert_eq!(get("/readyz").expect("a response").status, 500);
+    let second = run(coffer(at).args(line.split(' ')));
+    assert!(second.code == 1 && second.stderr.contains("another plugin serves @"), "{second:?}");
+
+    // The preface, empty SETTINGS, and HEADERS of a POST whose authority is an encoded path.
+    let call = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x0b\x01\x04\0\0\0\x01\x83\x86\x84\x01\x06%2Fkms";
+    let address = SocketAddr::from_abstract_name(name).expect("a short name");
+    let mut stream = UnixStream::connect_addr(&address).expect("connected");
+    stream.write_all(call).expect("sent");
+    until("the remedy", || plugin.log().contains("1.29 to 1.31 needs an abstract socket").then_some(()));
+    let metrics = get("/metrics").expect("a response").body;
+    assert!(metrics.contains("coffer_kms_rejections_total{reason=\"malformed\"} 1"), "{metrics}");
+    assert!(plugin.log().contains("login cannot be reached") && !plugin.log().contains("CANARY"));
+}
+
+#[tokio::test]
+async fn only_the_allowed_uid_gets_a_response() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("keys");
+    write(&file, KEYS, 0o600);
+    let keys = Arc::new(LocalKeys::open(&file, Arc::new(SeededRandom::new(1))).expect("valid"));
+    let own = rustix::process::geteuid().as_raw();
+    for allowed in [own, own + 1] {
+        let path = directory.path().join(allowed.to_string());
+        let listener = tokio::net::UnixListener::bind(&path).expect("can be bound");
+        let plugin = Plugin::new(keys.clone(), Arc::new(SimClock::default()), &Default::default());
+        tokio::spawn(plugin.serve(listener, Some(allowed), Default::default()));
+
+        // An HTTP/2 server sends its settings first.
+        let mut stream = tokio::net::UnixStream::connect(path).await.expect("connected");
+        assert_eq!(stream.read_u8().await.is_ok(), allowed == own);
+    }
 }

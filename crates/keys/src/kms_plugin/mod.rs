@@ -2,9 +2,11 @@
 //!
 //! A [`Backend`] holds the keys: a local file, a transit engine or a PKCS#11 token.
 
+mod health;
 mod local;
 #[cfg(feature = "pkcs11")]
 pub mod pkcs11;
+mod resets;
 mod serve;
 mod socket;
 pub mod transit;
@@ -12,9 +14,10 @@ pub mod transit;
 use async_trait::async_trait;
 use coffer_crypto::kms::KmsEncrypted;
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 
 pub use local::{KeyFileError, LocalKeys};
-pub use serve::serve;
+pub use serve::{Plugin, serve};
 pub use socket::{Socket, SocketError};
 
 /// Why a backend did not do it. Never holds a plaintext, a key or a credential.
@@ -37,7 +40,7 @@ pub enum BackendError {
 /// What encrypts and decrypts.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// The key that encrypts now, after making sure that it would: what `Status` answers.
+    /// The key that encrypts now, which `Status` reports.
     /// Names of keys that differ in any byte differ too.
     async fn current_key_id(&self) -> Result<String, BackendError>;
 
@@ -49,4 +52,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Keeps its credentials valid. [`serve`] runs it in the background and drops it at the end.
     async fn maintain(&self) {}
+
+    /// When its credentials expire, if [`Backend::maintain`] has found that it cannot prevent that.
+    fn credential_end(&self) -> Option<Timestamp> {
+        None
+    }
 }

@@ -1,23 +1,30 @@
 //! The three methods over gRPC.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use coffer_crypto::kms::KmsEncrypted;
 use coffer_crypto::kms::wire::v2::{
     DECRYPT_METHOD, DecryptRequest, DecryptResponse, ENCRYPT_METHOD, EncryptRequest, EncryptResponse,
     STATUS_METHOD, StatusRequest, StatusResponse,
 };
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::health::Health;
+use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
+use tokio_util::io::InspectWriter;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
@@ -26,6 +33,8 @@ use tonic::{Code, Request, Response, Status};
 use tonic_prost::ProstCodec;
 use tower::service_fn;
 
+use super::health::Monitor;
+use super::resets::Resets;
 use super::{Backend, BackendError};
 
 const VERSION: &str = "v2";
@@ -34,59 +43,156 @@ const WELL: &str = "ok";
 const LARGEST_REQUEST: usize = 1 << 20;
 /// How many servers may be connected: one plugin serves the server beside it, or a few in a test.
 const MOST_CONNECTIONS: usize = 64;
+/// The least time between two warnings about rejections of one kind. Servers retry every few seconds.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Answers on `listener` until `stop`.
 pub async fn serve(listener: UnixListener, backend: Arc<dyn Backend>, stop: CancellationToken) {
-    let maintained = Arc::clone(&backend);
-    let _maintenance = AbortOnDropHandle::new(tokio::spawn(async move { maintained.maintain().await }));
-    let plugin = Plugin { backend, known: Arc::default() };
-    let mut connections = JoinSet::new();
-    loop {
-        let stream = tokio::select! {
-            () = stop.cancelled() => break,
-            Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    // Out of descriptors, most likely: waiting for one to end is all that helps.
-                    tracing::warn!(%error, "a connection could not be accepted");
-                    connections.join_next().await;
-                    continue;
-                }
-            },
-        };
-        if MOST_CONNECTIONS <= connections.len() {
-            tracing::warn!(limit = MOST_CONNECTIONS, "rejected a connection: too many are open");
-            continue;
+    Plugin::new(backend, Arc::new(SystemClock::new()), &Registry::default())
+        .serve(listener, None, stop)
+        .await;
+}
+
+/// A plugin with health checks and metrics. Clones share them.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Plugin {
+    backend: Arc<dyn Backend>,
+    clock: Arc<dyn Clock>,
+    monitor: Arc<Monitor>,
+    health: Arc<Health>,
+    calls: Arc<Family>,
+    rejections: Arc<Family>,
+    /// By the reason of a rejection, in monotonic time.
+    next_warnings: Arc<Mutex<HashMap<&'static str, Duration>>>,
+}
+
+impl Plugin {
+    /// Registers its metrics. It is not ready until a check has passed.
+    pub fn new(backend: Arc<dyn Backend>, clock: Arc<dyn Clock>, metrics: &Registry) -> Self {
+        let monitor = Arc::new(Monitor::new(backend.clone(), clock.clone()));
+        Self {
+            health: monitor.export(metrics),
+            calls: metrics.counter(
+                "coffer_kms_calls_total",
+                "Completed calls of the plugin.",
+                &["method", "result"],
+            ),
+            rejections: metrics.counter(
+                "coffer_kms_rejections_total",
+                "Rejected connections and calls.",
+                &["reason"],
+            ),
+            next_warnings: Arc::default(),
+            backend,
+            clock,
+            monitor,
         }
-        let (plugin, stop) = (plugin.clone(), stop.clone());
-        connections.spawn(async move {
-            let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
-                .serve_connection(TokioIo::new(stream), TowerToHyperService::new(plugin));
-            let mut connection = std::pin::pin!(connection);
-            let ended = tokio::select! {
-                ended = connection.as_mut() => ended,
-                () = stop.cancelled() => {
-                    connection.as_mut().graceful_shutdown();
-                    connection.await
-                }
+    }
+
+    /// The checks for `/readyz`.
+    pub fn health(&self) -> Arc<Health> {
+        self.health.clone()
+    }
+
+    /// Encrypts and decrypts a value, as `Status` does, and returns the ID of the write key.
+    pub async fn check(&self) -> Result<String, BackendError> {
+        self.monitor.check().await
+    }
+
+    /// Serves until `stop`. An abstract socket has no permissions, so it needs `only_uid`.
+    pub async fn serve(self, listener: UnixListener, only_uid: Option<u32>, stop: CancellationToken) {
+        let backend = self.backend.clone();
+        let _maintenance = AbortOnDropHandle::new(tokio::spawn(async move { backend.maintain().await }));
+        let monitor = self.monitor.clone();
+        let _checks = AbortOnDropHandle::new(tokio::spawn(async move { monitor.run().await }));
+        let mut connections = JoinSet::new();
+        loop {
+            let stream = tokio::select! {
+                () = stop.cancelled() => break,
+                Some(_) = connections.join_next() => continue,
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, _)) => stream,
+                    Err(error) => {
+                        // Out of descriptors, most likely: waiting for one to end is all that helps.
+                        tracing::warn!(%error, "a connection could not be accepted");
+                        connections.join_next().await;
+                        continue;
+                    }
+                },
             };
-            if let Err(error) = ended {
-                tracing::debug!(%error, "a connection ended");
+            if let Some(Err(message)) = only_uid.map(|uid| check_caller(&stream, uid)) {
+                self.note_rejection("uid", &message);
+            } else if MOST_CONNECTIONS <= connections.len() {
+                self.note_rejection(
+                    "connections",
+                    &format!("rejected a connection: {MOST_CONNECTIONS} are open"),
+                );
+            } else {
+                connections.spawn(self.clone().serve_connection(stream, stop.clone()));
+            }
+        }
+        while connections.join_next().await.is_some() {}
+    }
+
+    async fn serve_connection(self, stream: UnixStream, stop: CancellationToken) {
+        let service = TowerToHyperService::new(Service(self.clone()));
+        let mut resets = Resets::default();
+        let stream = InspectWriter::new(stream, move |written: &[u8]| {
+            if resets.found_in(written) {
+                self.note_rejection(
+                    "malformed",
+                    "rejected a malformed call. kube-apiserver 1.29 to 1.31 needs an abstract socket: use \
+                     unix:///@coffer-kms both for --listen and as the provider's endpoint",
+                );
             }
         });
+        let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+            .serve_connection(TokioIo::new(stream), service);
+        let mut connection = std::pin::pin!(connection);
+        let ended = tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = stop.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = ended {
+            tracing::debug!(%error, "a connection ended");
+        }
     }
-    while connections.join_next().await.is_some() {}
+
+    fn note_rejection(&self, reason: &'static str, message: &str) {
+        self.rejections.increment(&[reason]);
+        let now = self.clock.monotonic();
+        let mut next_warnings = self.next_warnings.lock();
+        let next = next_warnings.entry(reason).or_default();
+        if *next <= now {
+            *next = now + WARNING_INTERVAL;
+            tracing::warn!("{message}");
+        }
+    }
+
+    fn count<T>(&self, method: &str, result: Result<T, BackendError>) -> Result<T, BackendError> {
+        self.calls.increment(&[method, if result.is_ok() { "success" } else { "failure" }]);
+        result
+    }
+}
+
+fn check_caller(stream: &UnixStream, allowed: u32) -> Result<(), String> {
+    match stream.peer_cred().map(|caller| caller.uid()) {
+        Ok(uid) if uid == allowed => Ok(()),
+        Ok(uid) => Err(format!(
+            "rejected a caller with UID {uid}: an abstract socket serves only the plugin's UID, {allowed}"
+        )),
+        Err(error) => Err(format!("rejected a caller whose UID is unknown: {error}")),
+    }
 }
 
 #[derive(Clone)]
-struct Plugin {
-    backend: Arc<dyn Backend>,
-    /// The last key that the backend named: what `Status` names while the backend is away.
-    known: Arc<Mutex<String>>,
-}
+struct Service(Plugin);
 
-impl tower::Service<http::Request<Incoming>> for Plugin {
+impl tower::Service<http::Request<Incoming>> for Service {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -96,7 +202,7 @@ impl tower::Service<http::Request<Incoming>> for Plugin {
     }
 
     fn call(&mut self, request: http::Request<Incoming>) -> Self::Future {
-        let plugin = self.clone();
+        let plugin = self.0.clone();
         Box::pin(async move {
             Ok(match request.uri().path() {
                 STATUS_METHOD => answer(request, move |asked| plugin.clone().status(asked)).await,
@@ -131,25 +237,19 @@ where
 impl Plugin {
     /// Always an answer: a server that gets none cannot tell a sick backend from a dead plugin.
     async fn status(self, _: StatusRequest) -> Result<StatusResponse, Status> {
-        let healthz = match self.backend.current_key_id().await {
-            Ok(key_id) => {
-                *self.known.lock() = key_id;
-                WELL.to_owned()
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the backend is unhealthy");
-                error.to_string()
-            }
+        let (healthz, key_id) = match self.count("Status", self.check().await) {
+            Ok(key_id) => (WELL.to_owned(), key_id),
+            Err(error) => (error.to_string(), self.monitor.key_id()),
         };
-        let key_id = self.known.lock().clone();
         Ok(StatusResponse { version: VERSION.to_owned(), healthz, key_id })
     }
 
     async fn encrypt(self, request: EncryptRequest) -> Result<EncryptResponse, Status> {
         let EncryptRequest { plaintext, uid } = request;
         let plaintext = SecretBytes::new(plaintext);
-        let encrypted =
-            self.backend.encrypt(&plaintext).await.map_err(|error| refused("Encrypt", &uid, &error))?;
+        let encrypted = self
+            .count("Encrypt", self.backend.encrypt(&plaintext).await)
+            .map_err(|error| refused("Encrypt", &uid, &error))?;
         let KmsEncrypted { ciphertext, key_id, annotations } = encrypted;
         Ok(EncryptResponse { ciphertext, key_id, annotations })
     }
@@ -157,8 +257,9 @@ impl Plugin {
     async fn decrypt(self, request: DecryptRequest) -> Result<DecryptResponse, Status> {
         let DecryptRequest { ciphertext, uid, key_id, annotations } = request;
         let encrypted = KmsEncrypted { ciphertext, key_id, annotations };
-        let plaintext =
-            self.backend.decrypt(&encrypted).await.map_err(|error| refused("Decrypt", &uid, &error))?;
+        let plaintext = self
+            .count("Decrypt", self.backend.decrypt(&encrypted).await)
+            .map_err(|error| refused("Decrypt", &uid, &error))?;
         Ok(DecryptResponse { plaintext: plaintext.expose().to_vec() })
     }
 }

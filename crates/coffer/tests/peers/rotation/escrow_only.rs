@@ -64,7 +64,8 @@ fn snapshots_without_any_rotation_are_recovered_or_name_what_they_need() {
     // Another tool replaces the key and adds a KMS plugin while no agent runs.
     cluster.delete(&format!("{SECRETS}/one"));
     cluster.lose_unrotated_node();
-    let endpoint = format!("unix://{}", cluster.path("kms.sock").display());
+    // This test also runs on kube-apiserver 1.30, which needs an abstract socket.
+    let endpoint = format!("unix:///@coffer-escrow-{}", std::process::id());
     let _plugin = plugin(&cluster, &endpoint);
     let kms = json!({"apiVersion": "v2", "name": "vault", "endpoint": endpoint, "timeout": "1m"});
     let with_kms = json!({"resources": ["configmaps"], "providers": [{"kms": kms}, {"identity": {}}]});
@@ -96,7 +97,9 @@ fn plugin(cluster: &Cluster, endpoint: &str) -> Process {
     let mut command = quiet();
     command.args(["kms-plugin", "--listen", endpoint, "--key-file"]).arg(keys);
     let mut process = Process::start("kms", &mut command, &cluster.path(""));
-    process.wait_until(|| cluster.path("kms.sock").exists());
+    process.wait_until(|| {
+        std::fs::read_to_string(cluster.path("kms.log")).is_ok_and(|log| log.contains("plugin serves"))
+    });
     process
 }
 

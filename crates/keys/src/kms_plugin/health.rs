@@ -1,0 +1,149 @@
+//! Whether the backend can do its job now. `Status`, `/readyz` and the metrics share this verdict.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_crypto::kms::KmsEncrypted;
+use coffer_runtime::health::Health;
+use coffer_runtime::metrics::{Counted, Registry};
+use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+
+use super::{Backend, BackendError};
+
+/// The pause between the plugin's own checks.
+const INTERVAL: Duration = Duration::from_secs(15);
+/// The time limit of one check.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// What a check encrypts. It has the size of an API server's seed.
+const PROBE: &[u8; 32] = b"coffer kms-plugin: health check.";
+
+pub(super) struct Monitor {
+    backend: Arc<dyn Backend>,
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The result of the last check.
+    result: Option<Result<(), BackendError>>,
+    /// The last ID of a write key that worked.
+    key_id: String,
+    /// The probe under the write key. After a rotation, it is replaced only once it has been decrypted again.
+    witness: Option<KmsEncrypted>,
+    /// Whether a write key was replaced and no longer decrypts.
+    has_lost_key: bool,
+}
+
+impl Monitor {
+    pub(super) fn new(backend: Arc<dyn Backend>, clock: Arc<dyn Clock>) -> Self {
+        Self { backend, clock, state: Mutex::default() }
+    }
+
+    /// The last ID of a write key that worked; empty if none has.
+    pub(super) fn key_id(&self) -> String {
+        self.state.lock().key_id.clone()
+    }
+
+    /// Encrypts and decrypts a value, and returns the ID of the write key. It logs changes after the first check.
+    pub(super) async fn check(&self) -> Result<String, BackendError> {
+        let result = tokio::select! {
+            biased;
+            result = self.round_trip() => result,
+            () = self.clock.sleep(TIMEOUT) => {
+                Err(BackendError::Unavailable(format!("the backend did not respond within {} s", TIMEOUT.as_secs())))
+            }
+        };
+
+        let mut state = self.state.lock();
+        let verdict = result.clone().map(|key_id| state.key_id = key_id);
+        if state.result.as_ref().is_some_and(|last| *last != verdict) {
+            match &result {
+                Ok(key) => tracing::info!(key, "the backend is healthy again"),
+                Err(error) => tracing::warn!(%error, "the backend is unhealthy"),
+            }
+        }
+        state.result = Some(verdict);
+        result
+    }
+
+    /// Checks at each interval, so that a fault shows although no server calls.
+    pub(super) async fn run(&self) -> Infallible {
+        loop {
+            self.clock.sleep(INTERVAL).await;
+            // The check records and logs its own result.
+            let _ = self.check().await;
+        }
+    }
+
+    async fn round_trip(&self) -> Result<String, BackendError> {
+        // This comes first, because the transit engine may create a missing key when it encrypts.
+        let key_id = self.backend.current_key_id().await?;
+        let encrypted = self.backend.encrypt(&SecretBytes::new(PROBE.to_vec())).await?;
+        self.decrypt_probe(&encrypted).await?;
+        self.check_previous_key(encrypted).await;
+        Ok(key_id)
+    }
+
+    async fn decrypt_probe(&self, encrypted: &KmsEncrypted) -> Result<(), BackendError> {
+        if self.backend.decrypt(encrypted).await?.expose() != PROBE {
+            return Err(BackendError::Invalid(
+                "the backend failed an encrypt and decrypt round trip".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Notices a key that was deleted and created again, which passes the round trip.
+    ///
+    /// That must not fail `Status`: a running server can still rewrite its values under the new key, but only
+    /// while the plugin reports that it is healthy.
+    async fn check_previous_key(&self, current: KmsEncrypted) {
+        let previous = self.state.lock().witness.clone().filter(|witness| witness.key_id != current.key_id);
+        if let Some(previous) = previous
+            && let Err(error) = self.decrypt_probe(&previous).await
+        {
+            let is_lost = matches!(error, BackendError::Invalid(_) | BackendError::NoSuchKey(_));
+            if is_lost && !std::mem::replace(&mut self.state.lock().has_lost_key, true) {
+                tracing::error!(
+                    key = previous.key_id,
+                    %error,
+                    "the previous write key no longer decrypts: restore it, or run `coffer keys migrate` before any \
+                     API server restarts"
+                );
+            }
+            return;
+        }
+
+        let mut state = self.state.lock();
+        state.witness = Some(current);
+        if std::mem::take(&mut state.has_lost_key) {
+            tracing::info!("the previous write key decrypts again");
+        }
+    }
+
+    /// Returns the readiness checks, and publishes them and the token's lifetime in `metrics`.
+    pub(super) fn export(self: &Arc<Self>, metrics: &Registry) -> Arc<Health> {
+        let health = Arc::new(Health::default());
+        let monitor = self.clone();
+        health.add("key", move || monitor.state.lock().result == Some(Ok(())));
+        let monitor = self.clone();
+        health.add("previous-key", move || !monitor.state.lock().has_lost_key);
+        health.export(metrics);
+
+        let help = "When a token expires that the plugin can neither renew further nor replace.";
+        let gauge = metrics.gauge("coffer_kms_token_end_timestamp_seconds", help, &[]);
+        let backend = self.backend.clone();
+        metrics.on_render(move || {
+            let mut series = Counted::default();
+            if let Some(end) = backend.credential_end() {
+                series.number(&[], end.as_second() as f64);
+            }
+            gauge.replace(series);
+        });
+        health
+    }
+}

@@ -1,0 +1,272 @@
+//! The health check and the token's life, against a model of OpenBao on a simulated clock.
+//! `cargo xtask conformance kms` uses the real server.
+
+use std::time::Duration;
+
+use coffer_http::Answer;
+use coffer_runtime::health::Health;
+use coffer_runtime::metrics::Registry;
+use coffer_sim::SimClock;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::Request;
+use parking_lot::Mutex;
+
+use super::*;
+use crate::kms_plugin::health::Monitor;
+
+const HOUR: u64 = 3600;
+const END: &str = "coffer_kms_token_end_timestamp_seconds";
+
+/// Times are in seconds.
+#[derive(Default)]
+struct Model {
+    clock: SimClock,
+    ttl: u64,
+    max_ttl: u64,
+    shows_max_ttl: bool,
+    /// The creation and the expiry of each token. A token is its index.
+    tokens: Vec<(u64, u64)>,
+    secret_id: &'static str,
+    failed_logins: Vec<u64>,
+    expired_uses: usize,
+    /// The key's creation time, which stands for its bytes too.
+    key: u64,
+    /// Requests whose path contains the text get this status and error. With status 0, they hang.
+    fault: Option<(&'static str, u16, &'static str)>,
+}
+
+impl Model {
+    fn issue(&mut self) -> String {
+        let now = self.clock.monotonic().as_secs();
+        self.tokens.push((now, now + self.ttl));
+        (self.tokens.len() - 1).to_string()
+    }
+
+    fn respond(&mut self, request: &Request<Vec<u8>>) -> Result<Value, (u16, &'static str)> {
+        let now = self.clock.monotonic().as_secs();
+        let path = request.uri().path();
+        let body: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        if let Some((_, status, error)) = self.fault.filter(|(text, ..)| path.contains(text)) {
+            return Err((status, error));
+        }
+        if path == "/v1/auth/approle/login" {
+            if body != json!({"role_id": "role", "secret_id": self.secret_id}) {
+                self.failed_logins.push(now);
+                return Err((400, "invalid secret_id CANARY"));
+            }
+            return Ok(json!({"auth": {"client_token": self.issue()}}));
+        }
+
+        let index = request.headers()["X-Vault-Token"].to_str().expect("text").parse().unwrap_or(usize::MAX);
+        let (created, expiry) = self.tokens.get_mut(index).ok_or((403, ""))?;
+        if *expiry <= now {
+            self.expired_uses += 1;
+            return Err((403, ""));
+        }
+        let prefix = format!("vault:v1:{}:", self.key);
+        let text = |field: &str| body[field].as_str().expect("text");
+        let data = match path {
+            "/v1/auth/token/renew-self" => {
+                *expiry = (now + self.ttl).min(*created + self.max_ttl);
+                return Ok(json!({"auth": {"lease_duration": *expiry - now}}));
+            }
+            "/v1/auth/token/lookup-self" => json!({
+                "creation_ttl": self.ttl, "ttl": *expiry - now, "creation_time": created,
+                "explicit_max_ttl": if self.shows_max_ttl { self.max_ttl } else { 0 },
+            }),
+            "/v1/transit/keys/k" => json!({"latest_version": 1, "keys": {"1": self.key}}),
+            "/v1/transit/encrypt/k" => json!({"ciphertext": prefix + text("plaintext")}),
+            "/v1/transit/decrypt/k" => {
+                json!({"plaintext": text("ciphertext").strip_prefix(&prefix).ok_or((400, ""))?})
+            }
+            _ => panic!("{path}"),
+        };
+        Ok(json!({"data": data}))
+    }
+}
+
+struct Server(Arc<Mutex<Model>>);
+
+#[async_trait]
+impl coffer_http::Transport for Server {
+    async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        let response = self.0.lock().respond(&request);
+        let (status, body) = match response {
+            Ok(body) => (200, body),
+            Err((0, _)) => std::future::pending().await,
+            Err((status, error)) => (status, json!({"errors": [error]})),
+        };
+        Ok(Answer { status, headers: Default::default(), body: SecretBytes::new(body.to_string().into()) })
+    }
+}
+
+struct World {
+    server: Arc<Mutex<Model>>,
+    /// Holds the token or the secret ID.
+    file: PathBuf,
+    monitor: Arc<Monitor>,
+    health: Arc<Health>,
+    metrics: Registry,
+    background: BoxFuture<'static, ()>,
+    _directory: tempfile::TempDir,
+}
+
+impl World {
+    /// Uses an AppRole if the model has a secret ID, and a token file otherwise.
+    fn new(mut model: Model) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [file, role] = ["credential", "role"].map(|name| directory.path().join(name));
+        let (source, credential) = match model.secret_id {
+            "" => (Source::File(file.clone()), model.issue()),
+            id => (Source::AppRole(AppRole::new("approle", role.clone(), file.clone())), id.to_owned()),
+        };
+        std::fs::write(&file, credential).expect("written");
+        std::fs::write(role, "role\n").expect("written");
+
+        model.clock.set_wall(Timestamp::UNIX_EPOCH);
+        let clock = Arc::new(model.clock.clone());
+        let server = Arc::new(Mutex::new(model));
+        let transport = Arc::new(Server(server.clone()));
+        let client = Client { transport, address: "http://bao.invalid".to_owned(), namespace: None };
+        let session = Session::new(client, source, clock.clone()).expect("readable");
+        let transit = Arc::new(Transit { session, mount: "transit".to_owned(), key: "k".to_owned() });
+        let monitor = Arc::new(Monitor::new(transit.clone(), clock));
+        let metrics = Registry::default();
+        let health = monitor.export(&metrics);
+        assert_eq!(health.failing(), ["key"], "nothing is known yet");
+
+        let running = monitor.clone();
+        let background =
+            async move { futures::future::join(transit.maintain(), running.run()).await.0 }.boxed();
+        let world = Self { server, file, monitor, health, metrics, background, _directory: directory };
+        world.check().expect("healthy");
+        world
+    }
+
+    fn with_app_role() -> Self {
+        Self::new(Model { ttl: 600, max_ttl: HOUR, secret_id: "CANARY", ..Model::default() })
+    }
+
+    fn check(&self) -> Result<String, String> {
+        self.monitor.check().now_or_never().expect("no waiting").map_err(|error| error.to_string())
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            (&mut self.background).now_or_never();
+            self.server.lock().clock.advance(Duration::from_secs(1));
+        }
+    }
+
+    fn token_end(&self) -> Option<u64> {
+        let metrics = self.metrics.render();
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(END))
+            .map(|value| value.trim().parse().expect("a number"))
+    }
+}
+
+#[test]
+fn each_fault_fails_the_check_with_its_cause_and_ends_by_itself() {
+    for (fault, cause) in [
+        (("/", 503, "Vault is sealed"), Some("the server is sealed")),
+        (("crypt/", 400, "refusing to use soft-deleted key"), Some("the key is soft-deleted")),
+        (("/keys/", 404, ""), Some("keys/k does not exist")),
+        (("/decrypt/", 403, ""), Some("decrypt/k rejected the token of the AppRole")),
+        (("/encrypt/", 500, "CANARY"), Some("returned status 500")),
+        (("/decrypt/", 0, ""), None),
+    ] {
+        let mut world = World::with_app_role();
+        world.server.lock().fault = Some(fault);
+        world.pass(31);
+        assert_eq!(world.health.failing(), ["key"], "{fault:?}");
+        if let Some(cause) = cause {
+            let error = world.check().expect_err(cause);
+            assert!(error.contains(cause) && !error.contains("CANARY"), "{error}");
+        }
+
+        world.server.lock().fault = None;
+        world.pass(16);
+        assert!(world.health.failing().is_empty(), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_recreated_key_fails_readiness_but_lets_the_servers_migrate() {
+    let mut world = World::with_app_role();
+    world.server.lock().key = 7;
+    world.pass(60);
+    assert_eq!(world.health.failing(), ["previous-key"]);
+    assert_eq!(world.check().as_deref(), Ok("transit/k/v1/7"));
+
+    world.server.lock().key = 0;
+    world.pass(16);
+    assert!(world.health.failing().is_empty());
+}
+
+#[test]
+fn an_app_role_logs_in_again_before_its_token_ends() {
+    for (fault, logins) in [(None, 3..=3), (Some(("renew-self", 400, "lease is not renewable")), 12..=37)] {
+        let mut world = World::with_app_role();
+        world.server.lock().fault = fault;
+        world.pass(2 * HOUR);
+        assert_eq!(world.token_end(), None);
+        let server = world.server.lock();
+        assert_eq!(server.expired_uses, 0);
+        assert!(logins.contains(&server.tokens.len()), "{:?}", server.tokens);
+    }
+}
+
+#[test]
+fn a_revoked_token_is_replaced_at_once_but_denials_cause_no_flood_of_logins() {
+    let world = World::with_app_role();
+    world.server.lock().tokens[0].1 = 0;
+    world.check().expect("a new login");
+
+    world.server.lock().fault = Some(("/decrypt/", 403, ""));
+    for _ in 0..20 {
+        world.check().expect_err("denied");
+    }
+    assert_eq!(world.server.lock().tokens.len(), 2);
+}
+
+#[test]
+fn a_destroyed_secret_id_shows_before_the_outage_and_locks_nobody_out() {
+    let mut world = World::with_app_role();
+    world.server.lock().secret_id = "next";
+    world.pass(HOUR - 300);
+    assert_eq!(world.token_end(), Some(HOUR));
+    world.check().expect("the token still works");
+
+    world.pass(HOUR);
+    let error = world.check().expect_err("no token");
+    assert!(error.starts_with("the AppRole login failed") && !error.contains("CANARY"), "{error}");
+    let failures = world.server.lock().failed_logins.clone();
+    let longest_series = failures.chunk_by(|one, next| next - one <= 15 * 60).map(<[u64]>::len).max();
+    assert!(4 < failures.len() && longest_series == Some(4), "{failures:?}");
+
+    std::fs::write(&world.file, "next").expect("written");
+    world.check().expect("new IDs are tried at once");
+    assert_eq!(world.token_end(), None);
+}
+
+#[test]
+fn the_end_of_a_token_in_a_file_shows_until_a_valid_one_replaces_it() {
+    for shows_max_ttl in [false, true] {
+        let mut world = World::new(Model { ttl: 600, max_ttl: HOUR, shows_max_ttl, ..Model::default() });
+        world.pass(1);
+        assert_eq!(world.token_end(), shows_max_ttl.then_some(HOUR));
+
+        std::fs::write(&world.file, "mistyped").expect("written");
+        world.pass(HOUR - 300);
+        assert_eq!(world.token_end(), Some(HOUR));
+        world.check().expect("the working token is kept");
+
+        std::fs::write(&world.file, world.server.lock().issue()).expect("written");
+        world.pass(600);
+        assert!(world.token_end().is_none_or(|end| HOUR < end));
+        assert_eq!(world.server.lock().expired_uses, 0);
+    }
+}

@@ -34,6 +34,7 @@ pub mod login;
 pub mod property;
 pub mod references;
 pub mod registry;
+pub mod reliance;
 mod sjson;
 pub mod stores;
 pub mod strategies;

@@ -34,6 +34,7 @@ mod resolver;
 pub mod spec;
 pub mod store_check;
 pub mod stores;
+mod trust;
 
 use coffer_model::eso::GROUP;
 use coffer_runtime::api::Resource;
@@ -41,6 +42,7 @@ use coffer_runtime::api::Resource;
 pub use self::error::{Error, ErrorKind};
 pub use self::lookup::Lookup;
 pub use self::resolver::{Config, Resolver};
+pub use self::trust::TrustedNamespaces;
 
 /// The resource of ExternalSecrets.
 pub const EXTERNAL_SECRETS: Resource = Resource::namespaced(GROUP, "v1", "externalsecrets", "ExternalSecret");

@@ -19,6 +19,11 @@ pub trait Lookup: Send + Sync {
     /// The labels of a namespace, if it exists.
     fn namespace_labels(&self, name: &str) -> Option<Arc<Labels>>;
 
+    /// The UID of a namespace, if it is known. A later namespace of the same name gets none of its remembered logins.
+    fn namespace_uid(&self, _name: &str) -> Option<String> {
+        None
+    }
+
     /// The resource version of a Secret. While it stays the same, the Secret is not read again for a login.
     fn secret_version(&self, key: &ObjectKey) -> Option<String>;
 }

@@ -9,10 +9,10 @@ use coffer_template::Engine;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
-use crate::Lookup;
 use crate::stores::access::Credentials;
 use crate::stores::reads::Reads;
 use crate::stores::{Connections, WriteCheck};
+use crate::{Lookup, TrustedNamespaces};
 
 /// The settings of a [`Resolver`].
 #[derive(Clone)]
@@ -38,6 +38,8 @@ pub struct Config {
     pub requires_ready_stores: bool,
     /// Whether a store may log in with the token of the pod that this process runs in.
     pub pod_token: bool,
+    /// The namespaces whose stores and generators may use that token, and the identity in `ambient`.
+    pub trusted_namespaces: TrustedNamespaces,
     /// Runs whenever a writer is obtained.
     pub write_check: Option<Arc<dyn WriteCheck>>,
 }
@@ -56,6 +58,7 @@ impl Config {
             controller_class: None,
             requires_ready_stores: false,
             pod_token: false,
+            trusted_namespaces: TrustedNamespaces::default(),
             write_check: None,
         }
     }

@@ -317,6 +317,9 @@ pub struct Rotation {
     /// Whether the last search has found no holder. A search that has failed names none either.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub clear: bool,
+    /// Whether the namespace is isolated, so that no search finds a hand-made copy in another one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
     /// The GeneratorStates that have ended since the last delivery without the server's confirmation.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed: BTreeSet<String>,

@@ -29,7 +29,9 @@ use request::{Redirect, Repeat};
 pub use response::Response;
 pub(crate) use retry::MAX_TIMEOUT;
 
-use crate::contract::{Ambient, Cause, CauseObserver, Context, Environment, ProviderError, Result, config};
+use crate::contract::{
+    Ambient, Cause, CauseObserver, Context, Environment, LOCAL_ADDRESS_ADVICE, ProviderError, Result, config,
+};
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
@@ -149,6 +151,7 @@ impl HttpClient {
                     throttled || (self.is_unexecuted)(answer),
                     matches!(answer.status, 500 | 502..=599) || (self.is_transient)(answer),
                 ),
+                Err(error) if error.kind() == ErrorKind::LocalAddress => (false, false),
                 Err(error) => (error.is_unsent(), retry::is_transient(error.kind())),
             };
             // GitHub sends `Retry-After` with 403, so every failure counts.
@@ -185,6 +188,9 @@ impl HttpClient {
     fn explain(&self, request: &Request, error: &TransportError) -> ProviderError {
         let own = match error.kind() {
             ErrorKind::InvalidRequest | ErrorKind::InvalidProxy => return config(error.to_string()),
+            ErrorKind::LocalAddress => {
+                return config(format!("{}: {error}; {LOCAL_ADDRESS_ADVICE}", request.describe()));
+            }
             ErrorKind::Certificate(_) => self.certificate_advice.clone(),
             _ => None,
         };

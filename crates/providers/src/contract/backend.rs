@@ -121,7 +121,7 @@ impl<B: StoreBackend> Provider for B {
     }
 
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients> {
-        match B::build(parse_spec::<B>(spec)?, context).await {
+        match B::build(parse_spec::<B>(spec)?, &context.with_spec(B::KEY, spec)).await {
             Err(_) if context.lacks_namespace() => Ok(Clients::read_only(Unresolved)),
             result => result,
         }

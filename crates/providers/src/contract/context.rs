@@ -10,9 +10,10 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
+use super::author::is_setting;
 use super::{
-    Ambient, Calls, Cause, CauseObserver, Context, ProviderError, Result, RetrySettings, Scope, SecretMap,
-    ServiceAccount, config,
+    Ambient, Author, Calls, Cause, CauseObserver, Context, ProviderError, Result, RetrySettings, Scope,
+    SecretMap, ServiceAccount, config,
 };
 use crate::client::{Failures, HttpClient, Pauses, Rejections};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
@@ -34,6 +35,17 @@ struct Inner {
     causes: CauseObserver,
     failures: Arc<Failures>,
     warnings: Option<WarningObserver>,
+    authority: Authority,
+}
+
+/// What the author of the spec may use of the process.
+#[derive(Clone, Default)]
+struct Authority {
+    author: Author,
+    /// The only variables that it sees, unless it sees all.
+    variables: Option<BTreeMap<String, String>>,
+    /// The part of the spec that selects the identity of the process.
+    field: Option<&'static str>,
 }
 
 type WarningObserver = Arc<dyn Fn(&str) + Send + Sync>;
@@ -48,7 +60,47 @@ impl ProviderContext {
     /// Binds `base` and `ambient` to `scope`.
     pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
         let (usage, pauses, causes, failures) = Default::default();
-        Self(Arc::new(Inner { scope, base, ambient, usage, pauses, causes, failures, warnings: None }))
+        Self(Arc::new(Inner {
+            scope,
+            base,
+            ambient,
+            usage,
+            pauses,
+            causes,
+            failures,
+            warnings: None,
+            authority: Authority::default(),
+        }))
+    }
+
+    /// The same context for a spec that `author` wrote. A new context has [`Author::Trusted`].
+    #[must_use]
+    pub fn with_author(&self, author: Author) -> Self {
+        let mut inner = Inner::clone(&self.0);
+        inner.authority.author = author;
+        inner.authority.variables = (!author.may_use_identity()).then(|| {
+            let settings = self.0.ambient.environment.variables().iter().filter(|(name, _)| is_setting(name));
+            settings.map(|(name, value)| (name.clone(), value.clone())).collect()
+        });
+        Self(Arc::new(inner))
+    }
+
+    /// The same context, whose refusals name the field of `spec`. `kind` is that of a provider or a generator.
+    #[must_use]
+    pub fn with_spec(&self, kind: &str, spec: &serde_json::Value) -> Self {
+        let mut inner = Inner::clone(&self.0);
+        inner.authority.field = crate::reliance::identity_field(kind, spec);
+        Self(Arc::new(inner))
+    }
+
+    /// Fails unless the author may use the identity of the process. A login that starts from variables calls it
+    /// first, because it would otherwise report the hidden ones as unset.
+    pub fn require_identity(&self) -> Result<()> {
+        let Authority { author, field, .. } = self.0.authority;
+        match author.may_use_identity() {
+            true => Ok(()),
+            false => Err(self.caused_by(Cause::NoIdentity, author.refusal(field.unwrap_or("its login")))),
+        }
     }
 
     /// The same context, whose requests slow down when any other holder of `pauses` is throttled.
@@ -139,16 +191,17 @@ impl ProviderContext {
             provider,
             options,
             base.clone(),
-            ambient,
+            &Ambient { network: self.network(), environment: ambient.environment.clone() },
             pauses.clone(),
             causes.clone(),
             failures.clone(),
         )
     }
 
-    /// The network, for other protocols than HTTP.
-    pub(crate) fn network(&self) -> &dyn Network {
-        &*self.0.ambient.network
+    /// The part of the network that the author may reach.
+    pub(crate) fn network(&self) -> Arc<dyn Network> {
+        let network = self.0.ambient.network.clone();
+        if self.0.authority.author == Author::Isolated { coffer_http::remote_only(network) } else { network }
     }
 
     /// Whether a server has responded to one of this context's clients with 401 or 403.
@@ -161,9 +214,9 @@ impl ProviderContext {
         self.0.failures.tls.load(Ordering::Relaxed)
     }
 
-    /// All environment variables of the operator.
+    /// The environment variables of the operator that the author may use.
     pub fn variables(&self) -> &BTreeMap<String, String> {
-        self.0.ambient.environment.variables()
+        self.0.authority.variables.as_ref().unwrap_or_else(|| self.0.ambient.environment.variables())
     }
 
     /// An environment variable of the operator, unless it is unset or empty.
@@ -171,8 +224,14 @@ impl ProviderContext {
         self.variables().get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Reads a file of the operator. Never pass a path that a store's author chose.
+    /// Reads a credential file of the operator, if the author may. Never pass a path that a store's author chose.
     pub async fn read_file(&self, path: &str) -> Result<SecretBytes> {
+        self.require_identity()?;
+        self.read_settings_file(path).await
+    }
+
+    /// Reads a file that the operator's administrator named and that holds no credential, such as a CA bundle.
+    pub async fn read_settings_file(&self, path: &str) -> Result<SecretBytes> {
         let content = self.0.ambient.environment.read_file(path).await;
         content.map_err(|error| ProviderError::Auth(format!("cannot read {path}: {error}")))
     }
@@ -252,8 +311,9 @@ impl ProviderContext {
         token.await.map_err(ProviderError::Auth)
     }
 
-    /// The ServiceAccount token of the operator's pod.
+    /// The ServiceAccount token of the operator's pod, if the author may use it.
     pub async fn pod_token(&self) -> Result<SecretBytes> {
+        self.require_identity()?;
         self.0.base.access.pod_token().await.map_err(ProviderError::Auth)
     }
 

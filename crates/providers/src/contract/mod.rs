@@ -7,6 +7,7 @@
 
 mod access;
 mod ambient;
+mod author;
 mod backend;
 mod changes;
 mod context;
@@ -22,6 +23,8 @@ mod writer;
 pub use access::{Access, Calls, Context, RetrySettings, Scope, ServiceAccount};
 pub(crate) use ambient::METADATA_DISABLED;
 pub use ambient::{Ambient, Environment, METADATA_DISABLED_ERROR, ProcessEnvironment, StaticEnvironment};
+pub use author::Author;
+pub(crate) use author::LOCAL_ADDRESS_ADVICE;
 pub use backend::StoreBackend;
 pub(crate) use changes::agree;
 pub use changes::{EventSource, NameFilter, Read};

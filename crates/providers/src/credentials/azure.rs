@@ -52,6 +52,7 @@ impl Proof {
 impl Application {
     /// The workload identity of the operator's pod.
     pub(crate) async fn of_operator(context: &ProviderContext) -> Result<Self> {
+        context.require_identity()?;
         let names = ["AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE"];
         let [Some(client_id), Some(tenant), Some(path)] = names.map(|name| context.variable(name)) else {
             let error = config(

@@ -59,6 +59,7 @@ fn lifetime(seconds: Option<i64>) -> Duration {
 
 /// A client for an instance's metadata service. Every such login uses it, so that one variable disables all.
 pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str) -> Result<HttpClient> {
+    context.require_identity()?;
     if context.variable(METADATA_DISABLED) == Some("true") {
         return Err(
             context.caused_by(Cause::NoIdentity, ProviderError::Auth(METADATA_DISABLED_ERROR.to_owned()))

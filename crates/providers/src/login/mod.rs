@@ -113,6 +113,17 @@ impl Target {
         self
     }
 
+    /// The name or address of its server, in lower case.
+    pub fn host(&self) -> String {
+        match &self.0 {
+            Service::Sql(database) => database.host.to_ascii_lowercase(),
+            Service::Https { url, .. } => coffer_http::request_url(url)
+                .ok()
+                .and_then(|it| it.host_str().map(str::to_owned))
+                .unwrap_or_default(),
+        }
+    }
+
     /// Whether it takes a bearer token instead of a user and a password.
     pub fn takes_token(&self) -> bool {
         matches!(self.0, Service::Https { .. })

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::settings::Copied;
 use super::slots::{self, MAX_CONNECTIONS};
 use super::{Credential, DEADLINE, Outcome};
-use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::contract::{LOCAL_ADDRESS_ADVICE, ProviderContext, ProviderError, Result, config};
 use crate::https::escape;
 
 /// The most bytes that PostgreSQL may send on a connection, and MySQL in a packet.
@@ -204,7 +204,11 @@ impl Database {
             return Err(config("the user name is empty or has a NUL character"));
         }
         let addresses = context.network().addresses(&self.host, self.port).await;
-        match (self.engine, addresses.map_err(|error| failure(&error))?) {
+        let addresses = addresses.map_err(|error| match error.kind() {
+            std::io::ErrorKind::PermissionDenied => config(format!("{error}; {LOCAL_ADDRESS_ADVICE}")),
+            _ => failure(&error),
+        })?;
+        match (self.engine, addresses) {
             #[cfg(feature = "postgresql")]
             (Engine::Postgresql, addresses) => {
                 super::postgresql::connect(self, &addresses, credential, &**context.clock()).await

@@ -24,8 +24,16 @@ const REMEMBERED: usize = 1024;
 pub(crate) struct Credentials {
     api: Api,
     lookup: Arc<dyn Lookup>,
-    cache: Mutex<HashMap<ObjectKey, (String, Arc<SecretMap>)>>,
+    cache: Mutex<HashMap<ObjectKey, Remembered>>,
     pod_token: bool,
+}
+
+/// The last known content of a Secret.
+#[derive(Clone)]
+struct Remembered {
+    namespace_uid: Option<String>,
+    version: String,
+    data: Arc<SecretMap>,
 }
 
 impl Credentials {
@@ -43,15 +51,22 @@ impl Credentials {
         self.lookup.secret_version(key).unwrap_or_default()
     }
 
+    /// `None` if the Secret was read in an earlier namespace of the same name.
+    fn remembered(&self, key: &ObjectKey) -> Option<Remembered> {
+        let namespace_uid = self.lookup.namespace_uid(&key.namespace);
+        self.cache.lock().get(key).filter(|it| it.namespace_uid == namespace_uid).cloned()
+    }
+
     /// The data with its version, if the Secret exists; no API read when the watch knows no newer one.
     pub(crate) async fn read(&self, key: &ObjectKey) -> Result<Option<(String, Arc<SecretMap>)>, ApiError> {
         let known = self.version(key);
         if !known.is_empty()
-            && let Some((version, data)) = self.cache.lock().get(key)
-            && *version == known
+            && let Some(Remembered { version, data, .. }) = self.remembered(key)
+            && version == known
         {
-            return Ok(Some((known, data.clone())));
+            return Ok(Some((known, data)));
         }
+        let namespace_uid = self.lookup.namespace_uid(&key.namespace);
         let secret: Option<Secret> = self.api.get(&SECRETS, key).await?;
         let Some(secret) = secret else { return Ok(None) };
         let version = secret.resource_version().to_owned();
@@ -60,7 +75,7 @@ impl Credentials {
         if REMEMBERED <= cache.len() {
             cache.clear();
         }
-        cache.insert(key.clone(), (version.clone(), data.clone()));
+        cache.insert(key.clone(), Remembered { namespace_uid, version: version.clone(), data: data.clone() });
         Ok(Some((version, data)))
     }
 }
@@ -153,7 +168,7 @@ impl Access for Recording {
         if let Some((_, data)) = found.map_err(|error| error.to_string())? {
             return Ok(data);
         }
-        let last = self.credentials.cache.lock().get(&key).map(|(_, data)| data.clone());
+        let last = self.credentials.remembered(&key).map(|it| it.data);
         let last = last.filter(|_| self.cleans_up.as_deref() == Some(namespace));
         let last = last.or_else(|| Some(Arc::new(self.saved(namespace)?.secrets.get(name)?.data.clone())));
         self.note(namespace, if last.is_some() { Deleted::Remembered } else { Deleted::Lost });

@@ -7,15 +7,15 @@ mod cleanup;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
-    Address, Ambient, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext, ProviderError,
-    Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient,
+    Address, Ambient, Author, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext,
+    ProviderError, Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient,
 };
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
@@ -31,7 +31,7 @@ use super::access::{Credentials, Recording};
 use super::reads::Reads;
 use super::store::Store;
 use super::usage::WriteCheck;
-use crate::Config;
+use crate::{Config, TrustedNamespaces};
 
 /// A connection that used what no watch tells about (a token, a ConfigMap) is made anew after this time.
 const UNWATCHED_AGE: Duration = Duration::from_secs(600);
@@ -98,6 +98,8 @@ pub struct Connections {
     calls: Arc<dyn Calls>,
     reads: Arc<Reads>,
     ambient: Ambient,
+    trusted_namespaces: TrustedNamespaces,
+    withholds_identity: AtomicBool,
     write_check: Option<Arc<dyn WriteCheck>>,
     stores: Mutex<HashMap<StoreKey, StoreState>>,
     /// Replaced connections that are not closed yet, by login.
@@ -210,6 +212,8 @@ impl Connections {
             providers: config.providers.iter().map(|provider| (provider.key(), provider.clone())).collect(),
             credentials,
             ambient: config.ambient.clone(),
+            trusted_namespaces: config.trusted_namespaces.clone(),
+            withholds_identity: AtomicBool::new(false),
             write_check: config.write_check.clone(),
             clock: config.clock.clone(),
             random: config.random.clone(),
@@ -220,6 +224,21 @@ impl Connections {
             swept: Mutex::default(),
             next: AtomicU64::new(1),
         }
+    }
+
+    /// The author of the stores, generators and records in `namespace`. It follows from the key of a store, so no
+    /// login or read is shared between two authors.
+    pub fn author_in(&self, namespace: &str) -> Author {
+        match self.trusted_namespaces.contains(namespace) {
+            false => Author::Isolated,
+            true if self.withholds_identity.load(Ordering::Relaxed) => Author::Stranger,
+            true => Author::Trusted,
+        }
+    }
+
+    /// Lends the identity of the process only to cluster-wide objects. Call it before the first connection.
+    pub fn withhold_identity(&self) {
+        self.withholds_identity.store(true, Ordering::Relaxed);
     }
 
     /// The configured provider with this key in `spec.provider`.
@@ -366,7 +385,11 @@ impl Connections {
             calls: self.calls.clone(),
             retry,
         };
-        (recording, ProviderContext::new(scope, base, self.ambient.clone()).with_pauses(pauses))
+        let author = if scope.cluster { Author::Administrator } else { self.author_in(&scope.namespace) };
+        (
+            recording,
+            ProviderContext::new(scope, base, self.ambient.clone()).with_pauses(pauses).with_author(author),
+        )
     }
 
     fn with_state<T>(&self, key: &StoreKey, action: impl FnOnce(&mut StoreState) -> T) -> T {

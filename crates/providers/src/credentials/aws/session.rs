@@ -124,6 +124,7 @@ impl Session {
     /// The default chain, in the order of the AWS SDK for Go.
     async fn operator_key(&self) -> Result<AccessKey> {
         let context = &self.context;
+        context.require_identity()?;
         if let Some(key) = AccessKey::from_variables(context) {
             return Ok(key);
         }
@@ -190,7 +191,7 @@ impl Session {
 /// The content of `AWS_CA_BUNDLE`.
 pub(super) async fn operator_authority(context: &ProviderContext) -> Result<Option<Vec<u8>>> {
     let Some(path) = context.variable("AWS_CA_BUNDLE") else { return Ok(None) };
-    let pem = context.read_file(path).await.map_err(|error| error.context("AWS_CA_BUNDLE"))?;
+    let pem = context.read_settings_file(path).await.map_err(|error| error.context("AWS_CA_BUNDLE"))?;
     Ok(Some(pem.expose().to_vec()))
 }
 

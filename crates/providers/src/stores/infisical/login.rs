@@ -72,6 +72,7 @@ async fn optional(context: &ProviderContext, selector: &Option<SecretKeySelector
 
 /// The file that one of the operator's `variables` names. A store's author may not choose any other.
 fn operator_path<'a>(context: &'a ProviderContext, path: &str, variables: &[&str]) -> Result<&'a str> {
+    context.require_identity()?;
     let mut allowed = variables.iter().filter_map(|name| context.variable(name));
     allowed.find(|allowed| path.is_empty() || *allowed == path).ok_or_else(|| {
         config(format!("the file path must equal the operator's variable {}", variables.join(" or ")))

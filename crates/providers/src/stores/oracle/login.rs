@@ -94,7 +94,8 @@ pub(super) async fn workload(
     let host = host.ok_or_else(|| config("Workload requires the variable KUBERNETES_SERVICE_HOST"))?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let path = context.variable("OCI_KUBERNETES_SERVICE_ACCOUNT_CERT_PATH").unwrap_or(CLUSTER_CA);
-    let tls = Tls { authority: Some(context.read_file(path).await?.expose().to_vec()), identity: None };
+    let tls =
+        Tls { authority: Some(context.read_settings_file(path).await?.expose().to_vec()), identity: None };
     let key = pem::Pem::new("PUBLIC KEY", SessionKey::get().await?.public_der.clone());
     let key = pem::encode_config(&key, pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF));
     let request = Request::post(format!("https://{host}:{WORKLOAD_PORT}/resourcePrincipalSessionTokens"))

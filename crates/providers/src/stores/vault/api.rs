@@ -394,7 +394,7 @@ impl Api {
 async fn authority(spec: &Spec, context: &ProviderContext) -> Result<Option<Vec<u8>>> {
     match (spec.trust.authority(context).await?, context.variable("VAULT_CACERT")) {
         (Some(pem), _) => Ok(Some(pem)),
-        (None, Some(path)) => Ok(Some(context.read_file(path).await?.expose().to_vec())),
+        (None, Some(path)) => Ok(Some(context.read_settings_file(path).await?.expose().to_vec())),
         (None, None) => Ok(context.variable("VAULT_CACERT_BYTES").map(Vec::from)),
     }
 }

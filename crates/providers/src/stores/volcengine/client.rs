@@ -64,6 +64,7 @@ impl Client {
     }
 
     async fn assume_role(&self) -> Result<(AccessKey, Option<Duration>)> {
+        self.context.require_identity()?;
         let variable = |name| self.context.variable(&format!("VOLCENGINE_OIDC_{name}"));
         let (path, role) = variable("TOKEN_FILE").zip(variable("ROLE_TRN")).ok_or_else(|| {
             config("without auth, VOLCENGINE_OIDC_TOKEN_FILE and VOLCENGINE_OIDC_ROLE_TRN must be set")
@@ -143,7 +144,9 @@ impl SecretsClient for Client {
 
 async fn host(region: &str, context: &ProviderContext) -> Result<String> {
     let listed = match context.variable("VOLC_BOOTSTRAP_REGION_LIST_CONF") {
-        Some(path) => text(&context.read_file(path).await?)?.lines().any(|line| line.trim() == region),
+        Some(path) => {
+            text(&context.read_settings_file(path).await?)?.lines().any(|line| line.trim() == region)
+        }
         None => false,
     };
     if !(is_host_label(region) && (listed || REGIONAL.contains(&region))) {

@@ -1,0 +1,78 @@
+//! Who wrote a spec, and what that lets it use of the process.
+
+use super::{METADATA_DISABLED, ProviderError};
+
+/// The variables that hold no identity. Any other one is hidden, so that a new login method is safe by default.
+const SETTINGS: [&str; 26] = [
+    "AWS_CA_BUNDLE",
+    "AWS_DEFAULT_REGION",
+    "AWS_MAX_ATTEMPTS",
+    "AWS_REGION",
+    "AWS_USE_DUALSTACK_ENDPOINT",
+    "AWS_USE_FIPS_ENDPOINT",
+    "AZURE_AUTHORITY_HOST",
+    "AZURE_CLOUD",
+    "AZURE_ENVIRONMENT",
+    "AZURE_TENANT_ID",
+    "CLOUDRU_CSM_ADDRESS",
+    "CLOUDRU_IAM_ADDRESS",
+    "COFFER_ONEPASSWORD_CORE",
+    "DOPPLER_BASE_URL",
+    "GOOGLE_CLOUD_UNIVERSE_DOMAIN",
+    "KSM_HOSTNAME",
+    "KUBERNETES_SERVICE_HOST",
+    "KUBERNETES_SERVICE_PORT",
+    "OCI_DEFAULT_REALM",
+    "OCI_KUBERNETES_SERVICE_ACCOUNT_CERT_PATH",
+    "VAULT_CACERT",
+    "VAULT_CACERT_BYTES",
+    "VAULT_NAMESPACE",
+    "VOLC_BOOTSTRAP_REGION_LIST_CONF",
+    "VOLC_ENABLE_DUALSTACK",
+    METADATA_DISABLED,
+];
+
+/// Follows the error for an address that an isolated author may not reach.
+pub(crate) const LOCAL_ADDRESS_ADVICE: &str = "an isolated namespace may not connect to it. Name another address, \
+    or use a ClusterSecretStore or ClusterGenerator";
+
+/// Who wrote the spec that a provider acts on. It acts with that author's authority.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Author {
+    /// The author of a cluster-wide object.
+    Administrator,
+    /// A namespace that may use the identity and the local addresses of the process.
+    #[default]
+    Trusted,
+    /// A namespace that may use neither.
+    Isolated,
+    /// A namespace that the operator trusts, but to which a command does not lend its caller's identity.
+    Stranger,
+}
+
+impl Author {
+    pub(super) fn may_use_identity(self) -> bool {
+        matches!(self, Self::Administrator | Self::Trusted)
+    }
+
+    /// `field` is the part of the spec that selects the identity of the process.
+    pub(super) fn refusal(self, field: &str) -> ProviderError {
+        ProviderError::Config(match self {
+            Self::Stranger => {
+                format!("{field} would use your own identity, which needs --ambient-credentials=all")
+            }
+            _ => format!(
+                "{field} uses the operator's identity, which an isolated namespace may not. Give it a login of \
+                 the namespace, or use a ClusterSecretStore or ClusterGenerator"
+            ),
+        })
+    }
+}
+
+/// Whether every author may use the environment variable `name`.
+pub(super) fn is_setting(name: &str) -> bool {
+    let is_aws_endpoint = name.starts_with("AWS_ENDPOINT_URL")
+        || name.starts_with("AWS_") && name.ends_with("_ENDPOINT") && !name.contains("METADATA");
+    is_aws_endpoint || SETTINGS.contains(&name)
+}

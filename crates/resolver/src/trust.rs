@@ -1,0 +1,26 @@
+//! Which namespaces may use the identity of the process.
+
+use std::collections::BTreeSet;
+
+/// `--trusted-namespaces`. Every other namespace is isolated. `*` stands for all, which is the default.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TrustedNamespaces(BTreeSet<String>);
+
+impl TrustedNamespaces {
+    /// Whether `namespace` is trusted.
+    pub fn contains(&self, namespace: &str) -> bool {
+        self.0.contains("*") || self.0.contains(namespace)
+    }
+}
+
+impl Default for TrustedNamespaces {
+    fn default() -> Self {
+        Self::from_iter(["*".to_owned()])
+    }
+}
+
+impl FromIterator<String> for TrustedNamespaces {
+    fn from_iter<T: IntoIterator<Item = String>>(names: T) -> Self {
+        Self(names.into_iter().filter(|name| !name.is_empty()).collect())
+    }
+}

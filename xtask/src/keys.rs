@@ -10,9 +10,9 @@ use crate::control_plane::program;
 use crate::peers::{RELEASED, install};
 
 /// The version that is built from source. Its programs have no version in their names.
-const NEWEST: &str = "1.37";
+pub(crate) const NEWEST: &str = "1.37";
 /// The oldest kube-apiserver that key rotation supports.
-const OLDEST: &str = "1.30";
+pub(crate) const OLDEST: &str = "1.30";
 /// The newest version on conda-forge. Building kube-controller-manager takes longer than the tests.
 pub(crate) const PACKAGED: &str = "1.34";
 

@@ -46,8 +46,7 @@ fn wanted(verbose: u8) -> EnvFilter {
 
 fn at_level(level: &str) -> EnvFilter {
     // Libraries below log request paths and the like: only when asked for module by module.
-    // kube's watcher repeats each failure that the node reports itself.
-    EnvFilter::new(format!("warn,kube_runtime::watcher=error,{}", own_crates(level)))
+    EnvFilter::new(format!("warn,{}", own_crates(level)))
 }
 
 fn lines(filter: EnvFilter) -> impl Layer<Registry> + Send + Sync {

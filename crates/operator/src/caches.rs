@@ -33,6 +33,33 @@ pub(crate) struct Caches {
     pub(crate) namespaces: Arc<Informer<BTreeMap<String, String>>>,
 }
 
+/// A cache that may lack changes, so that it cannot show that nobody needs something.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the operator's watch of {0} is interrupted, so it may have missed a change")]
+pub(crate) struct Stale(&'static str);
+
+impl Stale {
+    pub(crate) fn check<T>(plural: &'static str, cache: &Informer<T>) -> Result<(), Self> {
+        if cache.is_stale() { Err(Self(plural)) } else { Ok(()) }
+    }
+}
+
+impl From<Stale> for coffer_runtime::api::ApiError {
+    fn from(stale: Stale) -> Self {
+        Self::unreachable(stale.to_string())
+    }
+}
+
+impl Caches {
+    /// Fails unless the caches that show who reads and writes a value are current.
+    pub(crate) fn require_current(&self) -> Result<(), Stale> {
+        Stale::check("externalsecrets", &self.external_secrets)?;
+        Stale::check("secretstores", &self.secret_stores)?;
+        Stale::check("clustersecretstores", &self.cluster_stores)?;
+        Stale::check("secrets", &self.secrets)
+    }
+}
+
 /// What the operator keeps of each Secret in the cluster: never a value.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct SecretMeta {

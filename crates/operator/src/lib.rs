@@ -68,7 +68,7 @@ pub use coffer_resolver::store_check;
 pub use coffer_resolver::stores::reader as source;
 use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::events;
-use coffer_runtime::lease::{Election, Ended};
+use coffer_runtime::lease::{Election, Ended, within_term};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::Controllers;
 use futures::FutureExt as _;
@@ -125,7 +125,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         view,
         metrics,
         child_names: parking_lot::Mutex::default(),
-        probes: Probes { health, registry: config.metrics.clone(), clock: clock.clone() },
+        probes: Probes::new(health, config.metrics.clone(), clock.clone()),
         recorder,
         shared_administrators: Default::default(),
         identity_recipients: Default::default(),
@@ -246,6 +246,6 @@ fn controllers(
         let probed =
             controllers.into_iter().map(|(name, controller)| shared.probes.task(name, &stop, controller));
         // In one task, the work of any queue would poll all the others, and delay the renewal of the Lease.
-        JoinSet::from_iter(probed).join_all().map(drop).boxed()
+        JoinSet::from_iter(probed.map(within_term)).join_all().map(drop).boxed()
     }
 }

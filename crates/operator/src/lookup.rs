@@ -1,9 +1,8 @@
 //! Lists that bypass the caches.
 
 use coffer_model::Object;
-use coffer_model::secret::Secret;
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS, percent_encode};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use coffer_runtime::pages::Pages;
 use serde::Deserialize;
 
 use crate::view::View;
@@ -41,41 +40,9 @@ impl View {
     }
 }
 
-/// The Secrets that a label selector matches, with their values.
-pub(crate) struct SecretPages {
-    path: String,
-    /// The query for the next page. `None` after the last one.
-    next: Option<String>,
-}
-
-impl SecretPages {
-    /// Each Secret may have 1 MiB.
-    const SIZE: usize = 10;
-
-    /// An empty `namespace` means all of them.
-    pub(crate) fn new(namespace: &str, selector: &str) -> Self {
-        let mut path = format!("{}?labelSelector=", SECRETS.path(namespace, "", ""));
-        percent_encode(selector, &mut path);
-        Self { path, next: Some(String::new()) }
-    }
-
-    pub(crate) async fn next(&mut self, api: &Api) -> Result<Option<Vec<Secret>>, ApiError> {
-        #[derive(Deserialize)]
-        struct List {
-            #[serde(default)]
-            metadata: ListMeta,
-            items: Vec<Secret>,
-        }
-        let Some(next) = self.next.take() else { return Ok(None) };
-        let request =
-            http::Request::get(format!("{}&limit={}{next}", self.path, Self::SIZE)).body(Vec::new());
-        let list: List =
-            api.request(request.map_err(|error| ApiError::unreachable(error.to_string()))?).await?;
-        self.next = list.metadata.continue_.filter(|token| !token.is_empty()).map(|token| {
-            let mut query = "&continue=".to_owned();
-            percent_encode(&token, &mut query);
-            query
-        });
-        Ok(Some(list.items))
-    }
+/// The Secrets that a label selector matches, with their values. Each may have 1 MiB, so the pages are short.
+pub(crate) fn secret_pages(api: &Api, namespace: &str, selector: &str) -> Pages {
+    let mut path = format!("{}?labelSelector=", SECRETS.path(namespace, "", ""));
+    percent_encode(selector, &mut path);
+    Pages::new(api.client(), path + "&limit=10")
 }

@@ -17,6 +17,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use crate::denial;
+use crate::probes::subject;
 use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 use crate::wire::Detail;
@@ -209,9 +210,14 @@ pub(crate) fn retry(shared: &Shared, about: &Reference, error: &ApiError) -> Out
         return stale();
     }
     let Reference { kind, namespace, name, .. } = about;
-    tracing::warn!(kind, namespace, name, %error, "could not update an object");
+    shared.probes.updates.failed(&subject(kind, &ObjectKey::new(namespace, name)), error);
     denial::report(shared, about, error);
     Outcome::Retry
+}
+
+/// Ends the outage that [`retry`] has recorded, after a reconcile whose requests have all succeeded.
+pub(crate) fn updated(shared: &Shared, kind: &str, key: &ObjectKey) {
+    shared.probes.updates.succeeded(&subject(kind, key));
 }
 
 /// Retries because a cache was behind, which the metrics do not count as an error.
@@ -234,14 +240,15 @@ impl Watches {
     /// Keeps `cache` current until the operator stops, for controllers that parse whole objects.
     pub(crate) async fn run<T>(
         &self,
+        name: String,
         resource: &Resource,
         cache: &Informer<T>,
         parse: impl Fn(Meta, &Json) -> T,
         changed: impl Fn(Change<'_, T>),
     ) {
-        let events = self.shared.probes.watch(self.events(resource, Detail::Whole));
+        self.shared.probes.watch(name.clone());
         let keep = |object: Object| kept(&object.into_json(), &parse);
-        cache.run(events, keep, changed, self.shared.clock.as_ref(), self.stop.clone()).await;
+        self.follow(&name, (resource, Detail::Whole), cache, keep, changed).await;
     }
 }
 

@@ -3,29 +3,42 @@
 use std::sync::Arc;
 
 use coffer_runtime::api::Api;
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_runtime::site::Site;
 
 use crate::shared::Shared;
+
+const MARKER: &str = "kube-public/etcd-sync";
 
 /// Pauses every queue unless the marker permits writes. Never returns.
 pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
     let help = "1 while the controllers are idle, because the cluster is or may be a Standby.";
     let gauge = shared.probes.registry.gauge("coffer_operator_idle", help, &["reason"]);
+    let outages = Outages::new("standby-check", shared.clock.clone()).exported(&shared.probes.registry);
+    let probed = outages.clone();
+    shared.probes.health.add("standby-check", move || !probed.lasts(MARKER));
+
     let (mut last, mut warned) = (None, false);
     let report = |site: &Site| {
         let was_idle = shared.idle.send_replace(!site.permits_writes());
         gauge.set(&["standby"], f64::from(*site == Site::Standby));
         gauge.set(&["unknown"], f64::from(matches!(site, Site::Unknown(_))));
         let previous = last.replace(std::mem::discriminant(site));
+        if let Site::Unknown(error) = site {
+            if outages.record_failure(MARKER, Cause::of(error), &error.message) {
+                tracing::warn!(%error, "cannot tell whether this cluster is a Standby; idle until {MARKER} can be read");
+            }
+            return;
+        }
+
+        // The lines below log the end.
+        outages.forget(MARKER);
         match site {
             _ if previous == last => {}
             Site::Standby => {
                 tracing::warn!(
                     "this cluster is a Standby; idle until the ConfigMap kube-public/etcd-sync is deleted"
                 );
-            }
-            Site::Unknown(error) => {
-                tracing::warn!(%error, "cannot tell whether this cluster is a Standby; idle until kube-public/etcd-sync can be read");
             }
             Site::Forbidden if !std::mem::replace(&mut warned, true) => tracing::warn!(
                 "the operator may not read the ConfigMap kube-public/etcd-sync, so it would keep working on a Standby; \

@@ -22,10 +22,13 @@ const RESTORE: Duration = Duration::from_secs(3600);
 
 pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Outcome {
     let result = work.cancelled.run_until_cancelled(sweep(&shared, &work)).await;
-    result.unwrap_or(Ok(Outcome::Done)).unwrap_or_else(|error| {
-        let secret = shared.caches.secrets.get(&work.key).unwrap_or_default();
-        object::retry(&shared, &object::reference(&SECRETS, &work.key, &secret.uid), &error)
-    })
+    result
+        .unwrap_or(Ok(Outcome::Done))
+        .inspect(|_| object::updated(&shared, SECRETS.kind, &work.key))
+        .unwrap_or_else(|error| {
+            let secret = shared.caches.secrets.get(&work.key).unwrap_or_default();
+            object::retry(&shared, &object::reference(&SECRETS, &work.key, &secret.uid), &error)
+        })
 }
 
 async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {

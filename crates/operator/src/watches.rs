@@ -8,10 +8,11 @@ use coffer_resolver::stores::Store;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{NAMESPACES, Resource, SECRETS};
 use coffer_runtime::events::Severity;
-use coffer_runtime::informer::{Change, Informer, Kept, Source};
+use coffer_runtime::informer::{Change, Informer, Kept};
+use coffer_runtime::list_watch::{Event, Update};
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, TryStreamExt as _};
-use kube::runtime::watcher::Event;
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _};
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -152,12 +153,11 @@ impl Watches {
         keep: impl Fn(Object) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let events = self.shared.probes.watch(self.events(resource, detail));
-        let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
-        self.task(
-            resource.plural,
-            async move { cache.run(events, keep, changed, clock.as_ref(), stop).await },
-        )
+        let (watches, resource, cache) = (self.clone(), *resource, cache.clone());
+        self.shared.probes.watch(resource.plural.to_owned());
+        self.task(resource.plural, async move {
+            watches.follow(resource.plural, (&resource, detail), &cache, keep, changed).await
+        })
     }
 
     /// Like [`Self::feed`], for a kind that a tenant's object names. Its failures must not fail a probe.
@@ -168,37 +168,62 @@ impl Watches {
         keep: impl Fn(Object) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let events = self.events(resource, Detail::Metadata);
-        let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
-        async move { cache.run(events, keep, changed, clock.as_ref(), stop).await }.boxed()
+        let (watches, resource, cache) = (self.clone(), *resource, cache.clone());
+        let name = format!("referenced/{}/{}", resource.api_version(), resource.plural);
+        async move { watches.follow(&name, (&resource, Detail::Metadata), &cache, keep, changed).await }
+            .boxed()
     }
 
-    /// The list and watch of `resource`. An object that exceeds a limit or has an unknown field gets an event.
-    pub(crate) fn events(&self, resource: &Resource, detail: Detail) -> wire::Events<Object> {
-        let Source { plural, events } =
-            wire::watch(&self.client, resource, &self.namespace, detail, wire::Listing::Streamed);
-        let (shared, resource) = (self.shared.clone(), *resource);
-        let events = events.inspect_ok(move |event: &Event<Object>| {
-            match event {
-                Event::Apply(object) | Event::InitApply(object) => {
-                    shared.note_unknown_fields(&resource, object)
-                }
-                Event::Delete(object) => shared.unknown_fields.forget(&resource, object),
-                Event::Init | Event::InitDone => {}
+    /// Runs a watch until the operator stops. No other watch may have its `name`.
+    pub(crate) async fn follow<T>(
+        &self,
+        name: &str,
+        (resource, detail): (&Resource, Detail),
+        cache: &Informer<T>,
+        keep: impl Fn(Object) -> Option<Kept<T>>,
+        changed: impl Fn(Change<'_, T>),
+    ) {
+        let changed = move |change: Change<'_, T>| {
+            if change.new.is_none() {
+                self.shared.probes.forget(resource.kind, change.key);
             }
-            if let Event::Apply(object) | Event::InitApply(object) = event
-                && let Some(problem) = object.problem
-                && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))
-            {
-                shared.recorder.record(
-                    &meta.reference(&resource),
-                    Severity::Warning,
-                    "Undecodable",
-                    problem.to_string(),
-                );
-            }
+            changed(change);
+        };
+        let mut updates = self.updates(name, resource, detail);
+        while let Some(update) = updates.next().await {
+            cache.update(update, &keep, &changed);
+        }
+    }
+
+    fn updates<'a>(
+        &'a self,
+        name: &str,
+        resource: &'a Resource,
+        detail: Detail,
+    ) -> BoxStream<'a, Update<Object>> {
+        let source =
+            wire::source(&self.client, resource, &self.namespace).reported(&self.shared.probes.watches, name);
+        let updates = wire::updates(source, detail, &*self.shared.clock).inspect(|update| match update {
+            Update::Event(Event::Apply(object) | Event::InitApply(object)) => self.inspect(resource, object),
+            Update::Event(Event::Delete(object)) => self.shared.unknown_fields.forget(resource, object),
+            _ => {}
         });
-        Source { plural, events: Box::pin(events) }
+        updates.take_until(self.stop.cancelled()).boxed()
+    }
+
+    /// An object that exceeds a limit or has an unknown field gets an event.
+    fn inspect(&self, resource: &Resource, object: &Object) {
+        self.shared.note_unknown_fields(resource, object);
+        if let Some(problem) = object.problem
+            && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))
+        {
+            self.shared.recorder.record(
+                &meta.reference(resource),
+                Severity::Warning,
+                "Undecodable",
+                problem.to_string(),
+            );
+        }
     }
 
     /// Waits for the first list of every required resource.

@@ -5,16 +5,16 @@ use std::borrow::Cow;
 use coffer_model::Object;
 use coffer_model::secret::Secret;
 use coffer_runtime::api::{ObjectKey, Resource};
-use coffer_runtime::informer::{Kept, Source};
-use coffer_runtime::list_watch::{self, ListWatch};
+use coffer_runtime::informer::Kept;
+use coffer_runtime::list_watch::{Config, ListWatch, Update};
+use coffer_types::time::Clock;
+use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::{ApiResource, DynamicResourceScope};
-use kube::runtime::watcher::{self, Event};
 use serde::Deserialize;
 
-/// Objects per list response. One page is in memory at a time, and annotations alone can be 256 KiB each.
+/// Objects per list response. Annotations alone can be 256 KiB each.
 const PAGE_SIZE: u32 = 50;
 
 /// An object that kube's client can list and watch.
@@ -54,48 +54,18 @@ pub(crate) enum Detail {
     Metadata,
 }
 
-/// The list and watch of one resource.
-pub(crate) type Events<K> = Source<BoxStream<'static, watcher::Result<Event<K>>>>;
-
-/// How the list that precedes a watch is sent.
-#[derive(Clone, Copy)]
-pub(crate) enum Listing {
-    /// For a caller that stops after the list, and may lack the permission to watch.
-    Paged,
-    /// With pages as the fallback.
-    Streamed,
+/// `resource` in `namespace`, or in all namespaces if that is empty.
+pub(crate) fn source(client: &kube::Client, resource: &Resource, namespace: &str) -> ListWatch {
+    ListWatch::new(client.clone(), resource, namespace, Config::default().page_size(PAGE_SIZE))
 }
 
-/// Lists and then watches `resource` in `namespace`, or in all namespaces if that is empty.
-pub(crate) fn watch(
-    client: &kube::Client,
-    resource: &Resource,
-    namespace: &str,
-    detail: Detail,
-    listing: Listing,
-) -> Events<Object> {
-    let config = watcher::Config::default().page_size(PAGE_SIZE);
-    let source = ListWatch::new(client.clone(), resource, namespace, config);
-    let events = match detail {
-        Detail::Whole => objects::<false>(source, listing),
-        Detail::Metadata => objects::<true>(source, listing),
-    };
-    Source { plural: resource.plural, events }
-}
-
-fn objects<const METADATA_ONLY: bool>(source: ListWatch, listing: Listing) -> list_watch::Events<Object> {
-    let events: list_watch::Events<Watched<METADATA_ONLY>> = match listing {
-        Listing::Paged => source.paged(),
-        Listing::Streamed => source.events(),
-    };
-    let unwrap = |event| match event {
-        Event::Init => Event::Init,
-        Event::InitApply(Watched(object)) => Event::InitApply(object),
-        Event::InitDone => Event::InitDone,
-        Event::Apply(Watched(object)) => Event::Apply(object),
-        Event::Delete(Watched(object)) => Event::Delete(object),
-    };
-    events.map_ok(unwrap).boxed()
+pub(crate) fn updates(source: ListWatch, detail: Detail, clock: &dyn Clock) -> BoxStream<'_, Update<Object>> {
+    match detail {
+        Detail::Whole => source.updates::<Watched>(clock).map(|update| update.map(|it| it.0)).boxed(),
+        Detail::Metadata => {
+            source.updates::<Watched<true>>(clock).map(|update| update.map(|it| it.0)).boxed()
+        }
+    }
 }
 
 /// The cache entry that holds `value` in place of `object`.

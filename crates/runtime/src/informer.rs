@@ -3,28 +3,27 @@
 //! What the owner does not keep (other people's Secret values, managedFields) is
 //! dropped as it arrives, so memory does not grow with the size of foreign objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coffer_types::time::Clock;
 use futures::{Stream, StreamExt};
 use kube::api::{DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher::{self, Event};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{ApiError, ObjectKey, Resource};
-use crate::list_watch::ListWatch;
+use crate::list_watch::{ListWatch, Update};
 use crate::queue::core::backoff;
 
 const RETRY_BASE: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// What goes on failing is warned of again after this time.
-const WARN_AGAIN: Duration = Duration::from_secs(600);
 /// How many objects one answer to a list of metadata holds: annotations alone may be 256 KiB for each, and one
 /// page is in memory at a time.
 const METADATA_PAGE: u32 = 50;
@@ -63,11 +62,19 @@ pub struct Change<'a, T> {
 pub struct Informer<T> {
     objects: RwLock<BTreeMap<ObjectKey, (String, Arc<T>)>>,
     synced: watch::Sender<bool>,
+    /// The keys of the list that is under way.
+    listed: Mutex<BTreeSet<ObjectKey>>,
+    is_behind: AtomicBool,
 }
 
 impl<T> Default for Informer<T> {
     fn default() -> Self {
-        Self { objects: RwLock::default(), synced: watch::Sender::new(false) }
+        Self {
+            objects: RwLock::default(),
+            synced: watch::Sender::new(false),
+            listed: Mutex::default(),
+            is_behind: false.into(),
+        }
     }
 }
 
@@ -108,6 +115,11 @@ impl<T> Informer<T> {
         *self.synced.borrow()
     }
 
+    /// Whether it has had a list, and its watch is known to be broken or catching up. Such a cache proves no absence.
+    pub fn is_stale(&self) -> bool {
+        self.has_synced() && self.is_behind.load(Ordering::Acquire)
+    }
+
     /// Waits for the first list.
     pub async fn wait_synced(&self) {
         // The sender lives as long as `self`.
@@ -133,8 +145,32 @@ impl<T> Informer<T> {
         }
     }
 
+    /// Applies an item of [`ListWatch::updates`]. `keep` reduces an object, or returns `None` if it is of no interest.
+    /// `changed` is called after each change of the cache.
+    pub fn update<K>(
+        &self,
+        update: Update<K>,
+        keep: &impl Fn(K) -> Option<Kept<T>>,
+        changed: &impl Fn(Change<'_, T>),
+    ) {
+        let is_behind = match update {
+            Update::Event(event) => return self.apply(event, keep, changed),
+            Update::Current => false,
+            Update::Interrupted => true,
+            // A kind that is not installed has no object that could be missed.
+            Update::Failed(error) => !error.is_not_found(),
+        };
+        self.is_behind.store(is_behind, Ordering::Release);
+    }
+
+    /// Makes the next list report every object as changed.
+    pub fn forget_versions(&self) {
+        self.objects.write().values_mut().for_each(|(version, _)| version.clear());
+    }
+
     /// Feeds the cache from `source` until `stop`; `keep` reduces an object (`None`: not of interest),
     /// `changed` hears of each change after it is in the cache.
+    #[deprecated(note = "use `update`")]
     pub async fn run<K>(
         &self,
         source: Source<impl Stream<Item = watcher::Result<Event<K>>>>,
@@ -144,8 +180,7 @@ impl<T> Informer<T> {
         stop: CancellationToken,
     ) {
         let mut events = pin!(source.events);
-        let (mut failures, mut trouble) = (0, Trouble::default());
-        let mut listed: Option<BTreeMap<ObjectKey, ()>> = None;
+        let mut failures = 0;
         loop {
             let event = tokio::select! {
                 () = stop.cancelled() => return,
@@ -156,14 +191,14 @@ impl<T> Informer<T> {
                 Some(Ok(event)) => {
                     // A list is begun before it is known whether it can be had.
                     if !matches!(event, Event::Init) {
-                        (failures, trouble) = (0, Trouble::default());
+                        failures = 0;
                     }
-                    self.apply(event, &mut listed, &keep, &changed);
+                    self.apply(event, &keep, &changed);
                 }
                 Some(Err(error)) => {
                     let wait = backoff(RETRY_BASE, RETRY_MAX, failures);
                     failures = failures.saturating_add(1);
-                    report(source.plural, error, wait, trouble.is_loud(clock.monotonic()));
+                    report(source.plural, error, wait, failures == 1);
                     tokio::select! {
                         () = stop.cancelled() => return,
                         () = clock.sleep(wait) => {}
@@ -179,6 +214,7 @@ impl<T> Informer<T> {
     ///
     /// # Errors
     /// The first failure of the list or the watch. The cache keeps its content.
+    #[deprecated(note = "use `update`")]
     pub async fn follow<K>(
         &self,
         events: impl Stream<Item = watcher::Result<Event<K>>>,
@@ -186,14 +222,14 @@ impl<T> Informer<T> {
         changed: impl Fn(Change<'_, T>),
         complete: impl Fn(),
     ) -> Result<(), ApiError> {
-        let (mut events, mut listed) = (pin!(events), None);
+        let mut events = pin!(events);
         while let Some(event) = events.next().await {
             let event = event.map_err(|error| explain(error).1)?;
             if matches!(event, Event::Init) {
-                self.objects.write().values_mut().for_each(|(version, _)| version.clear());
+                self.forget_versions();
             }
             let is_last = matches!(event, Event::InitDone);
-            self.apply(event, &mut listed, &keep, &changed);
+            self.apply(event, &keep, &changed);
             if is_last {
                 complete();
             }
@@ -204,24 +240,21 @@ impl<T> Informer<T> {
     fn apply<K>(
         &self,
         event: Event<K>,
-        listed: &mut Option<BTreeMap<ObjectKey, ()>>,
         keep: &impl Fn(K) -> Option<Kept<T>>,
         changed: &impl Fn(Change<'_, T>),
     ) {
         match event {
-            Event::Init => *listed = Some(BTreeMap::new()),
+            Event::Init => self.listed.lock().clear(),
             Event::InitApply(object) => {
                 if let Some(kept) = keep(object) {
-                    if let Some(listed) = listed {
-                        listed.insert(kept.key.clone(), ());
-                    }
+                    self.listed.lock().insert(kept.key.clone());
                     self.replace(kept, changed);
                 }
             }
             Event::InitDone => {
-                let listed = listed.take().unwrap_or_default();
+                let listed = std::mem::take(&mut *self.listed.lock());
                 let gone: Vec<ObjectKey> =
-                    self.objects.read().keys().filter(|key| !listed.contains_key(key)).cloned().collect();
+                    self.objects.read().keys().filter(|key| !listed.contains(key)).cloned().collect();
                 for key in gone {
                     self.drop_object(&key, changed);
                 }
@@ -277,20 +310,6 @@ fn newer(left: &str, right: &str) -> bool {
     match (left.parse::<u64>(), right.parse::<u64>()) {
         (Ok(left), Ok(right)) => right < left,
         _ => false,
-    }
-}
-
-/// Warns of what goes on failing once, and then every so often.
-#[derive(Default)]
-pub(crate) struct Trouble(Option<Duration>);
-
-impl Trouble {
-    pub(crate) fn is_loud(&mut self, now: Duration) -> bool {
-        let loud = self.0.is_none_or(|told| WARN_AGAIN <= now.saturating_sub(told));
-        if loud {
-            self.0 = Some(now);
-        }
-        loud
     }
 }
 
@@ -356,10 +375,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
-    use crate::clock::SystemClock;
-
     use super::*;
 
     /// `NAME@VERSION=VALUE`; "-" is not of interest.
@@ -371,14 +386,11 @@ mod tests {
 
     fn feed(informer: &Informer<&'static str>, events: Vec<Event<&'static str>>) -> String {
         let heard = Mutex::new(Vec::new());
-        let events = futures::stream::iter(events.into_iter().map(Ok));
-        let source = Source { plural: "things", events };
         let changed = |change: Change<'_, &'static str>| {
             let show = |value: Option<Arc<&'static str>>| value.map_or("-", |value| *value);
             heard.lock().push(format!("{}:{}>{}", change.key.name, show(change.old), show(change.new)));
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(informer.run(source, keep, changed, &SystemClock::new(), CancellationToken::new()));
+        events.into_iter().for_each(|event| informer.update(Update::Event(event), &keep, &changed));
         heard.into_inner().join(" ")
     }
 
@@ -427,6 +439,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "it is released")]
     fn following_reports_whole_lists_and_ends_at_a_failure() {
         use Event::{Apply, Init, InitApply, InitDone};
         let (informer, heard) = (Informer::default(), Mutex::new(Vec::new()));
@@ -478,10 +491,20 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on_failing_is_told_quietly() {
-        let mut trouble = Trouble::default();
-        for (second, loud) in [(0, true), (1, false), (599, false), (600, true), (601, false)] {
-            assert_eq!(trouble.is_loud(Duration::from_secs(second)), loud, "at {second}");
+    fn a_cache_is_stale_from_a_break_until_its_watch_is_current() {
+        let informer = Informer::default();
+        feed(&informer, vec![Event::Init, Event::InitDone]);
+        let failed = |code| Update::Failed(ApiError { code, ..ApiError::unreachable("") });
+        for (update, expected) in [
+            (Update::Interrupted, true),
+            (Update::Event(Event::Apply("a@1=x")), true),
+            (Update::Current, false),
+            (failed(403), true),
+            (Update::Event(Event::InitDone), true),
+            (failed(404), false),
+        ] {
+            informer.update(update, &keep, &|_| {});
+            assert_eq!(informer.is_stale(), expected);
         }
     }
 

@@ -3,6 +3,8 @@
 //! [`judge`] is the rule; [`Election::run`] performs it. A leader that cannot
 //! renew within its deadline stops its work before anyone else may start.
 
+mod term;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +14,11 @@ use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
+use self::term::Term;
+pub use self::term::within_term;
 use crate::api::{Api, ApiError, LEASES, ObjectKey};
-use crate::informer::Trouble;
 use crate::metrics::Registry;
+use crate::outage::Outages;
 
 /// Names and times.
 #[derive(Debug, Clone)]
@@ -125,7 +129,7 @@ pub struct Election {
     api: Api,
     clock: Arc<dyn Clock>,
     seen: Option<Seen>,
-    trouble: Trouble,
+    outages: Outages,
     usable: Arc<AtomicBool>,
     leads: Arc<AtomicBool>,
 }
@@ -134,28 +138,38 @@ impl Election {
     /// A candidate.
     pub fn new(config: ElectionConfig, api: Api, clock: Arc<dyn Clock>) -> Self {
         let (usable, leads) = Default::default();
-        Self { config, api, clock, seen: None, trouble: Trouble::default(), usable, leads }
+        let outages = Outages::new("lease", clock.clone());
+        Self { config, api, clock, seen: None, outages, usable, leads }
     }
 
-    /// Reports `leader_election_master_status`.
+    /// Reports `leader_election_master_status`, and the failures of the election.
     pub fn export(&self, registry: &Registry) {
+        self.export_failures(registry);
         let help = "1 while this replica holds the Lease, otherwise 0.";
         let gauge = registry.gauge("leader_election_master_status", help, &["name"]);
         let (name, leads) = (self.config.lease.name.clone(), self.leads.clone());
         registry.on_render(move || gauge.set(&[&name], f64::from(leads.load(Ordering::Relaxed))));
     }
 
+    /// Reports only the failures. Unlike [`Self::export`], this leaves nothing in `registry` when the election ends.
+    pub fn export_failures(&self, registry: &Registry) {
+        self.outages.export(registry);
+    }
+
     /// A readiness check. It passes once the API server has accepted an attempt, whoever leads, and fails when
-    /// the server rejects one. An outage changes nothing.
+    /// the server rejects one or an outage lasts.
     pub fn readiness(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let usable = self.usable.clone();
-        move || usable.load(Ordering::Relaxed)
+        let outages = self.outages.clone();
+        let lease = self.config.lease.to_string();
+        move || usable.load(Ordering::Relaxed) && !outages.lasts(&lease)
     }
 
     /// Waits to become the leader, then runs `work` until it ends, leadership is lost, or `shutdown`.
     ///
     /// The token that `work` gets is cancelled in the last two cases, and it is waited for. After `shutdown`, the
     /// Lease is renewed until `work` has ended. After a loss, `work` is dropped before the Lease can expire.
+    /// Tasks that it spawns need [`within_term`].
     pub async fn run<F, Fut>(mut self, shutdown: CancellationToken, work: F) -> Ended
     where
         F: FnOnce(CancellationToken) -> Fut,
@@ -167,10 +181,11 @@ impl Election {
         tracing::info!(lease = %self.config.lease, identity = self.config.identity, "leading");
         self.leads.store(true, Ordering::Relaxed);
         let stop = shutdown.child_token();
-        let mut work = std::pin::pin!(work(stop.clone()));
+        let term = Term::new(self.clock.clone(), acquired.saturating_add(self.config.term()));
+        let mut work = std::pin::pin!(term.clone().bind(async { work(stop.clone()).await }));
         let lost = tokio::select! {
             biased;
-            renewed = self.renew(acquired) => Some(renewed),
+            renewed = self.renew(acquired, &term) => Some(renewed),
             () = &mut work => None,
         };
         let ended = match lost {
@@ -206,7 +221,7 @@ impl Election {
     }
 
     /// Renews the Lease until the deadline is missed. Returns when the last successful attempt began.
-    async fn renew(&mut self, mut renewed: Duration) -> Duration {
+    async fn renew(&mut self, mut renewed: Duration, term: &Term) -> Duration {
         let mut began = renewed;
         loop {
             let deadline = renewed.saturating_add(self.config.renew_deadline);
@@ -217,7 +232,9 @@ impl Election {
             if deadline <= began {
                 return renewed;
             }
-            if self.attempt((deadline - began).min(self.config.call_timeout())).await {
+            if self.attempt((deadline - began).min(self.config.call_timeout())).await
+                && term.extend(began.saturating_add(self.config.term()))
+            {
                 renewed = began;
             }
         }
@@ -235,21 +252,13 @@ impl Election {
             Err(400..=407 | 422) => self.usable.store(false, Ordering::Relaxed),
             Err(_) => {}
         }
-        match result {
-            Ok(held) => {
-                self.trouble = Trouble::default();
-                held
-            }
+        let lease = self.config.lease.to_string();
+        match &result {
             // A conflict only means that another candidate was faster.
-            Err(error) if error.code != 409 && self.trouble.is_loud(clock.monotonic()) => {
-                tracing::warn!(lease = %self.config.lease, %error, "cannot acquire or renew the Lease; retrying");
-                false
-            }
-            Err(error) => {
-                tracing::debug!(lease = %self.config.lease, code = error.code, "the lease could not be written");
-                false
-            }
+            Err(error) if error.code != 409 => self.outages.failed(&lease, error),
+            _ => self.outages.succeeded(&lease),
         }
+        result.unwrap_or(false)
     }
 
     async fn try_acquire(&mut self) -> Result<bool, ApiError> {

@@ -26,6 +26,8 @@ pub mod informer;
 pub mod lease;
 pub mod list_watch;
 pub mod metrics;
+pub mod outage;
+pub mod pages;
 pub mod queue;
 pub mod random;
 pub mod serve;

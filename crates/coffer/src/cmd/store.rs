@@ -7,8 +7,9 @@ use coffer_providers::contract::Ambient;
 use coffer_resolver::store_check::{
     self, CLUSTER_SECRET_STORES, Config, Report, SECRET_STORES, Status, Step, StepName,
 };
-use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, percent_encode};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::clock::SystemClock;
+use coffer_runtime::pages::Pages;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Clock;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -140,21 +141,17 @@ async fn find(server: &Server, kinds: &[Resource], name: &str) -> Result<Json, F
 }
 
 async fn list(server: &Server, kind: &Resource) -> Result<Vec<Json>, Failure> {
-    let (api, mut objects, mut token) = (Api::new(server.client.clone()), Vec::new(), String::new());
-    loop {
-        let mut path = kind.path("", "", "") + "?limit=500&continue=";
-        percent_encode(&token, &mut path);
-        let request = http::Request::get(path).body(Vec::new()).map_err(Failure::problem)?;
-        let page: Json = api.request(request).await.map_err(|error| {
-            let message = format!("{}s cannot be listed on {}: {error}", kind.kind, server.url);
-            Failure::unreachable(escaped(&message)).next(remedy(&error))
-        })?;
-        objects.extend(page["items"].as_array().into_iter().flatten().cloned());
-        match page["metadata"]["continue"].as_str() {
-            None | Some("") => return Ok(objects),
-            Some(next) => next.clone_into(&mut token),
-        }
+    let explain = |error: kube::Error| {
+        let error = ApiError::from(error);
+        let message = format!("{}s cannot be listed on {}: {error}", kind.kind, server.url);
+        Failure::unreachable(escaped(&message)).next(remedy(&error))
+    };
+    let mut pages = Pages::new(&server.client, kind.path("", "", "") + "?limit=500");
+    let mut objects = Vec::new();
+    while let Some(object) = pages.next().await.map_err(explain)? {
+        objects.push(object);
     }
+    Ok(objects)
 }
 
 fn remedy(error: &ApiError) -> &'static str {

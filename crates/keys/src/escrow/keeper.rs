@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coffer_config::encryption::reload::content_hash;
 use coffer_runtime::api::{Api, LEASES, ObjectKey, Preconditions};
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_types::time::{Clock, rfc3339_micro};
 use serde_json::{Value as Json, json};
 
@@ -35,14 +36,14 @@ pub struct Keeper {
     seen: KeyFile,
     /// The record that the Lease should have. It survives a deletion of the Lease and a restore of etcd.
     wanted: Option<Record>,
-    /// The last failure, which is logged only once.
-    failure: Option<Error>,
+    outages: Outages,
 }
 
 impl Keeper {
     /// `file` is the EncryptionConfiguration of the API server on `node`.
     pub fn new(api: Api, node: String, file: PathBuf, recipients: Recipients, clock: Arc<dyn Clock>) -> Self {
-        Self { api, node, file, recipients, clock, seen: KeyFile::default(), wanted: None, failure: None }
+        let outages = Outages::new("escrow", clock.clone());
+        Self { api, node, file, recipients, clock, seen: KeyFile::default(), wanted: None, outages }
     }
 
     /// Checks at each interval until the future is dropped, and passes each result to `report`.
@@ -55,12 +56,14 @@ impl Keeper {
 
     /// Brings the Lease up to date with the file. Returns whether that succeeded, and logs a new failure.
     pub async fn check(&mut self) -> bool {
-        let failure = self.reconcile().await.err();
-        if let Some(error) = failure.as_ref().filter(|_| self.failure != failure) {
+        let Err(error) = self.reconcile().await else {
+            self.outages.succeeded(&self.node);
+            return true;
+        };
+        if self.outages.record_failure(&self.node, Cause::Other, &error.to_string()) {
             tracing::warn!("the escrow is not up to date, so new backups may lack a key: {error}");
         }
-        self.failure = failure;
-        self.failure.is_none()
+        false
     }
 
     async fn reconcile(&mut self) -> Result<(), Error> {

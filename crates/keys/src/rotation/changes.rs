@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use coffer_runtime::api::{Api, Resource};
+use coffer_runtime::list_watch::{Config, Event, ListWatch, Update};
 use coffer_types::time::Clock;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::core::DynamicObject;
-use kube::runtime::watcher::{self, Event};
 
 use super::kinds::{CONFIG_CRD, CONFIG_NAME, CONFIGS, DEFINITIONS};
 
@@ -15,46 +15,44 @@ use super::kinds::{CONFIG_CRD, CONFIG_NAME, CONFIGS, DEFINITIONS};
 const FIRST_RETRY: Duration = Duration::from_millis(25);
 
 /// A watch that only shortens the pauses of a polling loop, so its errors do not matter.
-pub(super) struct Changes(BoxStream<'static, watcher::Result<Event<DynamicObject>>>);
+pub(super) struct Changes<'a> {
+    events: BoxStream<'a, Event<DynamicObject>>,
+    clock: &'a dyn Clock,
+}
 
-impl Changes {
-    pub(super) fn of_config(api: &Api) -> Self {
-        Self::of(api, &CONFIGS, CONFIG_NAME)
+impl<'a> Changes<'a> {
+    pub(super) fn of_config(api: &Api, clock: &'a dyn Clock) -> Self {
+        Self::of(api, &CONFIGS, CONFIG_NAME, clock)
     }
 
-    fn of(api: &Api, resource: &Resource, name: &str) -> Self {
-        let objects = kube::Api::all_with(api.client().clone(), &resource.api_resource());
-        Self(
-            watcher::watcher(objects, watcher::Config::default().fields(&format!("metadata.name={name}")))
-                .boxed(),
-        )
+    fn of(api: &Api, resource: &Resource, name: &str, clock: &'a dyn Clock) -> Self {
+        let config = Config::default().fields(&format!("metadata.name={name}"));
+        let source = ListWatch::new(api.client().clone(), resource, "", config);
+        let updates = source.without_streaming().first_pause(FIRST_RETRY).updates(clock);
+        let events = updates.filter_map(|update| {
+            std::future::ready(match update {
+                Update::Event(Event::Init) => None,
+                Update::Event(event) => Some(event),
+                _ => None,
+            })
+        });
+        Self { events: events.boxed(), clock }
     }
 
     /// Returns after a change, or after `limit`.
-    pub(super) async fn wait(&mut self, clock: &dyn Clock, limit: Duration) {
-        let changed = async {
-            let mut pause = FIRST_RETRY;
-            while !matches!(self.0.next().await, Some(Ok(event)) if !matches!(event, Event::Init)) {
-                clock.sleep(pause).await;
-                pause *= 4;
-            }
-            while let Some(Some(Ok(_))) = self.0.next().now_or_never() {}
-        };
+    pub(super) async fn wait(&mut self, limit: Duration) {
         tokio::select! {
-            () = changed => {}
-            () = clock.sleep(limit) => {}
+            _ = self.events.next() => while self.events.next().now_or_never().flatten().is_some() {},
+            () = self.clock.sleep(limit) => {}
         }
     }
 }
 
 /// Completes once the CRDs of key rotation exist. Until then it costs one idle watch.
 pub async fn crds_installed(api: &Api, clock: &dyn Clock) {
-    let mut changes = Changes::of(api, &DEFINITIONS, CONFIG_CRD);
-    loop {
-        match changes.0.next().await {
-            Some(Ok(Event::Apply(_) | Event::InitApply(_))) => return,
-            Some(Ok(_)) => {}
-            _ => clock.sleep(Duration::from_secs(1)).await,
-        }
-    }
+    let changes = Changes::of(api, &DEFINITIONS, CONFIG_CRD, clock);
+    changes
+        .events
+        .any(|event| std::future::ready(matches!(event, Event::Apply(_) | Event::InitApply(_))))
+        .await;
 }

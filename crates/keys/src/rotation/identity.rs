@@ -80,11 +80,11 @@ impl Identity {
 
     /// Keeps the Lease for as long as an EtcdEncryptionConfig exists. Runs until the future is dropped.
     pub async fn keep(&mut self, clock: &dyn Clock) -> std::convert::Infallible {
-        let mut changes = Changes::of_config(&self.api);
+        let mut changes = Changes::of_config(&self.api, clock);
         loop {
             match self.reconcile(clock.now()).await {
                 Ok(()) if self.written => clock.sleep(RENEWAL).await,
-                Ok(()) => changes.wait(clock, RENEWAL).await,
+                Ok(()) => changes.wait(RENEWAL).await,
                 Err(error) => {
                     tracing::debug!(%error, "cannot update the identity Lease");
                     clock.sleep(RETRY).await;

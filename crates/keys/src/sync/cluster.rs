@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coffer_runtime::api::{Api, CONFIG_MAPS, NAMESPACES, ObjectKey};
 use coffer_runtime::lease::{DEFAULT_TIMES, Election, ElectionConfig, Ended};
+use coffer_runtime::outage::Cause;
 use coffer_types::time::rfc3339;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
@@ -74,7 +75,7 @@ impl Standby<'_> {
     }
 
     async fn reload_rules(&self, base: &Rules) -> Infallible {
-        let (replicator, mut warning) = (self.replicator, Warning::default());
+        let replicator = self.replicator;
         loop {
             replicator.link.clock.sleep(replicator.options.poll_interval * RULES_INTERVAL).await;
             let loaded = load_rules(&self.api, base.clone()).await.map(|rules| replicator.set_rules(rules));
@@ -87,17 +88,24 @@ impl Standby<'_> {
                 Err(_) => {}
             }
             replicator.metrics.rules_invalid.set(&[], f64::from(invalid.is_some()));
-            warning.update("keeping the previous rules", loaded);
+            self.record("rules", "keeping the previous rules", loaded);
+        }
+    }
+
+    fn record(&self, subject: &str, consequence: &str, result: Result<(), Error>) {
+        let outages = &self.replicator.outages;
+        match result {
+            Ok(()) => outages.succeeded(subject),
+            Err(error) => outages.failed_with(subject, Cause::Other, &format!("{consequence}: {error}")),
         }
     }
 
     async fn keep_marker(&self) -> Error {
-        let mut warning = Warning::default();
         loop {
             self.replicator.pause().await;
             match self.mark().await {
                 Err(Error::Promoted) => return Error::Promoted,
-                result => warning.update("cannot update the marker", result),
+                result => self.record("marker", "cannot update the marker", result),
             }
         }
     }
@@ -119,10 +127,10 @@ impl Standby<'_> {
 
     async fn keep_report(&self) -> Infallible {
         let Some(active) = &self.active else { return std::future::pending().await };
-        let (mut warning, mut sent) = (Warning::default(), None);
+        let mut sent = None;
         loop {
             self.replicator.pause().await;
-            warning.update("cannot report to the Active", self.report(active, &mut sent).await);
+            self.record("report", "cannot report to the Active", self.report(active, &mut sent).await);
         }
     }
 
@@ -184,18 +192,4 @@ async fn publish(api: &Api, name: &str, status: Option<Json>) -> Result<(), Erro
         Some(_) => api.merge_patch(&CONFIG_MAPS, &key, "", &wanted, MANAGER).await?,
     };
     Ok(())
-}
-
-/// Logs a repeated failure once.
-#[derive(Default)]
-struct Warning(Option<String>);
-
-impl Warning {
-    fn update(&mut self, consequence: &str, result: Result<(), Error>) {
-        let message = result.err().map(|error| error.to_string());
-        if let Some(error) = message.as_ref().filter(|_| message != self.0) {
-            tracing::warn!("{consequence}: {error}");
-        }
-        self.0 = message;
-    }
 }

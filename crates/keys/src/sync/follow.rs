@@ -89,6 +89,7 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
         }
         if backlog.revision > 0 || link.source_revision(0).await? == reached {
             alive = now;
+            replicator.outages.succeeded(super::replicator::STORES);
         } else if now > alive + replicator.options.stall_timeout {
             return Err(Error::Source(KvError::Unavailable("the watch has stalled".to_owned())));
         }

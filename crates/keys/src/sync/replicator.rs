@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_store::kv::Revision;
 use coffer_store::limits::MAX_TXN_OPS;
 use parking_lot::Mutex;
@@ -92,6 +93,9 @@ pub(super) struct Progress {
     copied: Option<(Arc<Rules>, Rules)>,
 }
 
+/// The subject of an outage of either store.
+pub(super) const STORES: &str = "etcd";
+
 /// Replicates one store to another.
 pub struct Replicator {
     pub(super) link: Link,
@@ -103,6 +107,7 @@ pub struct Replicator {
     held: Mutex<Option<Problem>>,
     refused: Mutex<Option<Problem>>,
     stall: Mutex<Stall>,
+    pub(super) outages: Outages,
     /// Why the rule ConfigMaps are rejected.
     pub(super) invalid_rules: Mutex<Option<Problem>>,
     pub(super) withheld: Mutex<Withheld>,
@@ -114,6 +119,7 @@ impl Replicator {
     pub fn new(link: Link, rules: Rules, options: Options, registry: &Registry) -> Self {
         let (metrics, rules) = (Metrics::new(registry), watch::Sender::new(Arc::new(rules)));
         Self {
+            outages: Outages::new("replication", link.clock.clone()).exported(registry),
             link,
             options,
             metrics,
@@ -244,7 +250,7 @@ impl Replicator {
             if !matches!(error, Error::Source(_) | Error::Target(_)) {
                 return error;
             }
-            tracing::warn!("{error}; retrying");
+            self.outages.failed_with(STORES, Cause::Other, &error.to_string());
             self.metrics.errors.increment(&[]);
             self.stall.lock().failed(&error);
             let brief = clock.monotonic() < began + self.options.stall_timeout;

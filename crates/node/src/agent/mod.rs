@@ -22,22 +22,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_runtime::api::Resource;
 use coffer_runtime::events::{self, Recorder};
+use coffer_runtime::list_watch::{Config, Event, ListWatch, Update, Watchable};
 use coffer_runtime::metrics::Registry;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
+use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
-use kube::runtime::watcher::{self, watcher};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::files::Files;
+use crate::manager::ObjectManager;
 use crate::manager::table::Key;
-use crate::manager::{self, ObjectManager};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::volume::mounter::Mounter;
@@ -125,6 +126,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
     let strategy = settings.file.config_map_and_secret_change_detection_strategy;
     let (manager, changed) =
         ObjectManager::with_strategy(config.client.clone(), config.clock.clone(), strategy);
+    manager.outages().export(&config.metrics);
     let metrics = Metrics::new(&config.metrics);
     let api = coffer_runtime::api::Api::new(config.client.clone());
     let (events, writer) = events::channel(registration::MANAGER, api, config.clock.clone());
@@ -201,11 +203,18 @@ impl Agent {
         }
     }
 
+    /// The list and watch of `resource` in all namespaces.
+    pub(crate) fn watch<K: Watchable>(&self, resource: &Resource, config: Config) -> BoxStream<'_, Event<K>> {
+        let source = ListWatch::new(self.config.client.clone(), resource, "", config).without_streaming();
+        let updates = source.reported(self.manager.outages(), resource.plural).updates(&*self.config.clock);
+        let event = |update| if let Update::Event(event) = update { Some(event) } else { None };
+        updates.map(event).filter_map(std::future::ready).boxed()
+    }
+
     /// Passes changes of pods and of their objects to the pods' tasks.
     async fn dispatch(self: &Arc<Self>, mut changed: mpsc::UnboundedReceiver<Key>) {
-        let api: Api<Pod> = Api::all(self.config.client.clone());
-        let only_mine = watcher::Config::default().fields(&registration::mine(&self.config));
-        let mut pods = kube::runtime::WatchStreamExt::default_backoff(watcher(api, only_mine)).boxed();
+        let only_mine = Config::default().fields(&registration::mine(&self.config));
+        let mut pods = self.watch(&Resource::namespaced("", "v1", "pods", "Pod"), only_mine);
         let mut seen: BTreeMap<String, Pod> = BTreeMap::new();
         loop {
             tokio::select! {
@@ -216,17 +225,13 @@ impl Agent {
                 }
                 event = pods.next() => match event {
                     None => return,
-                    Some(Ok(watcher::Event::Init)) => seen.clear(),
-                    Some(Ok(watcher::Event::InitApply(pod))) => {
+                    Some(Event::Init) => seen.clear(),
+                    Some(Event::InitApply(pod)) => {
                         seen.insert(uid(&pod), pod);
                     }
-                    Some(Ok(watcher::Event::InitDone)) => self.all_pods(std::mem::take(&mut seen)),
-                    Some(Ok(watcher::Event::Apply(pod))) => self.observe(pod, false),
-                    Some(Ok(watcher::Event::Delete(pod))) => self.observe(pod, true),
-                    Some(Err(error)) => {
-                        let failure = manager::failure_text(&error);
-                        tracing::warn!(node = self.config.node_name, failure, "the pod watch failed");
-                    }
+                    Some(Event::InitDone) => self.all_pods(std::mem::take(&mut seen)),
+                    Some(Event::Apply(pod)) => self.observe(pod, false),
+                    Some(Event::Delete(pod)) => self.observe(pod, true),
                 },
             }
         }

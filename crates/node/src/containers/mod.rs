@@ -167,11 +167,7 @@ impl Runtime {
 /// Runs the node-wide tasks of a node that has a runtime.
 pub(crate) async fn serve(agent: &Arc<Agent>) {
     if let Some(runtime) = &agent.settings.runtime {
-        tokio::join!(
-            runtime.poll(agent),
-            runtime.services.watch(agent.config.client.clone()),
-            runtime.server.serve(agent)
-        );
+        tokio::join!(runtime.poll(agent), runtime.services.watch(agent), runtime.server.serve(agent));
     }
 }
 

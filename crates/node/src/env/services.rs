@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use coffer_runtime::api::Resource;
+use coffer_runtime::list_watch::{Config, Event};
 use coffer_types::SecretBytes;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Service;
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use parking_lot::Mutex;
 
-use crate::manager::failure_text;
+use crate::agent::Agent;
 
 /// The variables of each Service, by namespace and name.
 type Table = BTreeMap<(String, String), Vec<(String, String)>>;
@@ -21,22 +21,19 @@ pub(crate) struct Services(Mutex<Option<Table>>);
 
 impl Services {
     /// Keeps the table current until the future is dropped.
-    pub(crate) async fn watch(&self, client: kube::Client) {
+    pub(crate) async fn watch(&self, agent: &Agent) {
         let key = |service: &Service| (service.namespace().unwrap_or_default(), service.name_any());
         let mut events =
-            watcher(Api::<Service>::all(client), watcher::Config::default()).default_backoff().boxed();
+            agent.watch(&Resource::namespaced("", "v1", "services", "Service"), Config::default());
         let mut listed = Table::new();
         while let Some(event) = events.next().await {
             let mut table = self.0.lock();
             match event {
-                Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(one)) => drop(listed.insert(key(&one), variables(&one))),
-                Ok(Event::InitDone) => *table = Some(std::mem::take(&mut listed)),
-                Ok(Event::Apply(one)) => {
-                    drop(table.get_or_insert_default().insert(key(&one), variables(&one)))
-                }
-                Ok(Event::Delete(one)) => drop(table.get_or_insert_default().remove(&key(&one))),
-                Err(error) => tracing::warn!(failure = failure_text(&error), "the Service watch failed"),
+                Event::Init => listed.clear(),
+                Event::InitApply(one) => drop(listed.insert(key(&one), variables(&one))),
+                Event::InitDone => *table = Some(std::mem::take(&mut listed)),
+                Event::Apply(one) => drop(table.get_or_insert_default().insert(key(&one), variables(&one))),
+                Event::Delete(one) => drop(table.get_or_insert_default().remove(&key(&one))),
             }
         }
     }

@@ -11,14 +11,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_runtime::api::{ApiError, CONFIG_MAPS, Resource, SECRETS};
+use coffer_runtime::list_watch::{self, Config, ListWatch, Update, Watchable};
+use coffer_runtime::outage::Outages;
 use coffer_types::time::{Clock, Timestamp, rfc3339};
 use futures::StreamExt;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::runtime::watcher::{self, watcher};
-use kube::{Api, Resource};
+use kube::Api;
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -84,6 +84,7 @@ struct Inner {
     strategy: Strategy,
     client: kube::Client,
     clock: Arc<dyn Clock>,
+    outages: Outages,
     /// Who is told that an object changed.
     changed: mpsc::UnboundedSender<Key>,
     /// Guards the objects and the pods that refer to them; never held across an await.
@@ -130,7 +131,11 @@ impl ObjectManager {
         strategy: Strategy,
     ) -> (Self, mpsc::UnboundedReceiver<Key>) {
         let (changed, receiver) = mpsc::unbounded_channel();
-        (Self(Arc::new(Inner { strategy, client, clock, changed, state: Mutex::default() })), receiver)
+        let outages = Outages::grouped("watch", clock.clone());
+        (
+            Self(Arc::new(Inner { strategy, client, clock, outages, changed, state: Mutex::default() })),
+            receiver,
+        )
     }
 
     /// Notes what a pod refers to. New references are added before dropped ones are taken away, so that
@@ -310,10 +315,10 @@ impl ObjectManager {
         let clock = self.0.clock.clone();
         match key.kind {
             Kind::Secret => {
-                self.follow::<Secret>(key, stop, |secret| typed(secret, clock.monotonic())).await;
+                self.follow::<Secret>(&SECRETS, key, stop, |secret| typed(secret, clock.monotonic())).await;
             }
             Kind::ConfigMap => {
-                self.follow::<ConfigMap>(key, stop, |map| {
+                self.follow::<ConfigMap>(&CONFIG_MAPS, key, stop, |map| {
                     (DataObject::from_config_map(map, clock.monotonic()), String::new())
                 })
                 .await;
@@ -321,56 +326,51 @@ impl ObjectManager {
         }
     }
 
-    async fn follow<K>(&self, key: Key, stop: CancellationToken, data: impl Fn(K) -> Typed)
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + fmt::Debug
-            + DeserializeOwned
-            + Send
-            + 'static,
-    {
-        let api: Api<K> = Api::namespaced(self.0.client.clone(), &key.namespace);
-        let config = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
-        // Every attempt to list begins with `Init`, which would count as a success and reset the back-off.
-        let events = watcher(api, config)
-            .filter(|event| std::future::ready(!matches!(event, Ok(watcher::Event::Init))));
-        let mut events = std::pin::pin!(kube::runtime::WatchStreamExt::default_backoff(events));
+    async fn follow<K: Watchable>(
+        &self,
+        resource: &Resource,
+        key: Key,
+        stop: CancellationToken,
+        data: impl Fn(K) -> Typed,
+    ) {
+        let config = Config::default().fields(&format!("metadata.name={}", key.name));
+        let source = ListWatch::new(self.0.client.clone(), resource, &key.namespace, config);
+        let mut updates = source.without_streaming().updates(&*self.0.clock);
+        let subject = format!("{}/{}/{}", resource.plural, key.namespace, key.name);
+
         let mut initial = None;
-        loop {
-            let event = tokio::select! {
-                () = stop.cancelled() => return,
-                event = events.next() => event,
-            };
-            match event {
-                None => return,
-                Some(Ok(watcher::Event::Init)) => {}
-                Some(Ok(watcher::Event::InitApply(object))) => initial = Some(data(object)),
-                Some(Ok(watcher::Event::InitDone)) => self.observe(&key, &stop, initial.take()),
-                Some(Ok(watcher::Event::Apply(object))) => self.observe(&key, &stop, Some(data(object))),
-                Some(Ok(watcher::Event::Delete(_))) => self.observe(&key, &stop, None),
-                Some(Err(error)) => {
-                    initial = None;
-                    self.failed(&key, &error);
-                }
+        while let Some(Some(update)) = stop.run_until_cancelled(updates.next()).await {
+            match update {
+                Update::Event(event) => match event {
+                    list_watch::Event::Init => initial = None,
+                    list_watch::Event::InitApply(object) => initial = Some(data(object)),
+                    list_watch::Event::InitDone => self.observe(&key, &stop, initial.take()),
+                    list_watch::Event::Apply(object) => self.observe(&key, &stop, Some(data(object))),
+                    list_watch::Event::Delete(_) => self.observe(&key, &stop, None),
+                },
+                Update::Current => self.0.outages.succeeded(&subject),
+                Update::Failed(error) => self.failed(&key, &subject, error),
+                _ => {}
             }
         }
+        self.0.outages.forget(&subject);
     }
 
-    /// The last known value goes on being served; the watcher backs off and starts anew. Before the first
-    /// answer that is quiet: the pods that wait say what is slow.
-    fn failed(&self, key: &Key, error: &watcher::Error) {
-        let failure = failure_text(error);
-        let Key { kind, namespace, name } = key;
-        let kind = kind.name();
+    /// The last known value goes on being served. Before the first one, the pods that wait report the failure.
+    fn failed(&self, key: &Key, subject: &str, error: ApiError) {
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(key) else { return };
-        if entry.object.synced && entry.failure.as_ref() != Some(&failure) {
-            tracing::warn!(kind, namespace, name, failure, "a watch failed");
+        if entry.object.synced {
+            self.0.outages.failed(subject, &error);
         } else {
-            tracing::debug!(kind, namespace, name, failure, "a watch is not established yet");
+            tracing::debug!(subject, %error, "a watch is not established yet");
         }
-        entry.failure = Some(failure);
+        entry.failure = Some(error.message);
+    }
+
+    /// The outages of all watches of the node.
+    pub(crate) fn outages(&self) -> &Outages {
+        &self.0.outages
     }
 }
 
@@ -380,17 +380,4 @@ type Typed = (DataObject, String);
 fn typed(mut secret: Secret, seen: Duration) -> Typed {
     let secret_type = secret.type_.take().unwrap_or_default();
     (DataObject::from_secret(secret, seen), secret_type)
-}
-
-/// The server's own words, or the kind of failure only: texts of decoding errors may quote the object.
-pub(crate) fn failure_text(error: &watcher::Error) -> String {
-    match error {
-        watcher::Error::InitialListFailed(kube::Error::Api(status))
-        | watcher::Error::WatchStartFailed(kube::Error::Api(status)) => status.message.clone(),
-        watcher::Error::WatchError(status) => status.message.clone(),
-        watcher::Error::InitialListFailed(_) => "the list failed".to_owned(),
-        watcher::Error::WatchStartFailed(_) => "the watch did not start".to_owned(),
-        watcher::Error::WatchFailed(_) => "the watch was cut".to_owned(),
-        _ => "the watch failed".to_owned(),
-    }
 }

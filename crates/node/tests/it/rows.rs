@@ -220,6 +220,7 @@ fn n7_a_refused_first_request_is_told_in_the_servers_words() {
             })
             .await;
         world.api.heal();
+        world.pass(30).await;
         world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
         node.end().await;
     });

@@ -4,17 +4,22 @@ mod inject;
 mod material;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coffer_model::Object;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS, percent_encode};
-use coffer_runtime::informer::{self, Informer, Kept};
+use coffer_runtime::informer::{Informer, Kept};
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_runtime::queue::core::backoff;
 use coffer_types::time::Clock;
-use parking_lot::Mutex;
+use futures::StreamExt as _;
 use serde_json::Value as Json;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::wire::{self, Detail};
 pub use material::{Error, check_directory, self_signed};
 
 const CRDS: Resource =
@@ -50,23 +55,33 @@ pub struct Controller {
     api: Api,
     clock: Arc<dyn Clock>,
     changed: Notify,
-    problem: Mutex<Option<String>>,
+    is_ready: AtomicBool,
+    watches: Outages,
+    passes: Outages,
 }
 
 impl Controller {
     /// Creates a controller that is not running yet.
     pub fn new(settings: Settings, api: Api, clock: Arc<dyn Clock>) -> Self {
-        Self { settings, api, clock, changed: Notify::new(), problem: Mutex::default() }
+        let watches = Outages::grouped("watch", clock.clone());
+        let passes = Outages::new("webhook-setup", clock.clone());
+        Self { settings, api, clock, changed: Notify::new(), is_ready: true.into(), watches, passes }
+    }
+
+    /// Reports what keeps failing.
+    pub fn export(&self, registry: &Registry) {
+        self.watches.export(registry);
+        self.passes.export(registry);
     }
 
     /// Whether the CA is injected and the webhook has a ready endpoint. A standby is always ready.
     pub fn is_ready(&self) -> bool {
-        self.problem.lock().is_none()
+        self.is_ready.load(Ordering::Relaxed)
     }
 
     /// Runs until `stop`.
     pub async fn run(&self, stop: CancellationToken) {
-        *self.problem.lock() = Some("starting".to_owned());
+        self.is_ready.store(false, Ordering::Relaxed);
         let Settings { secret, crd_names, .. } = &self.settings;
         tokio::select! {
             () = self.watch(&SECRETS, Some(std::slice::from_ref(&secret.name)), &stop) => {}
@@ -78,8 +93,9 @@ impl Controller {
 
     /// Starts a pass whenever one of `names`, or any object, changes.
     async fn watch(&self, resource: &Resource, names: Option<&[String]>, stop: &CancellationToken) {
-        let source = informer::metadata(self.api.client().clone(), resource, &self.settings.secret.namespace);
-        let keep = |object: kube::api::PartialObjectMeta<_>| {
+        let source = wire::source(self.api.client(), resource, &self.settings.secret.namespace)
+            .reported(&self.watches, resource.plural);
+        let keep = |object: Object| {
             let name = object.metadata.name.filter(|name| names.is_none_or(|names| names.contains(name)))?;
             Some(Kept {
                 key: ObjectKey::new("", name),
@@ -87,9 +103,11 @@ impl Controller {
                 object: (),
             })
         };
-        Informer::default()
-            .run(source, keep, |_| self.changed.notify_one(), &*self.clock, stop.clone())
-            .await;
+        let cache = Informer::default();
+        let mut updates = wire::updates(source, Detail::Metadata, &*self.clock);
+        while let Some(Some(update)) = stop.run_until_cancelled(updates.next()).await {
+            cache.update(update, &keep, &|_| self.changed.notify_one());
+        }
     }
 
     async fn work(&self) {
@@ -99,11 +117,17 @@ impl Controller {
             let wait =
                 if problem.is_some() { backoff(PAUSE, RETRY_MAX, failures) } else { self.settings.interval };
             failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
-            if std::mem::replace(&mut *self.problem.lock(), problem.clone()) != problem {
-                match problem {
-                    Some(reason) => tracing::warn!(reason, "the webhook is not ready; retrying"),
-                    None => tracing::info!("the webhook is ready"),
+            let service = self.settings.service.to_string();
+            let was_ready = self.is_ready.swap(problem.is_none(), Ordering::Relaxed);
+            match problem {
+                Some(reason) if self.passes.record_failure(&service, Cause::Other, &reason) => {
+                    tracing::warn!(reason, "the webhook is not ready; retrying")
                 }
+                None if !was_ready => {
+                    self.passes.succeeded(&service);
+                    tracing::info!("the webhook is ready");
+                }
+                _ => {}
             }
             self.clock.sleep(PAUSE).await;
             tokio::select! {

@@ -26,6 +26,7 @@ use super::removal::{self, Existing, Goal, Removal, SELECTORS};
 use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
 use super::status::Status;
+use crate::caches::Stale;
 use crate::denial;
 use crate::generated::Stored;
 use crate::metrics::KindMetrics;
@@ -99,27 +100,41 @@ impl Controller {
     pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
         let needed = watches.stop.child_token();
         let parse = |meta, object: &Json| Parent::parse(self.kind, meta, object);
-        let parents = watches.run(&self.kind.parent, &self.parents, parse, |change| {
-            needed.cancel();
-            if self.kind.is_external_secret() {
-                let (mut names, parent) = (self.shared.child_names.lock(), &change.key.name);
-                match change
-                    .new
-                    .as_ref()
-                    .and_then(|new| Some(new.spec.as_ref().ok()?.0.child_name(&new.meta)))
-                {
-                    Some(name) => names.insert(parent.clone(), name.to_owned()),
-                    None => names.remove(parent),
-                };
-            }
-            self.enqueue(&change.key.name);
-        });
+        let parents = watches.run(
+            self.kind.parent.plural.to_owned(),
+            &self.kind.parent,
+            &self.parents,
+            parse,
+            |change| {
+                needed.cancel();
+                if self.kind.is_external_secret() {
+                    let (mut names, parent) = (self.shared.child_names.lock(), &change.key.name);
+                    match change
+                        .new
+                        .as_ref()
+                        .and_then(|new| Some(new.spec.as_ref().ok()?.0.child_name(&new.meta)))
+                    {
+                        Some(name) => names.insert(parent.clone(), name.to_owned()),
+                        None => names.remove(parent),
+                    };
+                }
+                self.enqueue(&change.key.name);
+            },
+        );
         let dependents = async {
             needed.cancelled().await;
             let parse = |meta, object: &Json| Child::parse(self.kind, meta, object);
+            let name = |plural| format!("{}/{plural}", self.kind.parent.plural);
             tokio::join!(
-                watches.run(&self.kind.child, &self.children, parse, |change| self.child_changed(&change)),
                 watches.run(
+                    name(self.kind.child.plural),
+                    &self.kind.child,
+                    &self.children,
+                    parse,
+                    |change| self.child_changed(&change)
+                ),
+                watches.run(
+                    name(NAMESPACES.plural),
                     &NAMESPACES,
                     &self.namespaces,
                     |meta, _| meta,
@@ -183,6 +198,7 @@ impl Controller {
         self.namespaces.wait_synced().await;
         let Some(parent) = self.parents.get(&ObjectKey::new("", name)) else {
             self.metrics.forget(name, "");
+            self.shared.probes.forget(self.kind.parent.kind, &ObjectKey::new("", name));
             return Outcome::Done;
         };
         let started = self.shared.clock.monotonic();
@@ -192,6 +208,8 @@ impl Controller {
             Err(error) => self.reject(&parent, error).await,
         };
         self.metrics.took(name, "", self.shared.clock.monotonic().saturating_sub(started));
+        let result = result
+            .inspect(|_| crate::object::updated(&self.shared, self.kind.parent.kind, &parent.meta.key()));
         result.unwrap_or_else(|error| retry(&self.shared, &parent.meta.reference(&self.kind.parent), &error))
     }
 
@@ -201,6 +219,7 @@ impl Controller {
         if !parent.has_finalizer(self.kind.finalizer) {
             return Ok(Outcome::Done);
         }
+        self.require_current()?;
         let (mut report, mut children) = (Report::default(), self.children_of(object));
         // An orphaning deletion destroys nothing, so no child needs a parent that may have a typo.
         let guesses = !parent.has_finalizer("orphan");
@@ -451,9 +470,17 @@ impl Controller {
         report.record(&key.namespace, &format!("could not set the deletionPolicy of {}", key.name), result);
     }
 
+    fn require_current(&self) -> Result<(), Stale> {
+        Stale::check(self.kind.parent.plural, &self.parents)?;
+        Stale::check(self.kind.child.plural, &self.children)?;
+        Stale::check("namespaces", &self.namespaces)
+    }
+
     async fn delete_child(&self, removal: Removal, report: &mut Report) {
         let (api, resource, key) = (&self.shared.api, &self.kind.child, removal.key());
-        let result = if removal.orphans() {
+        let result = if let Err(stale) = self.require_current() {
+            Err(stale.into())
+        } else if removal.orphans() {
             api.delete_orphaning(resource, key, removal.preconditions()).await
         } else {
             api.delete(resource, key, removal.preconditions()).await

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::Object;
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
-use coffer_runtime::informer;
-use kube::api::ListParams;
+use coffer_runtime::pages::Pages;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
@@ -18,7 +18,6 @@ use super::removal::Existing;
 use super::report::Report;
 use crate::object::Meta;
 use crate::shared::FIELD_MANAGER;
-use crate::wire;
 
 /// Parents per list response, which bounds its size.
 const PAGE_SIZE: u32 = 50;
@@ -156,19 +155,12 @@ impl Controller {
 
 /// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
 pub(super) async fn all_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, ApiError> {
-    let api: kube::Api<wire::Watched> = informer::dynamic(api.client().clone(), &kind.parent, "");
-    let (mut parents, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
-    loop {
-        let page = api.list(&params).await?;
-        for object in page.items {
-            let object = object.0.into_json();
-            parents.extend(Meta::of(&object).map(|meta| Parent::parse(kind, meta, &object)));
-        }
-        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-        if params.continue_token.is_none() {
-            return Ok(parents);
-        }
+    let mut pages = Pages::new(api.client(), format!("{}?limit={PAGE_SIZE}", kind.parent.path("", "", "")));
+    let mut parents = Vec::new();
+    while let Some(object) = pages.next().await?.map(Object::into_json) {
+        parents.extend(Meta::of(&object).map(|meta| Parent::parse(kind, meta, &object)));
     }
+    Ok(parents)
 }
 
 /// A change to the owner references of a child.

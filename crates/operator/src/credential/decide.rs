@@ -47,6 +47,8 @@ pub(crate) enum Hold {
     LostValues,
     #[error("the operator does not rotate in this namespace, so it does not search for copies")]
     NotSearched,
+    #[error(transparent)]
+    Stale(crate::caches::Stale),
 }
 
 impl Hold {
@@ -66,6 +68,7 @@ impl Hold {
             | Self::Pod(_)
             | Self::UnknownPods
             | Self::Pushed(_)
+            | Self::Stale(_)
             | Self::Found(_) => false,
         }
     }

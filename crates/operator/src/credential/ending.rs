@@ -160,7 +160,9 @@ impl Ending<'_> {
     }
 
     async fn retry(&mut self, why: &str, trying_for: Duration) -> Result<Outcome, ApiError> {
-        tracing::warn!(state = %self.case.key, why, "reconciling a GeneratorState failed");
+        if self.case.shared.probes.sync_failed("GeneratorState", self.case.key, why) {
+            tracing::warn!(state = %self.case.key, why, "reconciling a GeneratorState failed");
+        }
         self.case.warn("RevocationFailed", why);
         Remark::Failed.record();
 

@@ -89,6 +89,9 @@ pub(super) async fn has_pods(case: &Case<'_>) -> Option<bool> {
 
 async fn of_destination(case: &Case<'_>, holder: &Holder) -> Result<Option<Hold>, ApiError> {
     let api = &case.shared.api;
+    if let Err(stale) = case.shared.caches.require_current() {
+        return Ok(Some(Hold::Stale(stale)));
+    }
     if case.writers().await.iter().any(|it| creates(it, holder)) {
         return Ok(Some(Hold::Successor));
     }

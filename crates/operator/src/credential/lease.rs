@@ -7,6 +7,7 @@ use coffer_model::Object;
 use coffer_model::annotations::credentials::Term;
 use coffer_providers::contract::{Lifetime, ProviderError};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions};
+use coffer_runtime::outage::Cause;
 use coffer_types::time::Timestamp;
 use serde_json::json;
 
@@ -76,7 +77,12 @@ async fn extend(case: &Case<'_>, term: Term, issuer: &Resolved) -> Result<Option
         Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
         Err(error) => Err(ProviderError::Retryable(error.to_string())),
     };
-    result.inspect_err(|error| tracing::warn!(state = %case.key, %error, "cannot renew a lease"))
+    let subject = crate::probes::subject(GENERATOR_STATES.kind, case.key);
+    match &result {
+        Ok(_) => case.shared.probes.renewals.succeeded(&subject),
+        Err(error) => case.shared.probes.renewals.failed_with(&subject, Cause::Other, &error.to_string()),
+    }
+    result
 }
 
 /// Deletes the record of a lease that has ended.

@@ -46,11 +46,14 @@ impl Controller {
 
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
         let result = work.cancelled.run_until_cancelled(Box::pin(self.step(&work.key))).await;
-        result.unwrap_or(Ok(Outcome::Done)).unwrap_or_else(|error| {
-            let state = self.shared.caches.generator_states.get(&work.key);
-            let uid = state.as_ref().map_or("", |it| &it.uid);
-            object::retry(&self.shared, &object::reference(&GENERATOR_STATES, &work.key, uid), &error)
-        })
+        result
+            .unwrap_or(Ok(Outcome::Done))
+            .inspect(|_| object::updated(&self.shared, GENERATOR_STATES.kind, &work.key))
+            .unwrap_or_else(|error| {
+                let state = self.shared.caches.generator_states.get(&work.key);
+                let uid = state.as_ref().map_or("", |it| &it.uid);
+                object::retry(&self.shared, &object::reference(&GENERATOR_STATES, &work.key, uid), &error)
+            })
     }
 
     pub(crate) fn changed(&self, key: ObjectKey) {

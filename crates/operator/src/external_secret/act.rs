@@ -202,8 +202,12 @@ impl Controller {
         failure: Ending,
         cause: &str,
     ) -> Result<(), End> {
-        let deleted =
-            self.shared.api.delete(generic.unwrap_or(&SECRETS), proof.key(), proof.preconditions()).await;
+        let deleted = match self.shared.caches.require_current() {
+            Ok(()) => {
+                self.shared.api.delete(generic.unwrap_or(&SECRETS), proof.key(), proof.preconditions()).await
+            }
+            Err(stale) => Err(stale.into()),
+        };
         match (deleted, generic) {
             (Ok(false), _) => {}
             (Ok(true), None) => {

@@ -210,7 +210,9 @@ impl Controller {
         let (name, namespace) = (&object.key.name, &object.key.namespace);
         self.shared.metrics.failed(name, namespace);
         Remark::Failed.record();
-        tracing::warn!(name, namespace, why, "reconciling an ExternalSecret failed");
+        if self.shared.probes.sync_failed(EXTERNAL_SECRETS.kind, &object.key, why) {
+            tracing::warn!(name, namespace, why, "reconciling an ExternalSecret failed");
+        }
     }
 
     pub(super) fn event(

@@ -8,11 +8,10 @@ use std::time::Duration;
 use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{ExternalSecret, Spec};
-use coffer_runtime::api::{ObjectKey, SECRETS};
-use coffer_runtime::list_watch::ListWatch;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::list_watch::{Config, Event, ListWatch, Update};
 use coffer_runtime::queue::Urgency;
-use futures::TryStreamExt as _;
-use kube::runtime::watcher::{self, Event};
+use futures::StreamExt as _;
 
 use super::controller::Controller;
 use super::indexes::Link;
@@ -85,14 +84,18 @@ impl Controller {
         (is_synced && is_checked && !has_duties && self.shared.manages(object)).then_some(spec)
     }
 
-    async fn list_targets(&self) -> watcher::Result<()> {
-        let config = watcher::Config::default().labels(&format!("{MANAGED_LABEL}=true")).page_size(PAGE_SIZE);
+    async fn list_targets(&self) -> Result<(), ApiError> {
+        let config = Config::default().labels(&format!("{MANAGED_LABEL}=true")).page_size(PAGE_SIZE);
         let client = self.shared.api.client().clone();
-        let mut events = ListWatch::new(client, &SECRETS, &self.watches.namespace, config).events();
+        let mut updates =
+            ListWatch::new(client, &SECRETS, &self.watches.namespace, config).updates(&*self.shared.clock);
         loop {
-            match events.try_next().await? {
-                Some(Event::Init) => {}
-                Some(Event::InitApply(Watched::<false, Secret>(secret))) => self.inspect(&secret),
+            match updates.next().await {
+                Some(Update::Failed(error)) => return Err(error),
+                Some(Update::Event(Event::Init)) => {}
+                Some(Update::Event(Event::InitApply(Watched::<false, Secret>(secret)))) => {
+                    self.inspect(&secret)
+                }
                 _ => return Ok(()),
             }
             // Hashing a large Secret takes milliseconds, and this task also runs the queue.

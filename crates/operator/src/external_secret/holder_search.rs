@@ -116,7 +116,7 @@ impl Visit {
 
         let report = Arc::new(Mutex::new(Report::waiting()));
         let (shared, inquiry) = (report.clone(), subject.1.clone());
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(coffer_runtime::lease::within_term(async move {
             let publish = |new: &Report| {
                 if std::mem::replace(&mut *shared.lock(), new.clone()) != *new {
                     changed();
@@ -127,7 +127,7 @@ impl Visit {
                 () = interruption => changed(),
                 () = visitor.run(&inquiry, &publish) => {}
             }
-        });
+        }));
         Self { subject, report, restarted, task: AbortOnDropHandle::new(task) }
     }
 

@@ -13,6 +13,9 @@ use crate::cascade::Propagation;
 use crate::generated::Stored;
 use crate::{cluster, credential, denial};
 
+/// The pause of a deletion that waits for a watch.
+const STALE_PAUSE: std::time::Duration = std::time::Duration::from_secs(10);
+
 impl Controller {
     /// One reconciliation.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
@@ -51,6 +54,7 @@ impl Controller {
         let key = &work.key;
         let Some(object) = self.shared.caches.external_secrets.get(key) else {
             self.shared.metrics.forget(&key.name, &key.namespace);
+            self.shared.probes.forget(EXTERNAL_SECRETS.kind, key);
             self.memory.lock().remove(key);
             return Outcome::Done;
         };
@@ -62,10 +66,18 @@ impl Controller {
             self.maintain(&object, work).await
         };
         match result {
-            Ok(outcome) => outcome,
+            Ok(outcome) => {
+                crate::object::updated(&self.shared, EXTERNAL_SECRETS.kind, key);
+                outcome
+            }
             Err(error) if error.is_conflict() => Outcome::Retry,
             Err(error) => {
-                self.failed(&object, &error.message);
+                self.shared.metrics.failed(&key.name, &key.namespace);
+                coffer_runtime::queue::Remark::Failed.record();
+                self.shared
+                    .probes
+                    .updates
+                    .failed(&crate::probes::subject(EXTERNAL_SECRETS.kind, key), &error);
                 denial::report(&self.shared, &object.reference(), &error);
                 Outcome::Retry
             }
@@ -123,6 +135,16 @@ impl Controller {
         }
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
+        // The caches say whether a successor needs the target.
+        if !orphans && let Err(stale) = self.shared.caches.require_current() {
+            self.event(
+                object,
+                coffer_runtime::events::Severity::Warning,
+                "DeletionPostponed",
+                stale.to_string(),
+            );
+            return Ok(Outcome::After(STALE_PAUSE));
+        }
         // A child can write any other Secret again, so the cache is enough to spare most deletions the requests.
         let is_wanted = self.shared.child_names.lock().values().any(|name| *name == object.key.name);
         if !orphans

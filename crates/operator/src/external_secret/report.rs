@@ -133,6 +133,9 @@ impl Controller {
             self.remember(object, |memory| memory.refreshed = Some(started));
         }
         self.write_status(object, &new).await?;
+        if conclusion.refreshed && new.ready() == "True" {
+            self.shared.probes.syncs.succeeded(&crate::probes::subject("ExternalSecret", &object.key));
+        }
         Ok(match (conclusion.next, spec) {
             (Next::BackOff, _) => pause.map_or(Outcome::Retry, Outcome::After),
             (Next::AtInterval, Some(spec)) => {

@@ -15,16 +15,15 @@ use std::sync::Arc;
 use coffer_model::Object;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
-use coffer_runtime::informer::{Informer, Kept, Source};
+use coffer_runtime::informer::{Informer, Kept};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use kube::runtime::watcher::{self, Event};
 use serde::Serialize;
 
 use crate::caches::{keep_namespace, keep_secret, keep_store};
 use crate::metrics::Metrics;
 use crate::view::View;
-use crate::wire::{self, Detail};
+use crate::wire;
 use crate::{OperatorConfig, Options, cluster, options};
 
 pub use self::children::{ChildChange, ChildEntry};
@@ -190,25 +189,18 @@ pub(crate) async fn list<T>(
     cache: &Informer<T>,
     keep: impl Fn(Object) -> Option<Kept<T>>,
 ) -> Result<(), ApiError> {
-    let detail = if [SECRETS, NAMESPACES].contains(resource) { Detail::Metadata } else { Detail::Whole };
-    let Source { plural, mut events } =
-        wire::watch(view.api.client(), resource, namespace, detail, wire::Listing::Paged);
-    let mut listed = Vec::new();
-    let error: ApiError = loop {
-        match events.next().await {
-            Some(Ok(Event::InitApply(object))) => {
-                view.note_unknown_fields(resource, &object);
-                listed.extend(keep(object));
-            }
-            Some(Ok(Event::InitDone)) => {
-                cache.fill(listed);
-                view.unknown_fields.forget_defaults().await;
-                return Ok(());
-            }
-            Some(Ok(_)) => {}
-            Some(Err(watcher::Error::InitialListFailed(error))) => break error.into(),
-            Some(Err(_)) | None => break ApiError::unreachable("the list is incomplete"),
-        }
+    let metadata_only = [SECRETS, NAMESPACES].contains(resource);
+    let mut pages = wire::source(view.api.client(), resource, namespace).pages().metadata_only(metadata_only);
+    let explain = |error: kube::Error| {
+        let error = ApiError::from(error);
+        ApiError { message: format!("cannot list {}: {error}", resource.plural), ..error }
     };
-    Err(ApiError { message: format!("cannot list {plural}: {error}"), ..error })
+    let mut listed = Vec::new();
+    while let Some(object) = pages.next().await.map_err(explain)? {
+        view.note_unknown_fields(resource, &object);
+        listed.extend(keep(object));
+    }
+    cache.fill(listed);
+    view.unknown_fields.forget_defaults().await;
+    Ok(())
 }

@@ -63,7 +63,9 @@ impl Controller {
     pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
         let changed =
             |change: Change<'_, PushSecret>| self.all.changed(change.old.as_deref(), change.new.as_deref());
-        watches.run(&PUSH_SECRETS, &self.all.cache, PushSecret::parse, changed).await;
+        watches
+            .run(PUSH_SECRETS.plural.to_owned(), &PUSH_SECRETS, &self.all.cache, PushSecret::parse, changed)
+            .await;
     }
 
     pub(crate) fn store_changed(&self, change: &Change<'_, Store>) {
@@ -107,9 +109,12 @@ impl Controller {
                 updated.map(|result| result.map(|()| Outcome::Done))
             }
         };
+        let about = self.subject(task);
+        let key = ObjectKey::new(&about.namespace, &about.name);
         result
             .unwrap_or(Ok(Outcome::Done))
-            .unwrap_or_else(|error| retry(&self.shared, &self.subject(task), &error))
+            .inspect(|_| crate::object::updated(&self.shared, &about.kind, &key))
+            .unwrap_or_else(|error| retry(&self.shared, &about, &error))
     }
 
     /// The object that `task` works on.
@@ -400,7 +405,9 @@ impl Controller {
         // A shutdown is no failure of the object. Its push stays due.
         if !reconcile.observer.stores.stop.is_cancelled() {
             let mut message = error.to_string();
-            tracing::warn!(push_secret = %object.meta.key(), error = message, "a PushSecret failed");
+            if self.shared.probes.sync_failed("PushSecret", &object.meta.key(), &message) {
+                tracing::warn!(push_secret = %object.meta.key(), error = message, "a PushSecret failed");
+            }
             Remark::Failed.record();
             if let Error::Source(cause) = error {
                 self.all.event(&object.meta, Severity::Warning, "SourceFailed", &cause.to_string());
@@ -422,6 +429,9 @@ impl Controller {
         let (meta, (_, reason, message)) = (&object.meta, ready);
         let severity = if matches!(reason, ERRORED | EXPIRED) { Severity::Warning } else { Severity::Normal };
         self.all.event(meta, severity, reason, message);
+        if ready.0 {
+            self.shared.probes.syncs.succeeded(&crate::probes::subject("PushSecret", &meta.key()));
+        }
         let conditions = set_condition(&object.status.conditions, "Ready", ready, self.shared.clock.now());
         for condition in &conditions {
             self.metrics.condition(&meta.name, &meta.namespace, condition);

@@ -25,6 +25,7 @@ use super::source::Source;
 use super::stores::Stores;
 use super::users;
 use super::values::Values;
+use crate::caches::Stale;
 
 const UNREAD: Stored = Stored { content: Content::Unknown, marker: Marker::NotRequired };
 
@@ -326,6 +327,7 @@ impl<'a> Observer<'a> {
     ) -> Result<Vec<Unwanted>, Error> {
         let (object, is_ending) = (&observed.object, matches!(observed.occasion, Occasion::Deletion { .. }));
         let deletes = object.deletes() && !receipts.is_empty();
+        let caches = self.stores.view.caches.require_current().and(Stale::check("pushsecrets", self.cache));
         let wants =
             if deletes { users::wants(&self.stores, self.cache, &receipts).await? } else { Vec::new() };
         let mut all = Vec::new();
@@ -337,7 +339,10 @@ impl<'a> Observer<'a> {
                     || self.values.lacks_source());
             let (mut stored, mut user) = (Ok(None), None);
             if deletes {
-                stored = self.examine_receipt(&receipt, source.as_deref()).await;
+                stored = match caches {
+                    Ok(()) => self.examine_receipt(&receipt, source.as_deref()).await,
+                    Err(stale) => Err(Error::api("tell who needs the value")(stale.into())),
+                };
                 user = self.user(&receipt, lacks_source).await;
             }
             all.push(Unwanted {

@@ -19,7 +19,7 @@ use kube::api::{ListParams, ObjectMeta};
 use super::error::Error;
 use super::ledger::{Input, Ownership, Tokens};
 use super::object::PushSecret;
-use crate::lookup::SecretPages;
+use crate::lookup::secret_pages;
 use crate::view::View;
 use crate::wire;
 
@@ -65,8 +65,10 @@ pub(super) async fn read(
         }
         Some(SecretSource { selector: Some(selector), .. }) => {
             let mut pages =
-                SecretPages::new(namespace, &selector.valid().map_err(Error::invalid)?.to_string());
-            while let Some(page) = pages.next(&view.api).await.map_err(Error::api("list Secrets"))? {
+                secret_pages(&view.api, namespace, &selector.valid().map_err(Error::invalid)?.to_string());
+            while let Some(page) =
+                pages.next_page::<Secret>().await.map_err(|it| Error::api("list Secrets")(it.into()))?
+            {
                 for secret in page.into_iter().filter(|it| is_selectable(object, &it.metadata)) {
                     sources.push(convert(object, secret).await?);
                 }

@@ -161,7 +161,11 @@ impl Controller {
         if let Some(warning) = &store.retry_warning {
             self.event(&store, Severity::Warning, "InvalidRetrySettings", warning);
         }
-        if verdict.failed {
+        let kind = if key.cluster { "ClusterSecretStore" } else { "SecretStore" };
+        let object = ObjectKey::new(&key.namespace, &key.name);
+        if !verdict.failed {
+            self.shared.probes.syncs.succeeded(&crate::probes::subject(kind, &object));
+        } else if self.shared.probes.sync_failed(kind, &object, &verdict.event.1) {
             tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
         }
         match self.write(&store, &verdict).await {

@@ -22,6 +22,7 @@ use coffer_types::time::Clock;
 
 use kubeconfig::{Cluster, User};
 pub use throttle::RateLimit;
+pub(crate) use transport::FewRetries;
 
 use crate::metrics::{Family, Registry};
 

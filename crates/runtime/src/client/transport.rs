@@ -24,7 +24,12 @@ use super::pool::{Connection, Pool};
 pub(super) const DEADLINE: Duration = Duration::from_secs(40);
 /// Retries of a request to a busy server, as in client-go.
 const RETRIES: u32 = 10;
+const FEW_RETRIES: u32 = 2;
 const LONGEST_RETRY_DELAY: u64 = 30;
+
+/// Marks a request whose sender retries by itself. All [`RETRIES`] would hide a busy server from it for minutes.
+#[derive(Clone, Copy)]
+pub(crate) struct FewRetries;
 
 type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, BoxError>>>;
 
@@ -32,6 +37,8 @@ pub(super) struct Transport {
     config: Config,
     clock: Arc<dyn Clock>,
     impersonation: HeaderMap,
+    /// Whether a request has timed out since the last response, so that the next one is not logged.
+    is_silent: AtomicBool,
     /// Locked during a reload, so that a plugin runs once for all waiting requests.
     login: Arc<Mutex<Arc<Login>>>,
 }
@@ -63,7 +70,7 @@ impl Transport {
         let impersonation =
             impersonation(&config.user).map_err(|error| format!("cannot impersonate: {error}"))?;
         let login = Arc::new(Mutex::new(Arc::new(Login::load(&config, &*clock, None).await?)));
-        Ok(Arc::new(Self { config, clock, impersonation, login }))
+        Ok(Arc::new(Self { config, clock, impersonation, is_silent: false.into(), login }))
     }
 
     pub(super) async fn send(
@@ -72,7 +79,8 @@ impl Transport {
     ) -> Result<Response<Body>, BoxError> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, body.collect_bytes().await?);
-        let mut retries = if self.config.retry { RETRIES } else { 0 };
+        let limit = request.extensions().get::<FewRetries>().map_or(RETRIES, |_| FEW_RETRIES);
+        let mut retries = if self.config.retry { limit } else { 0 };
         let mut refreshed = false;
         loop {
             let login = self.login().await?;
@@ -145,6 +153,7 @@ impl Transport {
             lifetime.end();
         }
         let mut received = received?;
+        self.is_silent.store(false, Ordering::Relaxed);
         let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
         // They carry the connection of an upgrade.
         let extensions = std::mem::take(received.extensions_mut());
@@ -181,7 +190,9 @@ impl Transport {
             biased;
             result = step => result.map_err(|error| error.without_url().into()),
             () = async { self.clock.sleep(self.config.silence).await }, if self.config.deadline && !watch => {
-                tracing::warn!(server = self.config.url(), "the API server stopped responding");
+                if !self.is_silent.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(server = self.config.url(), "the API server stopped responding");
+                }
                 Err(HttpsError::TimedOut(self.config.silence.as_secs().max(1)).into())
             }
         }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::core::{Next, Queue, QueueConfig, Urgency};
 use super::metrics::{Controllers, Meter, Sample, remarked};
+use crate::lease::within_term;
 use crate::metrics::Registry;
 
 /// What a handler answers.
@@ -198,7 +199,7 @@ where
                 meter.into_iter().for_each(|meter| meter.waited(work.waited));
                 let controller = meter.map(|meter| meter.controllers.of(&key));
                 // Boxed, or each wrapper would hold another copy of a large future.
-                let task = AssertUnwindSafe(Box::pin(handler(work))).catch_unwind();
+                let task = AssertUnwindSafe(within_term(Box::pin(handler(work)))).catch_unwind();
                 tasks.spawn(async move {
                     let (outcome, remark) = remarked(controller, task.map(Result::ok)).await;
                     if let Some(meter) = queue.meter.get() {

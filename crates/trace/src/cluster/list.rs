@@ -2,43 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use coffer_runtime::api::{ApiError, Resource, percent_encode};
+use coffer_runtime::api::{ApiError, Resource};
+use coffer_runtime::pages::Pages;
+pub(crate) use coffer_runtime::pages::decode;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
-use futures::AsyncBufReadExt as _;
 use jiff::fmt::rfc2822::DateTimeParser;
 use kube::{Client, Error};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
-use serde_json::value::RawValue;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::Scope;
-use super::object::{filled, items, string};
-use super::splitter::Splitter;
+use super::object::{items, string};
 use crate::{Search, SearchResult};
 
 /// kubectl's page size.
 pub(crate) const PAGED: &str = "limit=500";
 
-#[derive(Deserialize)]
-struct Page<'a> {
-    metadata: Json,
-    /// May be null but not absent: a response that is no list does not prove that there are no objects.
-    #[serde(borrow, deserialize_with = "Option::deserialize")]
-    items: Option<Vec<&'a RawValue>>,
-}
-
 pub(crate) async fn body(client: &Client, path: &str) -> Result<SecretBytes, Error> {
     let request = http::Request::get(path).body(Vec::new()).map_err(Error::HttpError)?;
     client.request_text(request).await.map(SecretBytes::from)
-}
-
-/// serde's own errors quote the input.
-pub(crate) fn decode<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Error> {
-    serde_json::from_slice(json)
-        .map_err(|_| Error::SerdeError(serde::de::Error::custom("unexpected content")))
 }
 
 /// One object.
@@ -52,43 +35,19 @@ pub(crate) async fn each<T: DeserializeOwned>(
     path: &str,
     visit: &mut (dyn FnMut(T) + Send),
 ) -> Result<(), Error> {
-    let mut bytes = body(client, path).await?;
-    loop {
-        let page: Page<'_> = decode(bytes.expose())?;
-        // The server encodes the next page while this one is decoded.
-        let next = filled(&page.metadata["continue"]).map(|token| {
-            let (client, mut next) = (client.clone(), format!("{path}&continue="));
-            percent_encode(token, &mut next);
-            AbortOnDropHandle::new(tokio::spawn(async move { body(&client, &next).await }))
-        });
-        for item in page.items.unwrap_or_default() {
-            visit(decode(item.get().as_bytes())?);
-        }
-        let Some(next) = next else { return Ok(()) };
-        bytes = next.await.map_err(|error| Error::Service(error.into()))??;
-    }
+    let mut visit = |item: &serde_json::value::RawValue| decode(item.get().as_bytes()).map(&mut *visit);
+    Pages::new(client, path.to_owned()).read_ahead(&mut visit).await
 }
 
 /// Like [`each`], with one object in memory instead of two pages. The server cannot work ahead meanwhile.
-async fn streamed(
-    client: &Client,
-    path: &str,
-    visit: &mut (dyn FnMut(SecretBytes) -> Result<(), Error> + Send),
+async fn streamed<T: DeserializeOwned>(
+    mut pages: Pages,
+    visit: &mut (dyn FnMut(T) + Send),
 ) -> Result<(), Error> {
-    let mut next = path.to_owned();
-    loop {
-        let request = http::Request::get(next).body(Vec::new()).map_err(Error::HttpError)?;
-        let (mut body, mut splitter) = (Box::pin(client.request_stream(request).await?), Splitter::default());
-        while let mut chunk @ [_, ..] = body.fill_buf().await.map_err(|it| Error::Service(it.into()))? {
-            let length = chunk.len();
-            std::iter::from_fn(|| splitter.next(&mut chunk)).try_for_each(&mut *visit)?;
-            body.consume_unpin(length);
-        }
-        let Page { metadata, .. } = decode(splitter.finish().expose())?;
-        let Some(token) = filled(&metadata["continue"]) else { return Ok(()) };
-        next = format!("{path}&continue=");
-        percent_encode(token, &mut next);
+    while let Some(object) = pages.next().await? {
+        visit(object);
     }
+    Ok(())
 }
 
 /// Lists `resource` in the whole `scope`. `name` is reported as searched, and `filter` continues the query.
@@ -100,11 +59,10 @@ pub(crate) async fn everywhere<T: DeserializeOwned>(
     filter: &str,
     visit: &mut (dyn FnMut(T) + Send),
 ) -> Vec<Search> {
-    let mut visit = |item: SecretBytes| decode(item.expose()).map(&mut *visit);
     let mut searches = Vec::new();
     while let Some(namespace) = scope.next(resource, &searches) {
         let path = format!("{}?{PAGED}{filter}", resource.path(namespace, "", ""));
-        searches.push(Search::new(name, namespace, streamed(client, &path, &mut visit).await));
+        searches.push(Search::new(name, namespace, streamed(Pages::new(client, path), visit).await));
     }
     searches.retain(|it| scope.covers(it));
     searches

@@ -6,7 +6,6 @@ pub(crate) mod object;
 pub(crate) mod reduced;
 pub(crate) mod references;
 mod scope;
-mod splitter;
 pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

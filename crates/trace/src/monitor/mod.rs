@@ -23,6 +23,7 @@ use coffer_runtime::api::{NAMESPACES, Resource, SECRETS};
 use coffer_runtime::health::Health;
 use coffer_runtime::informer::{Change, Kept};
 use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_types::time::Timestamp;
 use futures::future::{BoxFuture, join_all};
 use kube::api::{DynamicObject, PartialObjectMeta};
@@ -76,6 +77,7 @@ pub struct Monitor {
     /// The milliseconds by which the API server's clock is ahead.
     skew: AtomicI64,
     key: Key,
+    outages: Outages,
 }
 
 impl Monitor {
@@ -85,7 +87,17 @@ impl Monitor {
         resources.retain(|resource| resource.namespaced || settings.namespace.is_empty());
         let watches = resources.iter().map(|resource| resource.plural).chain([SECRETS.plural, DISCOVERY]);
         let state = Arc::new(Mutex::new(State::new(&settings.namespace, watches)));
-        Self { client, options, settings, resources, state, skew: AtomicI64::new(0), key: Key::default() }
+        let outages = Outages::grouped("watch", options.clock.clone());
+        Self {
+            outages,
+            client,
+            options,
+            settings,
+            resources,
+            state,
+            skew: AtomicI64::new(0),
+            key: Key::default(),
+        }
     }
 
     /// Whether the API server reports that the namespace does not exist. Its watches would succeed and be empty.
@@ -98,6 +110,7 @@ impl Monitor {
     /// Adds the metrics to `registry`, and to `health` a readiness check that fails unless all watches are current.
     pub fn export(&self, registry: &Registry, health: &Health) {
         let (state, settings) = (self.state.clone(), self.settings.clone());
+        self.outages.export(registry);
         let families = metrics::Families::new(registry);
         registry.on_render(move || families.set(&state.lock(), &settings));
         let state = self.state.clone();
@@ -124,6 +137,7 @@ impl Monitor {
             clock: &*self.options.clock,
             namespace: &self.settings.namespace,
             resource,
+            outages: &self.outages,
             may_poll: false,
         }
     }
@@ -133,7 +147,7 @@ impl Monitor {
         let changed = |change: Change<'_, Reduced>, is_event| {
             self.state.lock().replace_object(change.old, change.new, is_event)
         };
-        let report = move |phase, error: &str| self.report(resource.plural, phase, error);
+        let report = move |phase| self.report(resource.plural, phase);
         Box::pin(self.watch(resource).run_with_origin(keep, changed, report))
     }
 
@@ -141,7 +155,7 @@ impl Monitor {
         let changed = |change: Change<'_, Watched>| {
             self.state.lock().replace_secret(change.key, change.new, self.now().as_second())
         };
-        let report = |phase, error: &str| self.report(SECRETS.plural, phase, error);
+        let report = |phase| self.report(SECRETS.plural, phase);
         let (table, watch) = (&*self.options.reference_table, self.watch(SECRETS));
         match self.settings.metadata_only {
             true => Box::pin(watch.run(|it| outline_metadata(it, &self.key, table), changed, report)),
@@ -149,13 +163,9 @@ impl Monitor {
         }
     }
 
-    fn report(&self, resource: &'static str, phase: Phase, error: &str) {
-        if !self.state.lock().set_phase(resource, phase) {
-            return;
-        }
-        match phase {
-            Phase::Forbidden | Phase::Failed => tracing::warn!(resource, error, "cannot watch; retrying"),
-            _ => tracing::info!(resource, state = phase.name(), "a watch has changed its state"),
+    fn report(&self, resource: &'static str, phase: Phase) {
+        if self.state.lock().set_phase(resource, phase) {
+            tracing::debug!(resource, state = phase.name(), "a watch has changed its state");
         }
     }
 
@@ -172,9 +182,12 @@ impl Monitor {
                 self.skew.store(time.as_millisecond() - clock.now().as_millisecond(), Ordering::Relaxed);
             }
             match response {
-                Some(_) => self.report(DISCOVERY, Phase::Watching, ""),
-                None => self.report(DISCOVERY, Phase::Failed, "the API server does not respond"),
+                Some(_) => self.outages.succeeded(DISCOVERY),
+                None => {
+                    self.outages.failed_with(DISCOVERY, Cause::Unreachable, "the API server does not respond")
+                }
             }
+            self.report(DISCOVERY, if response.is_some() { Phase::Watching } else { Phase::Failed });
             clock.sleep(HEARTBEAT).await;
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_types::time::Clock;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
@@ -48,6 +49,8 @@ pub(super) struct Engine {
     refusals: BTreeMap<String, BTreeMap<String, Status>>,
     /// By the monotonic clock.
     last_start: Option<Duration>,
+    /// The workloads whose requests keep failing, by [`subject`]. A command prints them instead.
+    pub(super) outages: Option<Outages>,
 }
 
 impl Engine {
@@ -61,6 +64,7 @@ impl Engine {
             plans: BTreeMap::new(),
             refusals: BTreeMap::new(),
             last_start: None,
+            outages: None,
         }
     }
 
@@ -82,6 +86,35 @@ impl Engine {
         self.plans.remove(namespace);
         self.refusals.remove(namespace);
         self.store.forget(namespace);
+        self.forget_outages(namespace, &BTreeSet::new());
+    }
+
+    fn forget_outages(&self, namespace: &str, except: &BTreeSet<String>) {
+        if let Some(outages) = &self.outages {
+            outages.forget_if(|it| it.split('/').next() == Some(namespace) && !except.contains(it));
+        }
+    }
+
+    /// Records a failed request, and returns whether that has lasted.
+    fn note_failure(&self, member: &Member<'_>, cause: Cause, error: &str) -> bool {
+        let Some(outages) = &self.outages else { return false };
+        outages.failed_with(&subject(member), cause, error);
+        outages.lasts(&subject(member))
+    }
+
+    fn after_failed_write(&self, member: &Member<'_>, action: &Status, error: ApiError) -> Status {
+        if is_refusal(&error) {
+            return Status::Stuck(Hindrance::Rejected, error.message);
+        }
+        if error.is_conflict() {
+            return Status::Waiting(Wait::Delay(member.now + 1));
+        }
+        let is_budget = error.code == 429 && matches!(action, Status::Evict { .. });
+        let has_lasted = !is_budget && self.note_failure(member, Cause::of(&error), &error.message);
+        match has_lasted && is_dead_webhook(&error) {
+            true => Status::Stuck(Hindrance::Rejected, error.message),
+            false => Status::Waiting(Wait::Retry(error.message)),
+        }
     }
 
     pub(super) fn decide(&self, record: &Record, snapshot: &Snapshot<'_>, may_start: bool) -> Plan {
@@ -129,14 +162,22 @@ impl Engine {
             };
             let decision = &mut plan.decisions[index];
             match self.act(proof, member, decision, &annotation, &mut plan.record.attempts).await {
-                Ok(()) => drop(moved.insert(member.name.clone(), proof.skipped.clone())),
+                Ok(()) => {
+                    moved.insert(member.name.clone(), proof.skipped.clone());
+                    self.outages.iter().for_each(|it| it.succeeded(&subject(member)));
+                }
                 Err(error) => {
-                    decision.status = after_failed_write(error, member.now);
+                    decision.status = self.after_failed_write(member, &decision.status, error);
+                    note_obstacle(&mut plan.record, member, decision);
                     self.refuse(member, decision.status.clone());
                     is_unfinished = true;
                 }
             }
         }
+        let members = snapshot.members.iter().zip(&plan.decisions);
+        let retried = members.filter(|(member, decision)| is_retried(member, decision, &plan.record));
+        self.forget_outages(&plan.namespace, &retried.map(|(member, _)| subject(member)).collect());
+
         is_unfinished |= self.save(&mut stored, &plan).await.is_err();
         self.publish(plan.clone());
         Ok(Round { plan, moved, is_unfinished, is_all_at_once })
@@ -179,6 +220,9 @@ impl Engine {
                 match self.check(member, status, &plan.record).await {
                     Ok(proof) => drop(proofs.insert(index, proof)),
                     Err(status) => {
+                        if let Status::Waiting(Wait::Retry(why)) = &status {
+                            self.note_failure(member, Cause::Other, why);
+                        }
                         self.refuse(member, status);
                         has_passed = false;
                     }
@@ -250,7 +294,9 @@ impl Engine {
             Ok(()) => {
                 (attempts[index].state, self.last_start) = (State::Running, Some(self.clock.monotonic()))
             }
-            Err(error) if is_refusal(error) || error.is_conflict() => drop(attempts.remove(index)),
+            Err(error) if is_refusal(error) || is_dead_webhook(error) || error.is_conflict() => {
+                drop(attempts.remove(index))
+            }
             // The patch may have been applied. The next rounds will see.
             Err(_) => {}
         }
@@ -318,10 +364,30 @@ fn is_refusal(error: &ApiError) -> bool {
     matches!(error.code, 400 | 401 | 403 | 405 | 422)
 }
 
-fn after_failed_write(error: ApiError, now: i64) -> Status {
-    match error {
-        _ if is_refusal(&error) => Status::Stuck(Hindrance::Rejected, error.message),
-        _ if error.is_conflict() => Status::Waiting(Wait::Delay(now + 1)),
-        _ => Status::Waiting(Wait::Retry(error.message)),
+/// Admission precedes the write, so unlike after other server errors, nothing was changed.
+fn is_dead_webhook(error: &ApiError) -> bool {
+    error.code == 500 && error.message.contains("failed calling webhook")
+}
+
+fn subject(member: &Member<'_>) -> String {
+    format!("{}/{}", member.controller.key().namespace, member.name)
+}
+
+/// Whether a request that has failed for `member` is still due.
+fn is_retried(member: &Member<'_>, decision: &Decision, record: &Record) -> bool {
+    match decision.status {
+        Status::Waiting(Wait::Retry(_) | Wait::Delay(_) | Wait::Turn(_))
+        | Status::Stuck(Hindrance::Rejected, _) => true,
+        _ => record.attempts.iter().any(|it| it.is_of(&member.name) && it.state == State::Starting),
+    }
+}
+
+/// Records why a write has failed, which a report cannot work out.
+fn note_obstacle(record: &mut Record, member: &Member<'_>, decision: &Decision) {
+    for input in &decision.inputs {
+        if let Some(queued) = record.queues.get_mut(input).and_then(|it| it.get_mut(&member.name)) {
+            queued.phase = decision.phase();
+            queued.obstacle = Some(decision.describe());
+        }
     }
 }

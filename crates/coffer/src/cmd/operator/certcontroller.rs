@@ -29,6 +29,7 @@ pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit,
         interval: flags.crd_requeue_interval,
     };
     let controller = Arc::new(Controller::new(settings, api.clone(), clock.clone()));
+    controller.export(&process.metrics);
     let probed = controller.clone();
     process.health.add("validation-webhook-inject", move || probed.is_ready());
     let election = election.map(|config| Election::new(config, api, clock));

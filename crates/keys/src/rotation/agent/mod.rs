@@ -84,14 +84,14 @@ impl Agent {
         health: &Health,
         metrics: &Registry,
     ) -> Infallible {
-        let readiness = Readiness::new(health, "report");
+        let readiness = Readiness::new(health, "report", metrics, &self.clock);
         let gauge = metrics.gauge(
             "coffer_keys_agent_loaded",
             "1 if this node's API server has loaded the current plan.",
             &[],
         );
         let (mut changes, mut memory) =
-            (Changes::of_config(&self.api), Memory { recipients, ..Memory::default() });
+            (Changes::of_config(&self.api, &*self.clock), Memory { recipients, ..Memory::default() });
         loop {
             let result = self.reconcile(&mut memory).await;
             gauge.set(&[], f64::from(u8::from(result == Ok(true))));
@@ -100,7 +100,7 @@ impl Agent {
                 Some((_, since)) => self.clock.monotonic().saturating_sub(*since).max(FIRST_CHECK),
                 None => self.poll_interval,
             };
-            changes.wait(&*self.clock, pause.min(self.poll_interval)).await;
+            changes.wait(pause.min(self.poll_interval)).await;
         }
     }
 

@@ -13,16 +13,17 @@ mod summary;
 mod trial;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coffer_runtime::api::{Api, ObjectKey};
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use coffer_runtime::health::Health;
 use coffer_runtime::lease::{DEFAULT_TIMES, Election, ElectionConfig};
 use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::{Cause, Outages};
 use coffer_store::kv::Kv;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
-use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Error;
@@ -55,8 +56,8 @@ pub struct Manager {
 impl Manager {
     /// Runs until `stop`, or until the role has changed. Returns the old and the new role in that case.
     pub async fn run(&self, health: &Health, stop: &CancellationToken) -> Option<(Role, Role)> {
-        let known = Readiness::new(health, "role");
-        let working = Readiness::new(health, "reconcile");
+        let known = Readiness::new(health, "role", &self.metrics, &self.clock);
+        let working = Readiness::new(health, "reconcile", &self.metrics, &self.clock);
         working.record(None);
         let role = stop.run_until_cancelled(self.poll_role(&known, &mut |seen| seen)).await?;
         tracing::info!(?role, "the key manager has started");
@@ -79,9 +80,9 @@ impl Manager {
         accept: &mut (dyn FnMut(Option<Role>) -> Option<Role> + Send),
     ) -> Role {
         loop {
-            let seen = role::read(&self.api)
-                .await
-                .map_err(|error| Error::Rejected(format!("the role is unknown: {error}")));
+            let seen = role::read(&self.api).await.map_err(|error| {
+                Error::Api(ApiError { message: format!("the role is unknown: {error}"), ..error })
+            });
             known.record(seen.as_ref().err());
             if let Some(role) = accept(seen.ok().map(|(role, _)| role)) {
                 return role;
@@ -93,10 +94,16 @@ impl Manager {
     async fn campaign(&self, role: Role, working: &Readiness, resign: &CancellationToken) {
         let lead = |stop: CancellationToken| async move {
             stop.run_until_cancelled(Box::pin(Leader::new(self, role).run(working))).await;
-            summary::export(&self.metrics, None);
-            working.record(None);
         };
-        let Some(identity) = &self.identity else { return lead(resign.clone()).await };
+        // This cannot be part of `lead`, which does not continue after its term.
+        let step_down = || {
+            summary::export(&self.metrics, None);
+            working.rest();
+        };
+        let Some(identity) = &self.identity else {
+            lead(resign.clone()).await;
+            return step_down();
+        };
         let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
         let lease = ObjectKey::new(NAMESPACE, LEASE);
         let config = ElectionConfig {
@@ -107,32 +114,47 @@ impl Manager {
             retry_period,
         };
         while !resign.is_cancelled() {
-            Election::new(config.clone(), self.api.clone(), self.clock.clone())
-                .run(resign.clone(), lead)
-                .await;
+            let election = Election::new(config.clone(), self.api.clone(), self.clock.clone());
+            election.export_failures(&self.metrics);
+            election.run(resign.clone(), lead).await;
+            step_down();
         }
     }
 }
 
-/// A readiness check that reflects the last attempt of a loop, and logs each new error once.
-pub(super) struct Readiness(Arc<Mutex<Option<String>>>);
+/// A readiness check that reflects the last attempt of a loop, and reports its outages.
+pub(super) struct Readiness {
+    name: &'static str,
+    passes: Arc<AtomicBool>,
+    outages: Outages,
+}
 
 impl Readiness {
-    pub(super) fn new(health: &Health, name: &str) -> Self {
-        let failure = Arc::new(Mutex::new(Some(String::new())));
-        let shared = failure.clone();
-        health.add(name, move || shared.lock().is_none());
-        Self(failure)
+    pub(super) fn new(
+        health: &Health,
+        name: &'static str,
+        metrics: &Registry,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
+        let passes = Arc::new(AtomicBool::new(false));
+        let probed = passes.clone();
+        health.add(name, move || probed.load(Ordering::Relaxed));
+        Self { name, passes, outages: Outages::new("key-rotation", clock.clone()).exported(metrics) }
     }
 
     pub(super) fn record(&self, error: Option<&Error>) {
-        let error = error
-            .filter(|error| **error != Error::NotConfigured && !error.is_conflict())
-            .map(Error::to_string);
-        let mut last = self.0.lock();
-        if let Some(message) = error.as_ref().filter(|_| *last != error) {
-            tracing::warn!("key rotation: {message}");
+        let error = error.filter(|error| **error != Error::NotConfigured && !error.is_conflict());
+        self.passes.store(error.is_none(), Ordering::Relaxed);
+        match error {
+            None => self.outages.succeeded(self.name),
+            Some(Error::Api(error)) => self.outages.failed(self.name, error),
+            Some(error) => self.outages.failed_with(self.name, Cause::Other, &error.to_string()),
         }
-        *last = error;
+    }
+
+    /// The loop has ended, which is neither a failure nor a recovery.
+    fn rest(&self) {
+        self.outages.forget(self.name);
+        self.passes.store(true, Ordering::Relaxed);
     }
 }

@@ -52,17 +52,17 @@ impl<'a> Leader<'a> {
 
     pub(super) async fn run(mut self, readiness: &Readiness) {
         let Manager { api, clock, poll_interval, .. } = self.manager;
-        let mut changes = Changes::of_config(api);
+        let mut changes = Changes::of_config(api, &**clock);
         loop {
             let result = self.reconcile().await;
             readiness.record(result.as_ref().err());
             match result {
                 Ok(Duration::ZERO) => {}
-                Ok(pause) => changes.wait(&**clock, pause.min(*poll_interval)).await,
+                Ok(pause) => changes.wait(pause.min(*poll_interval)).await,
                 Err(error) if error != Error::NotConfigured && !error.is_conflict() => {
                     clock.sleep(*poll_interval).await
                 }
-                Err(_) => changes.wait(&**clock, *poll_interval).await,
+                Err(_) => changes.wait(*poll_interval).await,
             }
         }
     }

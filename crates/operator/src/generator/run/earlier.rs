@@ -112,7 +112,7 @@ impl Run {
             _ if state.left => Hold::Stores { is_for_good: true },
             Some(pusher) => Hold::Pushed(pusher.to_owned()),
             None => match readers.lag(state) {
-                Lag::None => return (None, None),
+                Lag::None => return (self.shared.caches.require_current().err().map(Hold::Stale), None),
                 Lag::Undated => {
                     return (
                         Some(Hold::Readers),

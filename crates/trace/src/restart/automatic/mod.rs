@@ -16,6 +16,7 @@ use coffer_lang::label_selector::LabelSelector;
 use coffer_runtime::api::{Api, ApiError};
 use coffer_runtime::events;
 use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::Outages;
 use coffer_runtime::site::Site;
 use futures::future::{BoxFuture, join_all};
 use kube::Client;
@@ -44,6 +45,8 @@ const REST: Duration = Duration::from_secs(30);
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
 /// How long rounds may begin after one read has shown that the cluster is no Standby.
 const SITE_MAX_AGE: Duration = Duration::from_secs(2);
+/// The ConfigMap that marks a Standby.
+const MARKER: &str = "kube-public/etcd-sync";
 /// The namespaces that are observed at once.
 const CONCURRENT: usize = 8;
 
@@ -136,9 +139,13 @@ pub fn run_with(
             interval: settings.interval,
             ..Policy::default()
         };
-        let engine = Engine::new(api.clone(), clock, policy);
+        let mut engine = Engine::new(api.clone(), clock.clone(), policy);
+        engine.outages = Some(Outages::new("restart", clock.clone()).exported(&controls.metrics));
         let restarter = Restarter {
             notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),
+            watch_outages: Outages::grouped("restart-watch", clock.clone()).exported(&controls.metrics),
+            rollout_outages: Outages::new("restart-watch", clock.clone()),
+            round_outages: Outages::grouped("restart-round", clock).exported(&controls.metrics),
             caches: Mutex::default(),
             due: Mutex::default(),
             wake: Notify::new(),
@@ -159,6 +166,11 @@ struct Restarter {
     settings: Settings,
     controls: Controls,
     notices: Notices,
+    watch_outages: Outages,
+    /// Only for the log, because a role without Rollouts is no fault.
+    rollout_outages: Outages,
+    /// By namespace, or [`MARKER`].
+    round_outages: Outages,
     /// What the watches know, by namespace.
     caches: Mutex<BTreeMap<String, Cache>>,
     /// The next round of each namespace that needs one, by the monotonic clock.
@@ -214,7 +226,12 @@ impl Restarter {
     async fn rounds_if_active(&self, engine: &mut Engine, first: &[String]) {
         let clock = &*self.options.clock;
         let end = clock.monotonic() + SITE_MAX_AGE;
-        if !Site::read(&self.api, clock).await.permits_writes() {
+        let site = Site::read(&self.api, clock).await;
+        match &site {
+            Site::Unknown(error) => self.round_outages.failed(MARKER, error),
+            _ => self.round_outages.succeeded(MARKER),
+        }
+        if !site.permits_writes() {
             tracing::debug!("restarts wait, because this cluster is or may be a Standby");
             return first.iter().for_each(|it| self.schedule(it, REST));
         }
@@ -243,6 +260,7 @@ impl Restarter {
                 Ok(Some(observation)) => observed.push(observation),
                 Ok(None) => {
                     engine.forget(namespace);
+                    self.round_outages.succeeded(namespace);
                     self.notices.forget(namespace);
                 }
                 Err(error) => self.retry(engine, namespace, &error),
@@ -257,6 +275,7 @@ impl Restarter {
             let namespace = &snapshot.observed.namespace;
             match self.limited(engine.advance(snapshot)).await {
                 Ok(round) => {
+                    self.round_outages.succeeded(namespace);
                     self.notices.tell(snapshot, &round, engine.store.refusal(namespace));
                     next_round(snapshot, &round)
                         .into_iter()
@@ -284,7 +303,7 @@ impl Restarter {
         if error.is_conflict() {
             return self.schedule(namespace, POLL);
         }
-        tracing::warn!(namespace, %error, "cannot check for stale workloads");
+        self.round_outages.failed(namespace, error);
         self.notices.count_error(namespace);
         // Its attempts still count, but after a lasting error, nobody waits for the workloads that it would restart next.
         let may_pass = crate::secret::may_pass(error.code, &error.reason);

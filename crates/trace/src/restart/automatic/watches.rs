@@ -73,18 +73,22 @@ impl Restarter {
             clock: &*self.options.clock,
             namespace: &self.settings.namespace,
             resource,
+            outages: if resource == kinds::ROLLOUTS { &self.rollout_outages } else { &self.watch_outages },
             // The roles of earlier releases cannot watch workloads.
             may_poll: kinds::CONTROLLERS.contains(&resource),
         }
     }
 
-    /// Logs each new phase of a watch, and cancels `listed` once the controller need not wait for its first list.
-    fn reporter(&self, resource: Resource, listed: &CancellationToken) -> impl Fn(Phase, &str) {
+    /// Exports each new phase of a watch, and cancels `listed` once the controller need not wait for its first list.
+    fn reporter(&self, resource: Resource, listed: &CancellationToken) -> impl Fn(Phase) {
         let last = Mutex::new(Phase::Listing);
         self.notices.watch(resource.plural, Phase::Listing);
-        move |phase, error| {
+        move |phase| {
             if std::mem::replace(&mut *last.lock(), phase) == phase {
                 return;
+            }
+            if phase.is_complete() && !listed.is_cancelled() {
+                tracing::info!(resource = resource.plural, state = phase.name(), "restarts are watching");
             }
             let is_optional =
                 [kinds::ROLLOUTS, csi::POD_STATUSES, *InputKind::ConfigMap.resource()].contains(&resource);
@@ -95,12 +99,6 @@ impl Restarter {
             // Argo CD alone serves the group, and then a role without Rollouts looks the same.
             let is_expected = resource == kinds::ROLLOUTS && phase == Phase::Forbidden;
             self.notices.watch(name, if is_expected { Phase::NotInstalled } else { phase });
-            match phase {
-                Phase::Forbidden | Phase::Failed => {
-                    tracing::warn!(resource = name, error, "restarts cannot watch; retrying")
-                }
-                _ => tracing::info!(resource = name, state = phase.name(), "restarts are watching"),
-            }
         }
     }
 

@@ -186,7 +186,10 @@ fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Deci
         }
         let has_obstacle = decision.phase() == Phase::Blocked
             || decision.status.awaited().is_some_and(|it| it.namespace != decision.workload.namespace)
-            || matches!(decision.status, Status::Waiting(Wait::Cooldown(_) | Wait::Window(_)));
+            || matches!(
+                decision.status,
+                Status::Waiting(Wait::Cooldown(_) | Wait::Window(_) | Wait::Retry(_))
+            );
         for input in inputs {
             let queue = record.queues.entry(input.clone()).or_default();
             let is_asked = policy.asked_at.is_some() && queue.get(&member.name).is_none_or(|it| it.is_asked);

@@ -2,8 +2,9 @@
 //!
 //! It only follows strings and brackets. The caller decodes each item and the rest, which checks them.
 
+use std::io::BufRead as _;
+
 use coffer_types::SecretBytes;
-use memchr::memchr2;
 
 /// The brackets that are open around an item.
 const ITEMS: &[u8] = b"{[";
@@ -29,7 +30,9 @@ impl Splitter {
                 b'\\' => self.is_escaped = true,
                 b'"' => self.is_in_string = !self.is_in_string,
                 _ if self.is_in_string => {
-                    at += memchr2(b'"', b'\\', &input[at..]).unwrap_or(input.len() - at);
+                    let text = before_quote(&input[at..]);
+                    self.is_escaped = text.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
+                    at += text.len();
                     continue;
                 }
                 bracket @ (b'{' | b'[') => {
@@ -56,6 +59,12 @@ impl Splitter {
     pub(super) fn finish(self) -> SecretBytes {
         self.text.into()
     }
+}
+
+/// `skip_until` searches a word at a time.
+fn before_quote(input: &[u8]) -> &[u8] {
+    let text = &input[..{ input }.skip_until(b'"').unwrap_or(input.len())];
+    text.strip_suffix(b"\"").unwrap_or(text)
 }
 
 #[cfg(test)]

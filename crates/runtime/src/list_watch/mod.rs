@@ -1,0 +1,235 @@
+//! Lists a resource and then watches it, with the rules of client-go's reflector.
+//!
+//! | What happens | What follows |
+//! |---|---|
+//! | The server cannot send the list as a stream | pages |
+//! | A watch ends or is cut | a watch from the same position, at once |
+//! | The server is unreachable, or responds with 429 | the same after a pause |
+//! | The position has expired, or etcd was restored | a new list |
+//! | Any other error, or an empty watch | a new list after a pause |
+
+mod position;
+mod reflector;
+mod released;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use http::header::ACCEPT;
+use kube::core::{ApiResource, DynamicResourceScope, WatchEvent};
+use kube::runtime::watcher;
+pub use kube::runtime::watcher::{Config, Event};
+use serde::de::DeserializeOwned;
+
+use self::reflector::{Reflector, State};
+use crate::api::{ApiError, ObjectKey, Resource, percent_encode};
+use crate::client::FewRetries;
+use crate::outage::Outages;
+use crate::pages::Pages;
+
+/// The pause after a failure doubles up to this.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The server ends each watch after this time, before the five minutes at which many proxies would.
+const WATCH_SECONDS: u32 = 290;
+const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+
+/// An item of [`ListWatch::updates`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Update<K> {
+    /// Each list begins with [`Event::Init`], and is complete only after [`Event::InitDone`].
+    Event(Event<K>),
+    /// A watch is open, and has delivered what was missed.
+    Current,
+    /// The watch has ended early, and the next attempt follows at once.
+    Interrupted,
+    /// An attempt has failed, and the next one follows a pause.
+    Failed(ApiError),
+}
+
+impl<K> Update<K> {
+    /// Converts its object, if it has one.
+    pub fn map<T>(self, convert: impl FnOnce(K) -> T) -> Update<T> {
+        match self {
+            Self::Event(Event::Init) => Update::Event(Event::Init),
+            Self::Event(Event::InitApply(object)) => Update::Event(Event::InitApply(convert(object))),
+            Self::Event(Event::InitDone) => Update::Event(Event::InitDone),
+            Self::Event(Event::Apply(object)) => Update::Event(Event::Apply(convert(object))),
+            Self::Event(Event::Delete(object)) => Update::Event(Event::Delete(convert(object))),
+            Self::Current => Update::Current,
+            Self::Interrupted => Update::Interrupted,
+            Self::Failed(error) => Update::Failed(error),
+        }
+    }
+}
+
+/// A type into which the objects of a watch are decoded.
+pub trait Watchable: kube::Resource + Clone + DeserializeOwned + Send + 'static {}
+
+impl<K: kube::Resource + Clone + DeserializeOwned + Send + 'static> Watchable for K {}
+
+/// Each list begins with [`Event::Init`], and is complete only after [`Event::InitDone`].
+pub type Events<K> = BoxStream<'static, watcher::Result<Event<K>>>;
+
+/// A type that can stand for the objects of any resource.
+pub trait Listed:
+    kube::Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>
+    + Clone
+    + Debug
+    + DeserializeOwned
+    + Send
+    + 'static
+{
+}
+
+impl<K> Listed for K where
+    K: kube::Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>
+        + Clone
+        + Debug
+        + DeserializeOwned
+        + Send
+        + 'static
+{
+}
+
+/// What is listed and watched.
+#[derive(Clone)]
+pub struct ListWatch {
+    client: kube::Client,
+    resource: Resource,
+    namespace: String,
+    config: Config,
+    streams: bool,
+    /// Whether pages follow a stream that has failed. Otherwise the updates end.
+    has_fallback: bool,
+    needs_watch: bool,
+    first_pause: Duration,
+    outages: Option<(Outages, String)>,
+}
+
+impl ListWatch {
+    /// An empty `namespace` stands for all. `config` has the selectors and the size of a page.
+    pub fn new(client: kube::Client, resource: &Resource, namespace: &str, config: Config) -> Self {
+        Self {
+            client,
+            resource: *resource,
+            namespace: namespace.to_owned(),
+            config,
+            streams: true,
+            has_fallback: true,
+            needs_watch: false,
+            first_pause: Duration::from_secs(1),
+            outages: None,
+        }
+    }
+
+    /// Lists only in pages. For a short list, a stream is not worth the request that an older server rejects.
+    #[must_use]
+    pub fn without_streaming(self) -> Self {
+        Self { streams: false, ..self }
+    }
+
+    /// Sets whether a role that may not watch fails before the list. Otherwise it gets a new list after each pause.
+    #[must_use]
+    pub fn needs_watch(self, needs_watch: bool) -> Self {
+        Self { needs_watch, ..self }
+    }
+
+    /// Sets the pause after the first failure, which defaults to a second.
+    #[must_use]
+    pub fn first_pause(self, first_pause: Duration) -> Self {
+        Self { first_pause, ..self }
+    }
+
+    /// Reports failures and recoveries to `outages`. A kind that is not installed is no outage.
+    #[must_use]
+    pub fn reported(self, outages: &Outages, subject: &str) -> Self {
+        Self { outages: Some((outages.clone(), subject.to_owned())), ..self }
+    }
+
+    /// Never ends, and takes its own pauses.
+    pub fn updates<K: Watchable>(self, clock: &dyn Clock) -> BoxStream<'_, Update<K>> {
+        let has_fallback = self.has_fallback;
+        let start = (Box::new(Reflector::new(self, clock)), State::Unlisted);
+        let updates = stream::unfold(start, move |(mut reflector, state)| async move {
+            let was_listing = matches!(state, State::Unlisted | State::Streaming(_));
+            let (state, update) = reflector.next(state).await;
+            let stream_has_failed = was_listing && matches!(state, State::Unlisted | State::Paging(_));
+            (has_fallback || !stream_has_failed).then_some((update, (reflector, state)))
+        });
+        updates.boxed()
+    }
+
+    /// Only the list.
+    pub fn pages(&self) -> Pages {
+        let limit = self.config.page_size.map(|size| size.to_string());
+        let query = [
+            ("fieldSelector", self.config.field_selector.as_deref()),
+            ("labelSelector", self.config.label_selector.as_deref()),
+            ("limit", limit.as_deref()),
+        ];
+        Pages::new(&self.client, self.path(&self.namespace, &query))
+    }
+
+    /// A list with the metadata of the object `key`, or of any one. It keeps the field selector, on which a node's
+    /// permission depends.
+    fn sample(&self, key: Option<&ObjectKey>) -> Pages {
+        let escape = |name: &str| name.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\=");
+        let mut terms = Vec::from_iter(self.config.field_selector.clone());
+        terms.extend(key.map(|key| format!("metadata.name={}", escape(&key.name))));
+        terms.dedup();
+        let fields = (!terms.is_empty()).then(|| terms.join(","));
+
+        let namespace = key.map_or(&self.namespace, |key| &key.namespace);
+        let query = [("fieldSelector", fields.as_deref()), ("limit", key.is_none().then_some("1"))];
+        let mut pages = Pages::new(&self.client, self.path(namespace, &query)).metadata_only(true);
+        pages.has_few_retries = true;
+        pages
+    }
+
+    /// Without a `version`, the watch begins with a list that is as current as pages are.
+    async fn watch<K: Watchable>(
+        &self,
+        version: Option<&str>,
+    ) -> kube::Result<BoxStream<'static, kube::Result<WatchEvent<K>>>> {
+        let seconds = self.config.timeout.unwrap_or(WATCH_SECONDS).to_string();
+        let query = [
+            ("watch", Some("true")),
+            ("timeoutSeconds", Some(&*seconds)),
+            ("fieldSelector", self.config.field_selector.as_deref()),
+            ("labelSelector", self.config.label_selector.as_deref()),
+            ("allowWatchBookmarks", (self.config.bookmarks || version.is_none()).then_some("true")),
+            ("sendInitialEvents", version.is_none().then_some("true")),
+            ("resourceVersionMatch", version.is_none().then_some("NotOlderThan")),
+            ("resourceVersion", version),
+        ];
+        let mut request = http::Request::get(self.path(&self.namespace, &query)).extension(FewRetries);
+        if K::metadata_api() {
+            request = request.header(ACCEPT, METADATA);
+        }
+        let request = request.body(Vec::new()).map_err(kube::Error::HttpError)?;
+        Ok(self.client.request_events(request).await?.boxed())
+    }
+
+    fn watch_duration(&self) -> Duration {
+        match self.config.timeout.unwrap_or(WATCH_SECONDS) {
+            0 => Duration::MAX,
+            seconds => Duration::from_secs(seconds.into()),
+        }
+    }
+
+    fn path(&self, namespace: &str, query: &[(&str, Option<&str>)]) -> String {
+        let mut path = self.resource.path(namespace, "", "");
+        for (name, value) in query {
+            let Some(value) = value else { continue };
+            path.push(if path.contains('?') { '&' } else { '?' });
+            path.extend([*name, "="]);
+            percent_encode(value, &mut path);
+        }
+        path
+    }
+}

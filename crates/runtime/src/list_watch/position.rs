@@ -1,0 +1,57 @@
+//! How far a watch has come, and whether the server still has that history. Pure.
+
+use kube::core::ObjectMeta;
+
+use crate::api::ObjectKey;
+
+#[derive(Default)]
+pub(super) struct Position {
+    /// The resourceVersion from which the next watch starts.
+    pub(super) version: String,
+    /// A restore that has undone any change that the watch has seen has undone this one.
+    newest: Option<Change>,
+}
+
+struct Change {
+    key: ObjectKey,
+    version: u64,
+    exists: bool,
+}
+
+impl Position {
+    /// Notes an object that was listed, changed or deleted.
+    pub(super) fn note_object(&mut self, object: &ObjectMeta, exists: bool) {
+        if let Some(version) = version_of(object)
+            && self.newest.as_ref().is_none_or(|newest| newest.version <= version)
+        {
+            self.newest = Some(Change { key: key_of(object), version, exists });
+        }
+    }
+
+    pub(super) fn newest_key(&self) -> Option<&ObjectKey> {
+        self.newest.as_ref().map(|newest| &newest.key)
+    }
+
+    pub(super) fn has_reached(&self, goal: u64) -> bool {
+        goal <= self.version.parse().unwrap_or(0)
+    }
+
+    /// `latest` is the server's version, and `found` what it has under [`Self::newest_key`]. That object shows a
+    /// restore even after new writes have passed the position. Its deletion looks the same, and only costs a list.
+    pub(super) fn may_be_lost(&self, latest: Option<u64>, found: &[ObjectMeta]) -> bool {
+        let is_undone = |change: &Change| match found.iter().find(|it| key_of(it) == change.key) {
+            Some(object) => version_of(object).is_some_and(|version| version < change.version),
+            None => change.exists,
+        };
+        let is_ahead = latest.is_some_and(|latest| self.has_reached(latest.saturating_add(1)));
+        is_ahead || self.newest.as_ref().is_some_and(is_undone)
+    }
+}
+
+fn version_of(object: &ObjectMeta) -> Option<u64> {
+    object.resource_version.as_ref()?.parse().ok()
+}
+
+fn key_of(object: &ObjectMeta) -> ObjectKey {
+    ObjectKey::new(object.namespace.clone().unwrap_or_default(), object.name.clone().unwrap_or_default())
+}

@@ -1,0 +1,293 @@
+//! The requests of one list and watch, and the step that follows each result.
+
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use futures::stream::{BoxStream, StreamExt as _};
+use kube::core::{ObjectMeta, WatchEvent};
+use kube::runtime::watcher::Event;
+use serde::Deserialize;
+
+use super::position::Position;
+use super::{ListWatch, MAX_PAUSE, Update, Watchable};
+use crate::api::ApiError;
+use crate::pages::Pages;
+use crate::queue::core::backoff;
+
+/// A server or proxy that ignores `sendInitialEvents` never ends the list.
+const LIST_SILENCE: Duration = Duration::from_secs(30);
+/// The time by which a server may miss the end that a watch has asked for.
+const MARGIN: Duration = Duration::from_secs(5);
+/// A watch that ends earlier without an event is empty. One that is quiet for this long has sent its backlog.
+const MOMENT: Duration = Duration::from_secs(1);
+
+type Stream<K> = BoxStream<'static, kube::Result<WatchEvent<K>>>;
+
+pub(super) enum State<K> {
+    Unlisted,
+    Streaming(Stream<K>),
+    Paging(Box<Pages>),
+    /// The pages are complete, and no watch is open yet.
+    Paged,
+    /// The watch has ended, and the position may still be good.
+    Disconnected,
+    Watching(Watch<K>),
+}
+
+pub(super) struct Watch<K> {
+    events: Stream<K>,
+    opened: Duration,
+    has_advanced: bool,
+    /// Until the watch is current, the version that it has to reach unless it falls quiet.
+    goal: Option<u64>,
+}
+
+/// The next state, and what the consumer learns on the way to it.
+type Step<K> = (State<K>, Option<Update<K>>);
+
+pub(super) struct Reflector<'a> {
+    source: ListWatch,
+    clock: &'a dyn Clock,
+    position: Position,
+    /// When the last list was complete.
+    listed: Duration,
+    /// The failures since a watch has last stayed open for [`MAX_PAUSE`].
+    failures: u32,
+    paused_until: Option<Duration>,
+}
+
+impl<'a> Reflector<'a> {
+    pub(super) fn new(source: ListWatch, clock: &'a dyn Clock) -> Self {
+        let position = Position::default();
+        Self { source, clock, position, listed: Duration::ZERO, failures: 0, paused_until: None }
+    }
+
+    pub(super) async fn next<K: Watchable>(&mut self, mut state: State<K>) -> (State<K>, Update<K>) {
+        if let Some(end) = self.paused_until.take() {
+            self.clock.sleep(end.saturating_sub(self.clock.monotonic())).await;
+        }
+        loop {
+            let step = match state {
+                State::Unlisted => self.begin_list().await,
+                State::Streaming(events) => self.read_stream(events).await,
+                State::Paging(pages) => self.read_pages(pages).await,
+                // After a failure, a watch has to show that it stays open.
+                State::Paged => self.open(if self.failures == 0 { 0 } else { u64::MAX }).await,
+                State::Disconnected => self.resume().await,
+                State::Watching(watch) => self.read_watch(watch).await,
+            };
+            match step {
+                (next, Some(update)) => return (next, update),
+                (next, None) => state = next,
+            }
+        }
+    }
+
+    async fn begin_list<K: Watchable>(&mut self) -> Step<K> {
+        if !self.source.streams {
+            return self.begin_pages();
+        }
+        self.position = Position::default();
+        match self.source.watch(None).await.map_err(ApiError::from) {
+            Ok(events) => (State::Streaming(events), Some(Update::Event(Event::Init))),
+            // Pages would not find a missing CRD either.
+            Err(error) if error.is_not_found() => self.fail(State::Unlisted, error),
+            Err(error) if error.code == 403 && self.source.needs_watch => self.fail(State::Unlisted, error),
+            Err(_) => self.begin_pages(),
+        }
+    }
+
+    fn begin_pages<K: Watchable>(&mut self) -> Step<K> {
+        self.position = Position::default();
+        let mut pages = self.source.pages().metadata_only(K::metadata_api());
+        pages.has_few_retries = true;
+        (State::Paging(Box::new(pages)), Some(Update::Event(Event::Init)))
+    }
+
+    async fn read_stream<K: Watchable>(&mut self, mut events: Stream<K>) -> Step<K> {
+        match within(LIST_SILENCE, &mut events).await {
+            Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
+                self.position.note_object(object.meta(), true);
+                (State::Streaming(events), Some(Update::Event(Event::InitApply(object))))
+            }
+            Some(Ok(WatchEvent::Bookmark(bookmark))) => {
+                if !bookmark.metadata.annotations.contains_key("k8s.io/initial-events-end") {
+                    return (State::Streaming(events), None);
+                }
+                let watch =
+                    Watch { events, opened: self.clock.monotonic(), has_advanced: true, goal: Some(0) };
+                self.end_list(State::Watching(watch), Some(bookmark.metadata.resource_version))
+            }
+            _ => self.begin_pages(),
+        }
+    }
+
+    async fn read_pages<K: Watchable>(&mut self, mut pages: Box<Pages>) -> Step<K> {
+        match pages.next::<K>().await {
+            Ok(Some(object)) => {
+                self.position.note_object(object.meta(), true);
+                (State::Paging(pages), Some(Update::Event(Event::InitApply(object))))
+            }
+            Ok(None) => self.end_list(State::Paged, pages.resource_version),
+            Err(error) => self.fail(State::Unlisted, error.into()),
+        }
+    }
+
+    fn end_list<K>(&mut self, next: State<K>, version: Option<String>) -> Step<K> {
+        let Some(version) = version.filter(|version| !version.is_empty()) else {
+            return self.fail(State::Unlisted, ApiError::unreachable("the list has no resourceVersion"));
+        };
+        self.position.version = version;
+        self.listed = self.clock.monotonic();
+        (next, Some(Update::Event(Event::InitDone)))
+    }
+
+    /// A server accepts a watch from a version that it has yet to reach, and then sends nothing. So the position is
+    /// first compared with a consistent read.
+    async fn resume<K: Watchable>(&mut self) -> Step<K> {
+        #[derive(Deserialize)]
+        struct Item {
+            metadata: ObjectMeta,
+        }
+        let mut sample = self.source.sample(self.position.newest_key());
+        let found = match sample.next_page::<Item>().await {
+            Ok(items) => Vec::from_iter(items.into_iter().flatten().map(|item| item.metadata)),
+            Err(error) => return self.after_error(error),
+        };
+
+        let latest = sample.resource_version.and_then(|version| version.parse().ok());
+        if self.position.may_be_lost(latest, &found) {
+            let message = "the API server lacks a change that it has sent, as after a restore of etcd";
+            return self.expire(ApiError { code: 410, ..ApiError::unreachable(message) });
+        }
+        // Only a later event shows that this watch works.
+        self.open(latest.unwrap_or(u64::MAX).saturating_add(1)).await
+    }
+
+    async fn open<K: Watchable>(&mut self, goal: u64) -> Step<K> {
+        match self.source.watch(Some(&self.position.version)).await {
+            Ok(events) => {
+                let opened = self.clock.monotonic();
+                (State::Watching(Watch { events, opened, has_advanced: false, goal: Some(goal) }), None)
+            }
+            Err(error) => self.after_error(error),
+        }
+    }
+
+    async fn read_watch<K: Watchable>(&mut self, mut watch: Watch<K>) -> Step<K> {
+        let event = match watch.goal {
+            None => within(self.source.watch_duration().saturating_add(MARGIN), &mut watch.events).await,
+            Some(goal) if self.position.has_reached(goal) => return self.catch_up(watch),
+            Some(_) => tokio::select! {
+                biased;
+                event = watch.events.next() => event,
+                () = self.clock.sleep(MOMENT) => return self.catch_up(watch),
+            },
+        };
+        let (version, event) = match event {
+            Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
+                self.position.note_object(object.meta(), true);
+                (object.meta().resource_version.clone(), Some(Event::Apply(object)))
+            }
+            Some(Ok(WatchEvent::Deleted(object))) => {
+                self.position.note_object(object.meta(), false);
+                (object.meta().resource_version.clone(), Some(Event::Delete(object)))
+            }
+            Some(Ok(WatchEvent::Bookmark(bookmark))) => (Some(bookmark.metadata.resource_version), None),
+            Some(Ok(WatchEvent::Error(status))) => {
+                return self.end_watch(&watch, Some(kube::Error::Api(status)));
+            }
+            Some(Err(error)) => return self.end_watch(&watch, Some(error)),
+            None => return self.end_watch(&watch, None),
+        };
+
+        let Some(version) = version.filter(|version| !version.is_empty()) else {
+            return self.fail(State::Unlisted, ApiError::unreachable("an event has no resourceVersion"));
+        };
+        watch.has_advanced |= event.is_some() && version != self.position.version;
+        self.position.version = version;
+        (State::Watching(watch), event.map(Update::Event))
+    }
+
+    fn catch_up<K>(&self, watch: Watch<K>) -> Step<K> {
+        if let Some((outages, subject)) = &self.source.outages {
+            outages.succeeded(subject);
+        }
+        (State::Watching(Watch { goal: None, ..watch }), Some(Update::Current))
+    }
+
+    fn end_watch<K>(&mut self, watch: &Watch<K>, error: Option<kube::Error>) -> Step<K> {
+        let age = self.clock.monotonic().saturating_sub(watch.opened);
+        if MAX_PAUSE <= age {
+            self.failures = 0;
+        }
+        let has_worked = watch.has_advanced || MOMENT <= age;
+        match error {
+            None if !has_worked => {
+                let error = ApiError::unreachable("the watch has ended at once, without an event");
+                self.fail(State::Unlisted, error)
+            }
+            None if self.source.watch_duration() <= age + MARGIN => (State::Disconnected, None),
+            Some(error) if !(has_worked && is_transport_error(&error)) => self.after_error(error),
+            _ => (State::Disconnected, Some(Update::Interrupted)),
+        }
+    }
+
+    fn after_error<K>(&mut self, error: kube::Error) -> Step<K> {
+        let may_resume = is_transport_error(&error);
+        match ApiError::from(error) {
+            error if may_resume || error.code == 429 => self.fail(State::Disconnected, error),
+            error if error.code == 410 => self.expire(error),
+            error => self.fail(State::Unlisted, error),
+        }
+    }
+
+    /// Positions expire in normal operation, but not soon after their list.
+    fn expire<K>(&mut self, error: ApiError) -> Step<K> {
+        if self.clock.monotonic() < self.listed + MAX_PAUSE {
+            return self.fail(State::Unlisted, error);
+        }
+        tracing::debug!(resource = self.source.resource.plural, %error, "listing again");
+        (State::Unlisted, Some(Update::Interrupted))
+    }
+
+    fn fail<K>(&mut self, next: State<K>, error: ApiError) -> Step<K> {
+        // The wall clock's microseconds shorten the pause by up to a quarter, so that nodes do not retry in step.
+        let jitter = self.clock.now().subsec_microsecond().unsigned_abs() % 250;
+        let pause = backoff(self.source.first_pause, MAX_PAUSE, self.failures) * (1000 - jitter) / 1000;
+        self.paused_until = Some(self.clock.monotonic() + pause);
+        self.failures = self.failures.saturating_add(1);
+
+        match &self.source.outages {
+            Some((outages, subject)) if error.is_not_found() => outages.succeeded(subject),
+            Some((outages, subject)) => outages.failed(subject, &error),
+            None => {}
+        }
+        (next, Some(Update::Failed(error)))
+    }
+}
+
+impl Drop for Reflector<'_> {
+    fn drop(&mut self) {
+        if let Some((outages, subject)) = &self.source.outages {
+            outages.forget(subject);
+        }
+    }
+}
+
+/// Takes a silence for the end of the stream. It concerns a socket, so it is measured in real time.
+async fn within<K>(silence: Duration, events: &mut Stream<K>) -> Option<kube::Result<WatchEvent<K>>> {
+    tokio::time::timeout(silence, events.next()).await.ok().flatten()
+}
+
+/// Whether the API server itself has said nothing against the position.
+fn is_transport_error(error: &kube::Error) -> bool {
+    match error {
+        kube::Error::HyperError(_) | kube::Error::Service(_) | kube::Error::ReadEvents(_) => true,
+        // This is kube's reason for a body that is no Status, such as the page of a gateway without a backend.
+        kube::Error::Api(status) => {
+            matches!(status.code, 502..=504) && status.reason == "Failed to parse error data"
+        }
+        _ => false,
+    }
+}

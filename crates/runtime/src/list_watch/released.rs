@@ -1,0 +1,51 @@
+//! The same list and watch in the form of kube's watcher, which cannot say whether it is current.
+
+use std::future::ready;
+use std::sync::LazyLock;
+
+use futures::StreamExt as _;
+use kube::core::Status;
+use kube::runtime::watcher::{Error, Event};
+
+use super::{Events, ListWatch, Listed, Update};
+use crate::api::ApiError;
+use crate::clock::SystemClock;
+
+impl ListWatch {
+    /// The events and failures of [`Self::updates`], on the system's clock.
+    pub fn events<K: Listed>(self) -> Events<K> {
+        static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
+        let mut is_listing = false;
+        let convert = move |update| {
+            ready(match update {
+                Update::Event(event) => {
+                    is_listing = matches!(event, Event::Init | Event::InitApply(_));
+                    Some(Ok(event))
+                }
+                Update::Failed(error) if is_listing => Some(Err(Error::InitialListFailed(to_kube(error)))),
+                Update::Failed(error) => Some(Err(Error::WatchStartFailed(to_kube(error)))),
+                Update::Current | Update::Interrupted => None,
+            })
+        };
+        self.updates(&*CLOCK).filter_map(convert).boxed()
+    }
+
+    /// Never ends, and never asks for a stream. It sends no watch before it is polled past the list.
+    #[deprecated(note = "use `pages`, or `without_streaming` and `updates`")]
+    pub fn paged<K: Listed>(&self) -> Events<K> {
+        self.clone().without_streaming().events()
+    }
+
+    /// Asks only for a stream, and ends without an error if a list cannot be completed.
+    #[deprecated(note = "use `updates`")]
+    pub fn only_streamed<K: Listed>(&self) -> Events<K> {
+        Self { has_fallback: false, ..self.clone() }.events()
+    }
+}
+
+fn to_kube(error: ApiError) -> kube::Error {
+    match error.code {
+        0 => kube::Error::Service(error.into()),
+        code => kube::Error::Api(Status::failure(&error.message, &error.reason).with_code(code).boxed()),
+    }
+}

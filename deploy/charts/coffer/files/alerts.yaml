@@ -3,6 +3,11 @@
 groups:
   - name: coffer
     rules:
+      - alert: CofferOperatorFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity!~"restart.*"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The operator's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
       - alert: CofferOperatorDown
         expr: absent(up{job="coffer-metrics"} == 1)
         for: 10m
@@ -119,8 +124,21 @@ groups:
         annotations:
           summary: No webhook is running. With failurePolicy Fail, no ExternalSecret or store can be changed.
 
+  - name: coffer-cert-controller
+    rules:
+      - alert: CofferCertControllerFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-cert-controller-metrics"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The certcontroller's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
+
   - name: coffer-monitor
     rules:
+      - alert: CofferMonitorFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-monitor-metrics"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The monitor's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
       - alert: CofferMonitorIncomplete
         expr: absent(coffer_monitor_complete{job="coffer-monitor-metrics"} == 1)
         for: 10m
@@ -186,6 +204,11 @@ groups:
   # An operator with --enable-restarts has these too, under its own job.
   - name: coffer-restarter
     rules:
+      - alert: CofferRestarterFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-restarter-metrics", activity=~"restart.*|lease"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The restarter's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
       - alert: CofferRestartHalted
         expr: >-
           max by (namespace, input) (label_replace(
@@ -219,6 +242,11 @@ groups:
 
   - name: coffer-key-manager
     rules:
+      - alert: CofferKeyManagerFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-key-manager-metrics"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The key manager's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
       - alert: CofferKeyManagerDown
         expr: absent(coffer_keys_revision{job="coffer-key-manager-metrics"})
         for: 15m
@@ -240,6 +268,11 @@ groups:
 
   - name: coffer-key-agent
     rules:
+      - alert: CofferKeyAgentFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-key-agent-metrics"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The key agent's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
       - alert: CofferKeysNotLoaded
         expr: min by (pod) (coffer_keys_agent_loaded{job="coffer-key-agent-metrics"}) == 0
         for: 15m
@@ -249,6 +282,11 @@ groups:
 
   - name: coffer-sync
     rules:
+      - alert: CofferReplicatorFailing
+        expr: time() - min by (activity, cause) (coffer_failing_since_timestamp_seconds{job="coffer-sync-metrics"}) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The replicator's {{ $labels.activity }} has been failing for five minutes ({{ $labels.cause }}). Its log has the error.
       - alert: CofferReplicatorDown
         expr: absent(coffer_sync_leader{job="coffer-sync-metrics"} == 1)
         for: 5m

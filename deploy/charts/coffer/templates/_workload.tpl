@@ -130,7 +130,8 @@ spec:
 {{- range (regexReplaceAllLiteral `job="[^"]*"` (.root.Files.Get "files/alerts.yaml") (print "job=" (quote $job)) | fromYaml).groups -}}
 {{- if has .name $names }}{{ $groups = append $groups . }}{{ end -}}
 {{- end -}}
-{{- if $groups }}
+{{- /* The certcontroller has no alert for its absence, so it need not be scraped. */ -}}
+{{- if and $groups (or $monitored $metrics.service.enabled (ne (toString .suffix) "-cert-controller")) }}
 {{- if not (or $monitored $metrics.service.enabled) -}}
 {{- fail (print "prometheusRule.enabled needs serviceMonitor.enabled, or its alerts would report the job " $job " as down; if you scrape it yourself, set that component's metrics.service.enabled") -}}
 {{- end }}

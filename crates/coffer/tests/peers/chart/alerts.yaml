@@ -179,3 +179,63 @@ tests:
           - {labels: '{alertname="CofferRotationOverdue", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferLoginCheckOverdue", namespace="shop"}', value: 1}
       - {expr: 'ALERTS{name!=""}', eval_time: 82m, exp_samples: []}
+
+  # Each fault is seen for two minutes, which is what one of 30 seconds takes at most until its next retry. It returns
+  # in the twentieth minute, and then lasts. The absent jobs of this test fire the alerts that the expressions omit.
+  - name: each lasting fault fires an alert with its cause, and a short one fires none
+    interval: 1m
+    input_series:
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="watch", cause="throttled"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="watch", cause="unreachable"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="lease", cause="forbidden"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="standby-check", cause="certificate"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="update", cause="webhook"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="renewal", cause="other"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-cert-controller-metrics", activity="webhook-setup", cause="other"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-monitor-metrics", activity="watch", cause="server-error"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-restarter-metrics", activity="restart", cause="webhook"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-restarter-metrics", activity="restart-watch", cause="unauthorized"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-restarter-metrics", activity="restart-round", cause="server-error"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-key-manager-metrics", activity="key-rotation", cause="forbidden"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-key-agent-metrics", activity="key-rotation", cause="unreachable"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-sync-metrics", activity="replication", cause="other"}', values: 0x2 stale _x16 1200x20 stale}
+      - {series: 'coffer_health_check_failing{job="coffer-metrics", check="watch/secrets"}', values: 1x2 0x16 1x20 0}
+      - {series: 'externalsecret_status_condition{job="coffer-metrics", condition="Ready", status="False"}', values: 1x2 0x16 1x20 0}
+      - {series: 'secretstore_status_condition{job="coffer-metrics", condition="Ready", status="False"}', values: 1x2 0x16 1x20 0}
+      - {series: 'coffer_restart_workload_phase{job="coffer-restarter-metrics", phase="blocked"}', values: 1x2 0x16 1x20 0}
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing", alertname!~".*Down|.*Incomplete"}[30m])', eval_time: 25m, exp_samples: []}
+      - expr: count by (alertname, activity, cause) (ALERTS{alertstate="firing", alertname!~".*Down|.*Incomplete"})
+        eval_time: 36m
+        exp_samples:
+          - {labels: '{alertname="CofferOperatorFailing", activity="watch", cause="throttled"}', value: 1}
+          - {labels: '{alertname="CofferOperatorFailing", activity="watch", cause="unreachable"}', value: 1}
+          - {labels: '{alertname="CofferOperatorFailing", activity="lease", cause="forbidden"}', value: 1}
+          - {labels: '{alertname="CofferOperatorFailing", activity="standby-check", cause="certificate"}', value: 1}
+          - {labels: '{alertname="CofferOperatorFailing", activity="update", cause="webhook"}', value: 1}
+          - {labels: '{alertname="CofferOperatorFailing", activity="renewal", cause="other"}', value: 1}
+          - {labels: '{alertname="CofferCertControllerFailing", activity="webhook-setup", cause="other"}', value: 1}
+          - {labels: '{alertname="CofferMonitorFailing", activity="watch", cause="server-error"}', value: 1}
+          - {labels: '{alertname="CofferRestarterFailing", activity="restart", cause="webhook"}', value: 1}
+          - {labels: '{alertname="CofferRestarterFailing", activity="restart-watch", cause="unauthorized"}', value: 1}
+          - {labels: '{alertname="CofferRestarterFailing", activity="restart-round", cause="server-error"}', value: 1}
+          - {labels: '{alertname="CofferKeyManagerFailing", activity="key-rotation", cause="forbidden"}', value: 1}
+          - {labels: '{alertname="CofferKeyAgentFailing", activity="key-rotation", cause="unreachable"}', value: 1}
+          - {labels: '{alertname="CofferReplicatorFailing", activity="replication", cause="other"}', value: 1}
+          - {labels: '{alertname="CofferOperatorUnhealthy"}', value: 1}
+          - {labels: '{alertname="CofferExternalSecretNotReady"}', value: 1}
+          - {labels: '{alertname="CofferSecretStoreNotReady"}', value: 1}
+          - {labels: '{alertname="CofferRestartBlocked"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing", alertname!~".*Down|.*Incomplete"}', eval_time: 42m, exp_samples: []}
+
+  - name: a new cause does not restart the five minutes
+    interval: 1m
+    input_series:
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="watch", cause="unreachable"}', values: 0x4 stale}
+      - {series: 'coffer_failing_since_timestamp_seconds{job="coffer-metrics", activity="watch", cause="throttled"}', values: _x5 0x5}
+    alert_rule_test:
+      - alertname: CofferOperatorFailing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, activity: watch, cause: throttled}
+            exp_annotations: {summary: The operator's watch has been failing for five minutes (throttled). Its log has the error.}

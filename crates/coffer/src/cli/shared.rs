@@ -19,6 +19,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["sync", "failover"], &["kubeconfig", "context", "output", "verbose"]),
     (&["sync", "explain"], &["kubeconfig", "context", "output", "verbose"]),
     (&["up"], &["verbose"]),
+    (&["kms-plugin"], &["verbose"]),
     (&["apiserver"], &["verbose"]),
     (&["operator"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),

@@ -149,7 +149,7 @@ fn with_a_health_port_it_outlasts_its_backend_and_explains_an_old_servers_call()
     let name = format!("coffer-test-{}", std::process::id());
     let [health, absent] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
     let line = format!(
-        "kms-plugin --listen=unix:///@{name} --healthz-addr={health} --transit-address=http://{absent} \
+        "kms-plugin -v --listen=unix:///@{name} --healthz-addr={health} --transit-address=http://{absent} \
          --transit-key=k --transit-role-id-file=id --transit-secret-id-file=id"
     );
     let mut plugin = Process::start("plugin", coffer(at).env("COFFER_LOG", "warn").args(line.split(' ')), at);

@@ -135,12 +135,12 @@ impl Monitor {
         health.export(metrics);
 
         let help = "When a token expires that the plugin can neither renew further nor replace.";
-        let gauge = metrics.gauge("coffer_kms_token_end_timestamp_seconds", help, &[]);
-        let backend = self.backend.clone();
+        let gauge = metrics.gauge("coffer_kms_token_end_timestamp_seconds", help, &["key"]);
+        let monitor = self.clone();
         metrics.on_render(move || {
             let mut series = Counted::default();
-            if let Some(end) = backend.credential_end() {
-                series.number(&[], end.as_second() as f64);
+            if let Some(end) = monitor.backend.credential_end() {
+                series.number(&[&monitor.key_id()], end.as_second() as f64);
             }
             gauge.replace(series);
         });

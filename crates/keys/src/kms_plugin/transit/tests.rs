@@ -16,7 +16,7 @@ use super::*;
 use crate::kms_plugin::health::Monitor;
 
 const HOUR: u64 = 3600;
-const END: &str = "coffer_kms_token_end_timestamp_seconds";
+const END: &str = r#"coffer_kms_token_end_timestamp_seconds{key="transit/k/v1/0"}"#;
 
 /// Times are in seconds.
 #[derive(Default)]

@@ -70,6 +70,7 @@ pub use age::{Age, Basis};
 pub use consumers::starts::PodStart;
 pub use consumers::uses::UseKind;
 pub use copies::TracedCopy;
+pub use copies::isolation::Isolation;
 pub use copies::locate::{Location, Locations, locate};
 pub use copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials};
 pub use course::Course;
@@ -116,6 +117,11 @@ pub struct Options {
     pub value_search: Option<Arc<ValueSearch>>,
     /// The only namespaces that are searched for holders and copies, or none for all. They have to include the Secret's.
     pub searched_namespaces: Vec<String>,
+    /// Keeps the result independent of the values in other namespaces, unless they name the Secret as their source.
+    pub isolation: Option<Isolation>,
+    /// Whether a Secret of another namespace needs more than its own claim to count as a copy. For a search that knows
+    /// the earlier values, and so finds a true copy by them.
+    pub doubts_claims: bool,
     /// When a rotation delivered the value, for its own restarts and traces. A workload or an aggregated API that was
     /// broken by then says nothing about the credential, and does not count.
     pub rotation_start: Option<Timestamp>,
@@ -172,6 +178,8 @@ impl Options {
             follow_copies: false,
             value_search: None,
             searched_namespaces: Vec::new(),
+            isolation: None,
+            doubts_claims: false,
             rotation_start: None,
             reference_table: ReferenceTable::built_in(),
             acknowledged: Vec::new(),

@@ -12,14 +12,15 @@ use kube::Client;
 
 use super::remote::{self, Reader};
 use super::scan::Scan;
-use super::values;
 use super::views::Views;
 use super::{CopyKind, OtherCopy};
+use super::{isolation, values};
 use crate::cluster::Inventory;
 use crate::cluster::references::{Push, Usage};
 use crate::gather::Subject;
 use crate::holders::table::CONTROLLER;
 use crate::secret::{Secret, Timeline};
+use crate::source::External;
 use crate::{Options, Verdict, text};
 
 /// The other Secrets that are read, unless copies are followed.
@@ -67,6 +68,16 @@ impl Followed {
             copy.explain(links[0].through.clone());
         }
         let Some(subject) = &self.subject else { return };
+        if links.iter().any(|link| link.is_blind) {
+            let written = subject.timeline.as_ref().and_then(Timeline::last_change);
+            let behind =
+                Vec::from_iter(links.iter().filter(|it| written < it.changed && !subject.is_absent()));
+            copy.keys.extend(BTreeSet::from_iter(behind.iter().flat_map(|it| &it.keys)).into_iter().cloned());
+            if !behind.is_empty() {
+                copy.add(Verdict::Unknown, "it is older than the change, and isolation hides its values");
+            }
+            return;
+        }
         let lacked = links.iter().map(|link| (link.otherwise, link.lacking(source, subject.secret.as_ref())));
         let (verdicts, keys): (Vec<_>, Vec<_>) = lacked.filter(|(_, keys)| !keys.is_empty()).unzip();
         if let Some(verdict) = verdicts.into_iter().max() {
@@ -89,11 +100,46 @@ struct Link {
     otherwise: Verdict,
     /// Whether the target may be in another cluster.
     may_be_elsewhere: bool,
+    support: Support,
+    /// Whether isolation forbids a comparison of the values.
+    is_blind: bool,
+    /// For such a link, the time since which the target has to have changed.
+    changed: Option<i64>,
+}
+
+/// What speaks for a [`Link`] besides the target's own claim, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Support {
+    Nothing,
+    /// Its ExternalSecret has synced, or its source allows mirrors, but perhaps not this one.
+    Unclear,
+    /// The source allows it, or its ExternalSecret has read what it names.
+    Confirmed,
+}
+
+impl Support {
+    fn of(reader: &External) -> Self {
+        match reader.refreshed() {
+            None => Self::Nothing,
+            Some(_) if reader.source.outdated => Self::Unclear,
+            Some(_) => Self::Confirmed,
+        }
+    }
 }
 
 impl Link {
     fn new(kind: CopyKind, target: ObjectKey, through: String) -> Self {
-        Self { kind, target, through, keys: Vec::new(), otherwise: Verdict::Stale, may_be_elsewhere: false }
+        Self {
+            kind,
+            target,
+            through,
+            keys: Vec::new(),
+            otherwise: Verdict::Stale,
+            may_be_elsewhere: false,
+            support: Support::Confirmed,
+            is_blind: false,
+            changed: None,
+        }
     }
 
     /// Those of its keys whose values in `source` the `copy` does not have.
@@ -143,9 +189,13 @@ impl Follower<'_> {
                 .map(|it| remote::newer_keys(self.inventory, (&root.key, it), &target))
                 .unwrap_or_default();
             let lag = if keys.is_empty() { "" } else { ", and was last refreshed before the change" };
+            let support =
+                self.inventory.writers(&target).iter().map(Support::of).max().unwrap_or(Support::Nothing);
             let link = Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}{lag}"));
-            links.push(Link { keys, otherwise: Verdict::Unknown, ..link });
+            links.push(Link { keys, otherwise: Verdict::Unknown, support, ..link });
         }
+        let mut links = self.weigh(root, index, links);
+        links.extend(self.known_links(&links));
         let contained = || self.scan.contained.get(index).into_iter().flatten();
         let earlier = self.options.copies.recall(&root.key);
         let objects = contained().map(|(it, _)| it).chain(earlier.keys());
@@ -177,7 +227,8 @@ impl Follower<'_> {
                     Err(why) => copy.add(Verdict::Unknown, why),
                     Ok(subject) => {
                         let data = subject.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
-                        pending.push((data, self.links(subject, false, &mut found)));
+                        pending
+                            .push((data, self.weigh(subject, index, self.links(subject, false, &mut found))));
                     }
                 }
                 found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
@@ -211,17 +262,62 @@ impl Follower<'_> {
         }
         for (object, values) in earlier.iter().filter(|(object, _)| **object != own) {
             let followed = found.entry(object.clone()).or_insert_with(|| Followed::unread(object));
-            followed.recall(&current, values.as_ref());
+            followed.recall(&current, values.as_ref().filter(|_| self.options.may_compare(object)));
         }
         let mut found = Vec::from_iter(found.into_values());
         if let Some(secret) = root.secret.as_ref().filter(|_| self.options.rotation_start.is_some()) {
             let new = secret.lifetimes.new_values(&current);
-            found.iter_mut().for_each(|it| it.look_for(&new));
+            let changed = root.timeline.as_ref().and_then(Timeline::last_change);
+            for followed in &mut found {
+                if self.options.may_compare(&followed.copy.object) {
+                    followed.look_for(&new);
+                } else {
+                    let written =
+                        followed.subject.as_ref().and_then(|it| it.timeline.as_ref()?.last_change());
+                    followed.copy.has_new_value = changed <= written;
+                }
+            }
         }
         if self.options.mode().waits() {
             self.options.copies.remember(&root.key, &found);
         }
         found
+    }
+
+    /// Drops the `links` from `source` that are mere claims of another namespace, and marks those that isolation blinds.
+    fn weigh(&self, source: &Subject, index: usize, mut links: Vec<Link>) -> Vec<Link> {
+        links.retain_mut(|link| {
+            link.is_blind = ![&source.key, &link.target].iter().all(|it| self.options.may_compare_secret(it));
+            if let Some(timeline) = source.timeline.as_ref().filter(|_| link.is_blind) {
+                link.changed = timeline.changes().filter(|it| link.keys.contains(it.0)).map(|it| it.1).max();
+            }
+
+            let target = isolation::secret(&link.target);
+            let has_value = self.scan.contained.get(index).is_some_and(|it| it.contains_key(&target));
+            if !self.options.doubts_claims || has_value || link.target.namespace == source.key.namespace {
+                return true;
+            }
+            // Nothing shows that it is stale, so an acknowledgement passes it.
+            link.otherwise = Verdict::Unknown;
+            link.support == Support::Confirmed || link.is_blind && link.support == Support::Unclear
+        });
+        links
+    }
+
+    /// The copies that were seen earlier, that no longer have one of the `declared` links, and that isolation hides.
+    fn known_links(&self, declared: &[Link]) -> Vec<Link> {
+        let known = self.options.isolation.iter().flat_map(|it| &it.known);
+        let hidden = known.filter(|key| {
+            !self.options.may_compare_secret(key) && declared.iter().all(|it| it.target != **key)
+        });
+        let changed = self.options.rotation_start.map(jiff::Timestamp::as_second);
+        hidden
+            .map(|key| Link {
+                is_blind: true,
+                changed,
+                ..Link::new(CopyKind::SameValue, key.clone(), String::new())
+            })
+            .collect()
     }
 
     /// Reads the targets that are new.
@@ -266,7 +362,12 @@ impl Follower<'_> {
                 && reader.external.source.ready
                 && changed.is_some_and(|it| Some(it.saturating_add_unsigned(WINDOW.as_secs())) < synced);
             let keys = if has_read_change { Vec::new() } else { keys(key) };
-            Link { keys, otherwise, ..Link::new(kind, reader.target.clone(), through) }
+            Link {
+                keys,
+                otherwise,
+                support: Support::of(reader.external),
+                ..Link::new(kind, reader.target.clone(), through)
+            }
         };
         let mut note = |copy: OtherCopy, replaces: bool| {
             if replaces || !found.contains_key(&copy.object) {
@@ -280,7 +381,16 @@ impl Follower<'_> {
             [&source.key].into_iter().chain(&unstated).filter_map(|it| self.scan.mirrors.get(it)).flatten()
         {
             let through = format!("{controller} copies {} into it", source.key);
-            links.push(Link { keys: keys(""), ..Link::new(CopyKind::Mirror, target.clone(), through) });
+            let support = match table.allows_mirror(secret, controller, &target.namespace) {
+                true => Support::Confirmed,
+                false if unstated.is_some() => Support::Unclear,
+                false => Support::Nothing,
+            };
+            links.push(Link {
+                keys: keys(""),
+                support,
+                ..Link::new(CopyKind::Mirror, target.clone(), through)
+            });
         }
         for controller in table.mirrors_of(secret).filter(|_| !self.scan.has_all_secrets()) {
             let message =

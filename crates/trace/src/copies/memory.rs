@@ -56,6 +56,8 @@ pub(crate) struct Memory {
     changes: Mutex<HashMap<Name, BTreeMap<String, i64>>>,
     versions: Mutex<HashMap<Name, Vec<SecretMap>>>,
     caches: Mutex<HashMap<Name, Caches>>,
+    /// The Secrets that have named one of an isolated namespace as their source.
+    pub(super) subscribers: Mutex<BTreeSet<ObjectRef>>,
     pub(crate) forced: Forced,
     pub(crate) predecessors: Predecessors,
     pub(crate) pushes: Mutex<Pushes>,

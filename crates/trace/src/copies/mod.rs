@@ -20,6 +20,7 @@ pub(crate) mod credentials;
 mod fields;
 pub(crate) mod follow;
 mod forced;
+pub(crate) mod isolation;
 pub(crate) mod lag;
 pub(crate) mod locate;
 pub(crate) mod manifests;

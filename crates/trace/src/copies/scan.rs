@@ -288,6 +288,13 @@ impl Scan {
         Self { searched, readers, pods, ..scan }
     }
 
+    /// Keeps only the finds of item `index` in the objects that are `wanted`.
+    pub(super) fn retain(&mut self, index: usize, wanted: impl Fn(&ObjectRef) -> bool) {
+        self.contained[index].retain(|object, _| wanted(object));
+        self.records.retain(|(item, found)| *item != index || wanted(&found.object));
+        self.releases.retain(|it| it.index != index || wanted(&super::isolation::secret(&it.secret)));
+    }
+
     /// Looks for the pods that were deleted by force, at least since the last write of one of the `subjects`.
     pub(crate) async fn read_deletions(
         &mut self,

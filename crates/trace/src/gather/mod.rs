@@ -315,7 +315,7 @@ impl Tracer<'_> {
         let has_stored_copy = followed.iter().any(|it| !inventory.writers(&it.key).is_empty());
         let mut holders: Vec<Match> = unchecked::among(&facts.referrers)
             .chain(facts.matches.clone())
-            .chain(scan.unsearched())
+            .chain(scan.unsearched().filter(|it| options.may_compare(&it.object)))
             .chain(scan.releases(index))
             .chain(readers)
             .collect();
@@ -373,7 +373,8 @@ impl Tracer<'_> {
             .filter(|it| !reported.contains(&it.object) && !facts.acknowledged.ignores(&it.object))
             .collect();
         // A rotation knows the old values, so it finds what the tool has rendered instead, if it searches everywhere.
-        if options.rotation_start.is_some() && options.searched_namespaces.is_empty() {
+        let searches_everywhere = options.searched_namespaces.is_empty() && options.isolation.is_none();
+        if options.rotation_start.is_some() && searches_everywhere {
             facts.is_rendered = 0 < holders.extract_if(.., |it| it.holds == Holds::Rendered).count();
         }
         facts.unchecked = facts.acknowledged.holders(holders);
@@ -564,6 +565,10 @@ impl Tracer<'_> {
         let (mut pending, mut seen) = (self.suppliers(root), BTreeSet::from([root.key.clone()]));
         while let Some(Supplier { key, through, values, is_mirror }) = pending.pop() {
             let found = |verdict, result: &str| Some((verdict, format!("{through} from {key}, {result}")));
+            if !self.options.may_compare_secret(&key) {
+                gaps.push(format!("the source {key}"));
+                continue;
+            }
             if key.namespace.is_empty() {
                 return found(Verdict::Unknown, "whose namespace it does not state");
             }
@@ -805,5 +810,7 @@ async fn at_rest(client: &Client, key: &ObjectKey) -> AtRest {
     }
 }
 
+#[cfg(test)]
+mod tenant_tests;
 #[cfg(test)]
 mod tests;

@@ -9,6 +9,7 @@ use kube::{Client, Error};
 use super::{Subject, Tracer};
 use crate::cluster::{Inventory, Scope, kinds};
 use crate::copies::follow::Follower;
+use crate::copies::isolation;
 use crate::copies::readers::Readers;
 use crate::copies::scan::Scan;
 use crate::copies::values::Needles;
@@ -75,6 +76,7 @@ pub(super) async fn run(client: &Client, mut cases: Vec<Case<'_>>) -> Vec<Trace>
         scan = Scan::read(client, &scope, shared, &needles, readers).await;
     }
     for (index, Case { subject, options, unread }) in cases.iter_mut().enumerate() {
+        isolation::restrict(&mut scan, index, &subject.key, inventories[index], options);
         let follower = Follower { client, options, inventory: inventories[index], scan: &scan };
         let mut found = follower.copies(subject, index).boxed().await;
         for copy in &mut found {
@@ -94,7 +96,12 @@ pub(super) async fn run(client: &Client, mut cases: Vec<Case<'_>>) -> Vec<Trace>
     let wanted = subjects.iter().copied().chain(followed).map(|it| it.key.clone()).collect();
     let values = Vec::from_iter(needles.iter().enumerate().map(|(index, needles)| {
         let key = &subjects[index].key;
-        OldValues { key, needles, writers: inventories[index].writers(key) }
+        OldValues {
+            key,
+            needles,
+            writers: inventories[index].writers(key),
+            is_isolated: cases[index].options.isolation.is_some(),
+        }
     }));
     let (matches, scan, needles) =
         (&holders::search(client, &scope, shared, &wanted, &values).await, &scan, &needles);

@@ -22,11 +22,14 @@ pub(crate) struct OldValues<'a> {
     pub(crate) key: &'a ObjectKey,
     pub(crate) needles: &'a Needles,
     pub(crate) writers: &'a [External],
+    /// Whether only the objects of its own namespace are compared.
+    pub(crate) is_isolated: bool,
 }
 
 impl OldValues<'_> {
     pub(super) fn find(&self, resource: &Resource, object: &Json) -> Vec<Match> {
-        if !self.needles.knows_old_value() {
+        let is_hidden = self.is_isolated && object["metadata"]["namespace"] != self.key.namespace;
+        if is_hidden || !self.needles.knows_old_value() {
             return Vec::new();
         }
         let reduced = self.without_own_versions(resource, object);

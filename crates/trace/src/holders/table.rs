@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
+use coffer_lang::regex::Pattern;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::codec::{json, yaml};
@@ -116,6 +117,9 @@ struct Mirror {
     /// On a source that can have copies.
     #[serde(default)]
     allowed_by: Vec<String>,
+    /// On a source, with regular expressions for the namespaces of its copies, and commas between them.
+    #[serde(default)]
+    namespaces_in: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -253,6 +257,19 @@ impl ReferenceTable {
             .iter()
             .filter(move |it| it.allowed_by.iter().any(allows))
             .map(|it| it.controller.as_str())
+    }
+
+    /// Whether `source` lets `controller` copy it into `namespace`.
+    pub(crate) fn allows_mirror(&self, source: &Secret, controller: &str, namespace: &str) -> bool {
+        let names =
+            self.mirrors.iter().filter(|it| it.controller == controller).flat_map(|it| &it.namespaces_in);
+        let lists = names.filter_map(|name| source.annotation(name));
+        let patterns =
+            Vec::from_iter(lists.flat_map(|it| it.split(',')).map(str::trim).filter(|it| !it.is_empty()));
+        let admits =
+            |pattern: &&str| Pattern::new(&format!("^(?:{pattern})$")).is_ok_and(|it| it.is_match(namespace));
+        self.mirrors_of(source).any(|it| it == controller)
+            && (patterns.is_empty() || patterns.iter().any(admits))
     }
 
     /// Whether the name of a key ends in the words of an entry of `publicKeys`, and has none of a credential.

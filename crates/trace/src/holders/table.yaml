@@ -49,6 +49,7 @@ mirrors:
 - controller: reflector
   source: reflector.v1.k8s.emberstack.com/reflects
   allowedBy: [reflector.v1.k8s.emberstack.com/reflection-allowed]
+  namespacesIn: [reflector.v1.k8s.emberstack.com/reflection-allowed-namespaces]
 - controller: kubernetes-replicator
   source: replicator.v1.mittwald.de/replicate-from
   marker: replicator.v1.mittwald.de/replicated-from-version
@@ -56,6 +57,9 @@ mirrors:
   - replicator.v1.mittwald.de/replication-allowed
   - replicator.v1.mittwald.de/replicate-to
   - replicator.v1.mittwald.de/replicate-to-matching
+  namespacesIn:
+  - replicator.v1.mittwald.de/replication-allowed-namespaces
+  - replicator.v1.mittwald.de/replicate-to
 
 skip:
 # Kubernetes' own groups. Trace knows their references.

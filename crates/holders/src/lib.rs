@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
+use coffer_operator::TrustedNamespaces;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, RestartListener, Rollout, Sighting, StaleCopy};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::Passes;
 use coffer_trace::restart::Request;
-use coffer_trace::{Acknowledgement, Options, ValueSearch, gather, wait};
+use coffer_trace::{Acknowledgement, Isolation, Options, ValueSearch, gather, wait};
 use coffer_types::time::Clock;
 use kube::Client;
 
@@ -40,6 +41,8 @@ pub struct Tracer {
     pub acknowledged: Vec<Acknowledgement>,
     /// None stands for all.
     pub searched_namespaces: Vec<String>,
+    /// The namespaces whose values are searched for in other namespaces too.
+    pub trusted_namespaces: TrustedNamespaces,
     /// The settings of restarts, without a namespace and inputs.
     pub request: Request,
 }
@@ -52,10 +55,18 @@ impl Tracer {
             kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
             acknowledged: Vec::new(),
             searched_namespaces: Vec::new(),
+            trusted_namespaces: TrustedNamespaces::default(),
             request: Request::default(),
             client,
             clock,
         }
+    }
+
+    /// The options of a search on behalf of `namespace`.
+    fn options_in(&self, namespace: &str) -> Options {
+        let mut options = self.options();
+        options.isolation = (!self.trusted_namespaces.contains(namespace)).then(|| Isolation::new(namespace));
+        options
     }
 
     /// Options that remember no copy yet.
@@ -80,6 +91,7 @@ pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Opt
     options.awaited = vec![secret.to_owned()];
     options.files_read_once = !rereads_files;
     options.annotation_passes_old_values = true;
+    options.doubts_claims = true;
     options
 }
 
@@ -94,7 +106,10 @@ impl Holders for Tracer {
     }
 
     async fn copies(&self, secret: &ObjectKey) -> Result<Vec<String>, ApiError> {
-        let trace = self.passes.trace(secret.clone(), searching(self.options(), &secret.name, false)).await?;
+        let trace = self
+            .passes
+            .trace(secret.clone(), searching(self.options_in(&secret.namespace), &secret.name, false))
+            .await?;
         Ok(names::copies(&trace, |_| true).map(|it| names::name(it, &secret.namespace)).collect())
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_operator::holders::{Inquiry, Sighting, StaleCopy};
-use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_trace::text::printable;
 use coffer_trace::{Finding, Options, Outlook, Part, Severity, Trace, ValueSearch, Verdict, gather};
 use coffer_types::time::{SignedDuration, Timestamp};
@@ -34,7 +34,11 @@ pub(crate) struct Search {
 
 impl Search {
     pub(crate) fn new(tracer: Tracer, inquiry: Inquiry) -> Self {
-        let mut options = searching(tracer.options(), &inquiry.secret.name, inquiry.rereads_files);
+        let mut options = searching(
+            tracer.options_in(&inquiry.secret.namespace),
+            &inquiry.secret.name,
+            inquiry.rereads_files,
+        );
         options.rotation_start = Some(inquiry.since);
         options.value_search = Some(Arc::new(ValueSearch::new(Vec::new()).with_issued(inquiry.issued)));
         if inquiry.is_deleted {
@@ -44,6 +48,10 @@ impl Search {
         }
 
         let known = inquiry.known.iter().filter_map(|it| names::decode(it, &inquiry.secret.namespace));
+        if let Some(isolation) = &mut options.isolation {
+            let secrets = known.clone().filter(|it| it.kind == SECRETS.kind);
+            isolation.known = secrets.filter_map(|it| Some(ObjectKey::new(it.namespace?, it.name))).collect();
+        }
         Self {
             tracer,
             known: known.filter(|it| names::input(it).is_some()).collect(),
@@ -115,7 +123,7 @@ impl Search {
     }
 
     async fn stale_pod(&self, copy: &ObjectRef) -> Option<String> {
-        let mut options = self.tracer.options();
+        let mut options = self.tracer.options_in(&self.secret.namespace);
         options.files_read_once = self.options.files_read_once;
         options.follow_copies = true;
         options.awaited = vec![copy.name.clone()];

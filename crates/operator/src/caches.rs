@@ -1,6 +1,5 @@
 //! What the operator keeps of the cluster's objects.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_model::annotations::credentials::Credentials;
@@ -29,8 +28,13 @@ pub(crate) struct Caches {
     pub(crate) secrets: Arc<Informer<SecretMeta>>,
     /// Stays empty while the CRD is not installed.
     pub(crate) generator_states: Arc<Informer<State>>,
-    /// Labels of every namespace.
-    pub(crate) namespaces: Arc<Informer<BTreeMap<String, String>>>,
+    pub(crate) namespaces: Arc<Informer<NamespaceMeta>>,
+}
+
+/// What the operator keeps of each namespace.
+pub(crate) struct NamespaceMeta {
+    uid: String,
+    pub(crate) labels: Arc<Labels>,
 }
 
 /// A cache that may lack changes, so that it cannot show that nobody needs something.
@@ -90,7 +94,11 @@ impl Lookup for Caches {
     }
 
     fn namespace_labels(&self, name: &str) -> Option<Arc<Labels>> {
-        self.namespaces.get(&ObjectKey::new("", name))
+        self.namespaces.get(&ObjectKey::new("", name)).map(|it| it.labels.clone())
+    }
+
+    fn namespace_uid(&self, name: &str) -> Option<String> {
+        self.namespaces.get(&ObjectKey::new("", name)).map(|it| it.uid.clone())
     }
 
     fn secret_version(&self, key: &ObjectKey) -> Option<String> {
@@ -136,7 +144,8 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
     wire::keep(object, meta)
 }
 
-pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<BTreeMap<String, String>>> {
+pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<NamespaceMeta>> {
     let labels = object.metadata.labels.take().unwrap_or_default();
-    wire::keep(object, labels)
+    let uid = object.metadata.uid.take().unwrap_or_default();
+    wire::keep(object, NamespaceMeta { uid, labels: Arc::new(labels) })
 }

@@ -46,10 +46,12 @@ mod saved;
 mod schedule;
 mod shared;
 mod shutdown;
+mod signer;
 mod standby;
 mod store;
 mod store_fields;
 mod sweeper;
+mod tenancy;
 mod unknown_fields;
 mod view;
 mod watches;
@@ -63,6 +65,7 @@ pub use coffer_lang::regex::Pattern;
 use coffer_model::eso::store::StoreKey;
 pub use coffer_model::eso::validate_external_secret;
 use coffer_model::hash;
+pub use coffer_resolver::TrustedNamespaces;
 pub use coffer_resolver::render::TemplateSources;
 pub use coffer_resolver::store_check;
 pub use coffer_resolver::stores::reader as source;
@@ -121,6 +124,9 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let health = options.health.clone().unwrap_or_default();
     let mut view = options::view(&config, &options, api, metrics.clone());
     view.unknown_fields.recorder = Some(recorder.clone());
+    view.dependents.recorder = options.warn_about_trust.then(|| recorder.clone());
+    // An operator for one namespace could keep the key only where its tenant reads it.
+    let key_namespace = config.namespace.is_empty().then_some(options.own_namespace.as_str());
     let shared = Arc::new(Shared {
         view,
         metrics,
@@ -128,7 +134,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         probes: Probes::new(health, config.metrics.clone(), clock.clone()),
         recorder,
         shared_administrators: Default::default(),
-        identity_recipients: Default::default(),
+        signer: signer::Signer::new(config.random.clone(), key_namespace),
         idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
     });
     let probes = &shared.probes;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coffer_providers::contract::{Ambient, Calls, Generator, Provider};
 use coffer_providers::registry;
-use coffer_resolver::Resolver;
+use coffer_resolver::{Resolver, TrustedNamespaces};
 use coffer_runtime::api::Api;
 use coffer_runtime::client::RateLimit;
 use coffer_runtime::health::Health;
@@ -21,6 +21,7 @@ use crate::holders::Rotations;
 use crate::kinds::Kinds;
 use crate::store;
 use crate::store_fields::StoreFields;
+use crate::tenancy::Dependents;
 use crate::unknown_fields::UnknownFields;
 use crate::view::{Settings, View};
 
@@ -131,12 +132,18 @@ pub struct Options {
     pub rotations: Option<Rotations>,
     /// `--login-check-interval`: the time between two checks of a current credential. Zero turns them off.
     pub login_check_interval: Duration,
-    /// The namespace that gets the events about namespaces which are being deleted.
+    /// The namespace that gets the events about namespaces which are being deleted, and the signing key.
     pub own_namespace: String,
     /// `--internal-secret-labels`: the names of the labels that the operator's own Secrets take from their owner.
     pub internal_secret_labels: Vec<String>,
     /// `--optional-copies`: whether a write goes ahead if the API server denies the copy of what it replaces.
     pub optional_copies: bool,
+    /// `--trusted-namespaces`. The [`Rotations::holders`] need the same setting.
+    pub trusted_namespaces: TrustedNamespaces,
+    /// `--login-check-hosts`: the further hosts for the login checks of isolated namespaces, as `HOST` or `*.DOMAIN`.
+    pub login_check_hosts: Vec<String>,
+    /// Whether an object that works only in a trusted namespace gets a warning event.
+    pub warn_about_trust: bool,
 }
 
 impl Default for Options {
@@ -164,6 +171,9 @@ impl Default for Options {
             own_namespace: "kube-system".to_owned(),
             internal_secret_labels: Vec::new(),
             optional_copies: false,
+            trusted_namespaces: TrustedNamespaces::default(),
+            login_check_hosts: Vec::new(),
+            warn_about_trust: false,
         }
     }
 }
@@ -179,6 +189,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
     resolver.controller_class = Some(config.controller_class.clone());
     resolver.requires_ready_stores = config.enable_flood_gate;
     resolver.pod_token = true;
+    resolver.trusted_namespaces = options.trusted_namespaces.clone();
     let store_fields = Arc::new(StoreFields::new(api.clone(), config.clock.clone()));
     resolver.write_check = Some(store_fields.clone());
     let settings = Settings {
@@ -200,6 +211,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         generators: options.generators.clone(),
         rotations: options.rotations.clone(),
         login_check_interval: options.login_check_interval,
+        login_check_hosts: options.login_check_hosts.clone(),
         // An operator for one namespace may not write events in another.
         own_namespace: if config.namespace.is_empty() { &options.own_namespace } else { &config.namespace }
             .clone(),
@@ -217,6 +229,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         resolver,
         settings,
         kinds: Kinds::default(),
+        dependents: Dependents::default(),
         unknown_fields: UnknownFields::new(store_fields),
     }
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
 use crate::probes::Probes;
+use crate::signer::Signer;
 use crate::view::View;
 
 /// ESO's field manager for everything but target Secrets.
@@ -25,8 +26,7 @@ pub(crate) struct Shared {
     pub(crate) child_names: Mutex<BTreeMap<String, String>>,
     /// The specs of the ClusterGenerators that share an administrator, by name. Each server has its latest.
     pub(crate) shared_administrators: Mutex<BTreeMap<String, Vec<serde_json::Value>>>,
-    /// The server that may get the operator's identity, by the UID of a GeneratorState.
-    pub(crate) identity_recipients: Mutex<BTreeMap<String, String>>,
+    pub(crate) signer: Signer,
     pub(crate) probes: Probes,
     pub(crate) recorder: Recorder,
     /// Pauses every queue.

@@ -14,6 +14,7 @@ use coffer_types::time::Clock;
 use crate::caches::Caches;
 use crate::holders::Rotations;
 use crate::kinds::Kinds;
+use crate::tenancy::Dependents;
 use crate::unknown_fields::UnknownFields;
 
 /// The cluster, the stores and the settings.
@@ -24,6 +25,7 @@ pub(crate) struct View {
     pub(crate) resolver: Resolver,
     pub(crate) settings: Settings,
     pub(crate) kinds: Kinds,
+    pub(crate) dependents: Dependents,
     pub(crate) unknown_fields: UnknownFields,
 }
 
@@ -47,6 +49,7 @@ pub(crate) struct Settings {
     pub(crate) generators: Vec<Arc<dyn Generator>>,
     pub(crate) rotations: Option<Rotations>,
     pub(crate) login_check_interval: Duration,
+    pub(crate) login_check_hosts: Vec<String>,
     pub(crate) own_namespace: String,
     pub(crate) internal_secret_labels: Vec<String>,
     pub(crate) optional_copies: bool,

@@ -72,6 +72,11 @@ storeRequeueInterval: ""
 # Records remote versions and the time of each key's change in annotations, for `coffer trace`.
 recordSourceVersions: true
 
+# The namespaces that may use the operator's identity. The others are isolated. [] trusts none, and null all.
+trustedNamespaces: null
+# The hosts, as HOST or *.DOMAIN, that coffer.dev/check-login may name in an isolated namespace, besides its Services.
+loginCheckHosts: []
+
 # Serves one namespace with a Role instead of a ClusterRole. The cluster-scoped kinds are then not used.
 scopedRBAC: false
 # That namespace. Defaults to the release's.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use coffer_runtime::client::RateLimit;
 
 use super::go_duration;
@@ -27,6 +27,14 @@ pub(crate) struct Operator {
     /// Use only stores with this spec.controller, or with none
     #[arg(long, value_name = "CLASS", default_value = "default")]
     pub(crate) controller_class: String,
+
+    /// Namespaces that may use the operator's identity; the others are isolated. An empty value trusts none
+    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "*", value_parser = trusted_namespace)]
+    pub(crate) trusted_namespaces: Vec<String>,
+
+    /// Hosts that coffer.dev/check-login may name in an isolated namespace, as HOST or *.DOMAIN
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = host_pattern)]
+    pub(crate) login_check_hosts: Vec<String>,
 
     /// Install or update the CRDs at start
     #[arg(long)]
@@ -164,7 +172,11 @@ pub(crate) enum OperatorCommand {
     ///
     /// Reads each ExternalSecret and PushSecret, its stores and its target. Runs no generator and prints no value.
     /// Exits with 1 unless the target of every ExternalSecret is unchanged. Operator flags go before `plan`.
-    Plan,
+    Plan {
+        /// Stores that may log in with your cloud identity; defaults to all, after a question or a warning
+        #[arg(long, value_name = "STORES")]
+        ambient_credentials: Option<AmbientStores>,
+    },
     /// Prepare Secrets for a switch back to the External Secrets Operator (ESO)
     ///
     /// Renews the hash annotation of each Secret whose generated values ESO would replace because another key was
@@ -174,6 +186,27 @@ pub(crate) enum OperatorCommand {
         #[arg(long)]
         dry_run: bool,
     },
+}
+
+/// The stores to which `coffer operator plan` lends its caller's identity.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum AmbientStores {
+    ClusterStores,
+    All,
+}
+
+fn trusted_namespace(text: &str) -> Result<String, &'static str> {
+    let is_name = text.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-');
+    (is_name || text == "*").then(|| text.to_owned()).ok_or("expected the name of a namespace, or * alone")
+}
+
+fn host_pattern(text: &str) -> Result<String, &'static str> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    };
+    let is_valid =
+        text.strip_prefix("*.").unwrap_or(text).split('.').all(is_label) || text.parse::<IpAddr>().is_ok();
+    is_valid.then(|| text.to_owned()).ok_or("expected HOST or *.DOMAIN, without a scheme or a port")
 }
 
 /// `coffer webhook`.

@@ -167,6 +167,10 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
     };
+    if rotation.isolated {
+        text += "\nNot checked: hand-made copies in other namespaces, because this one is isolated. \
+                 An administrator finds them with coffer trace.";
+    }
     if let Some(keys) = remainder.map(|it| &it.unchanged_keys).filter(|it| !it.is_empty()) {
         text += "\nThe values or credentials of these keys were not replaced, and are still in use: ";
         text += &printable(&keys.join(", "));

@@ -1,63 +1,157 @@
-//! Keeps a GeneratorState from sending the operator's identity to a server of its author's choice.
+//! Finds the author with whose authority a GeneratorState is renewed, surveyed and revoked.
 //!
-//! A tenant can write a GeneratorState, so the generator that it records proves nothing. Its server gets the operator's
-//! identity only if a real generator sends it there too. A policy on generators then covers their states.
+//! A tenant can write a GeneratorState, so the generator that it records proves nothing. It uses the operator's identity
+//! only as a real generator does, and has that generator's author. A policy on generators then covers their states.
+//! A generator is often deleted or edited before its states end, so the operator signs each state that matches one.
 
+use coffer_model::Object;
 use coffer_model::eso::generator::GeneratorRef;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_types::SecretBytes;
+use serde_json::json;
 
 use super::case::Case;
-use crate::generator::{self, Resolved, Unresolved};
+use crate::generator::{self, CLUSTER_GENERATORS, Resolved, Unresolved};
 use crate::generator_state::Note;
+use crate::shared::Shared;
+
+/// The signatures of a state, from the newest, with commas between them.
+const SIGNATURES: &str = "coffer.dev/generator-signatures";
+/// Operators with different keys must not keep replacing each other's.
+const MAX_SIGNATURES: usize = 8;
 
 /// Why the recorded generator may not log in.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "its login would send the operator's identity to {server}, and no generator of its owner does that; restore {generator} with that server"
+    "its login would send the operator's identity to {server}, and no generator of its owner may do that; restore {generator} with that server{condition}"
 )]
-pub(super) struct UnknownServer {
+pub(crate) struct UnknownServer {
     server: String,
     generator: String,
+    condition: &'static str,
 }
 
-/// Looks for the generator while it exists, because it is often deleted before its states.
-pub(super) async fn remember_recipient(case: &Case<'_>) -> Result<(), ApiError> {
-    let Some(issuer) = case.issuer() else { return Ok(()) };
-    permitted_login(case, issuer).await.map(drop)
+enum Authority {
+    Granted(Resolved),
+    /// A generator has the recorded spec, and the state does not show that yet.
+    Unsigned(Resolved),
+    Denied(UnknownServer),
 }
 
-/// The generator that may log in to renew or revoke the credential of `issuer`. That is normally `issuer` itself.
+/// Signs the state if it needs that. Returns whether it has.
+pub(super) async fn sign(case: &Case<'_>) -> Result<bool, ApiError> {
+    let Some(issuer) = case.issuer().filter(|it| it.is_ours(case.shared)) else { return Ok(false) };
+    let Authority::Unsigned(by) = authority(case, issuer).await? else { return Ok(false) };
+    let new = signature(case, by.is_cluster_wide()).await?;
+    let all = Vec::from_iter([new.as_str()].into_iter().chain(signatures(case)).take(MAX_SIGNATURES));
+    case.patch(json!({"metadata": {"annotations": {SIGNATURES: all.join(",")}}})).await.map(|()| true)
+}
+
+/// The generator that may log in for the credential of `issuer`. That is normally `issuer` itself.
 pub(super) async fn permitted_login(
     case: &Case<'_>,
     issuer: Resolved,
 ) -> Result<Result<Resolved, UnknownServer>, ApiError> {
+    Ok(match authority(case, issuer).await? {
+        Authority::Granted(by) | Authority::Unsigned(by) => Ok(by.with_administrator(case.shared).await?),
+        Authority::Denied(why) => Err(why),
+    })
+}
+
+/// [`permitted_login`] for the GeneratorState `object`. `None` if there is none.
+pub(crate) async fn generator_of(
+    shared: &Shared,
+    key: &ObjectKey,
+    object: &Object,
+) -> Result<Option<Resolved>, ApiError> {
+    let case = Case::new(shared, key, object);
+    let Some(issuer) = case.issuer() else { return Ok(None) };
+    Ok(permitted_login(&case, issuer).await?.ok())
+}
+
+async fn authority(case: &Case<'_>, issuer: Resolved) -> Result<Authority, ApiError> {
+    let namespace = &case.key.namespace;
     let recipient = |it: &Resolved| it.generator().identity_recipient(it.spec(), &case.spec.state);
-    let Some(server) = recipient(&issuer) else { return Ok(Ok(issuer)) };
-    if case.shared.identity_recipients.lock().get(&case.state.uid) == Some(&server) {
-        return Ok(Ok(issuer));
+    let server = recipient(&issuer);
+    let is_isolated = case.shared.is_isolated(namespace);
+    let needs_administrator =
+        is_isolated && case.shared.reliance(namespace, issuer.kind(), issuer.spec()).await.is_some();
+    if server.is_none() && !needs_administrator {
+        return Ok(Authority::Granted(issuer));
+    }
+    if is_signed(case, true).await? {
+        return Ok(Authority::Granted(issuer.cluster_wide()));
+    }
+    if !is_isolated && is_signed(case, false).await? {
+        return Ok(Authority::Granted(issuer));
     }
 
     let noted = Note::of(case.object).and_then(|it| it.generator).map(GeneratorRef::from);
-    for reference in noted.iter().chain(&case.generators().await) {
-        let present = match generator::resolve(case.shared, &case.key.namespace, reference).await {
+    let mut substitute = None;
+    for reference in noted.iter().chain(&candidates(case).await) {
+        let present = match generator::resolve(case.shared, namespace, reference).await {
             Ok(present) if present.is_ours(case.shared) && present.kind() == issuer.kind() => present,
             Err(Unresolved::Api(error)) => return Err(error),
             _ => continue,
         };
-        match recipient(&present) {
-            Some(named) if named == server => {
-                case.shared.identity_recipients.lock().insert(case.state.uid.clone(), server);
-                return Ok(Ok(issuer));
-            }
-            // The team has given the generator a login of its own. It rejects the lease of another server.
-            None if noted.as_ref().is_some_and(|it| it.name == reference.name) => return Ok(Ok(present)),
-            _ => {}
+        let may_use_identity = !is_isolated || present.is_cluster_wide();
+        if may_use_identity && present.spec() == issuer.spec() {
+            return Ok(Authority::Unsigned(present));
         }
+        // An edited generator acts with its own spec, because a forged path or header could expose the identity too.
+        let can_substitute = match recipient(&present) {
+            Some(named) => may_use_identity && Some(named) == server,
+            // The team has given the generator a login of its own. It rejects the lease of another server.
+            None => noted.as_ref().is_some_and(|it| it.name == reference.name),
+        };
+        substitute = substitute.or(can_substitute.then_some(present));
     }
 
+    // The namespace's own context rejects whatever it may not do.
+    let Some(server) = server else { return Ok(Authority::Granted(issuer)) };
     let generator = match noted {
         Some(it) => format!("{} {}", it.kind, it.name),
         None => format!("its ExternalSecret and its {}", issuer.kind()),
     };
-    Ok(Err(UnknownServer { server: coffer_http::redact_url(&server), generator }))
+    let needs_login = is_isolated && !generator.starts_with(CLUSTER_GENERATORS.kind);
+    let condition = if needs_login { " and a login of the namespace" } else { "" };
+    let unknown = UnknownServer { server: coffer_http::redact_url(&server), generator, condition };
+    Ok(substitute.map_or(Authority::Denied(unknown), Authority::Granted))
+}
+
+/// The generators of its owner. The state that revokes a leftover has none, so it may be of any that is shared.
+async fn candidates(case: &Case<'_>) -> Vec<GeneratorRef> {
+    let mut references = case.generators().await;
+    if references.is_empty() {
+        let specs = case
+            .shared
+            .caches
+            .external_secrets
+            .select(&case.key.namespace, |_, it| it.spec.as_ref().ok().cloned());
+        let all = specs.iter().flat_map(|it| it.generators()).map(|(_, it)| it);
+        references.extend(all.filter(|it| it.kind == CLUSTER_GENERATORS.kind).cloned());
+        references.sort_by(|one, other| one.name.cmp(&other.name));
+        references.dedup_by(|one, other| one.name == other.name);
+    }
+    references
+}
+
+fn signatures<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
+    let text = case.object.metadata.annotations.as_ref().and_then(|it| it.get(SIGNATURES));
+    text.into_iter().flat_map(|it| it.split(','))
+}
+
+/// It covers the UID, so that it is worth nothing on another state or in another namespace.
+async fn signature(case: &Case<'_>, is_cluster_wide: bool) -> Result<String, ApiError> {
+    let mut message = json!([case.state.uid, is_cluster_wide, case.spec.resource, case.spec.state]);
+    message.sort_all_objects();
+    case.shared.signer.sign(&case.shared.api, message.to_string()).await
+}
+
+async fn is_signed(case: &Case<'_>, is_cluster_wide: bool) -> Result<bool, ApiError> {
+    if signatures(case).next().is_none() {
+        return Ok(false);
+    }
+    let expected = SecretBytes::from(signature(case, is_cluster_wide).await?);
+    Ok(signatures(case).map(|it| SecretBytes::from(it.to_owned())).any(|it| it == expected))
 }

@@ -73,7 +73,7 @@ async fn extend(case: &Case<'_>, term: Term, issuer: &Resolved) -> Result<Option
     let (_, context) = case.shared.resolver.connections.generator_context(&case.key.namespace);
     let known = Lifetime::new(term.expires, term.limit);
     let result = match identity::permitted_login(case, issuer.clone()).await {
-        Ok(Ok(by)) => by.generator().renew(by.spec(), &case.spec.state, known, &context).await,
+        Ok(Ok(by)) => by.generator().renew(by.spec(), &case.spec.state, known, &by.context(&context)).await,
         Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
         Err(error) => Err(ProviderError::Retryable(error.to_string())),
     };

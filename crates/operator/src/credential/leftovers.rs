@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::case::Case;
+use super::identity;
 use crate::generator::Resolved;
 use crate::generator_state::{GENERATOR_STATES, SURVEY_WANTED};
 
@@ -34,7 +35,7 @@ impl Surveys {
             return Ok(Some(next.saturating_sub(now)));
         }
 
-        let issuer = issuer.with_administrator(case.shared).await?;
+        let Ok(issuer) = identity::permitted_login(case, issuer).await? else { return Ok(None) };
         let generator = case.present(&issuer).await?.map_or(issuer, |(_, present)| present);
         match find(case, &generator).await {
             Ok(Some(leftovers)) => show(case, &leftovers).await?,

@@ -26,6 +26,7 @@ use serde_json::json;
 
 use self::case::Case;
 pub(crate) use self::holds::note_copies;
+pub(crate) use self::identity::generator_of;
 use self::lease::Renewal;
 pub(crate) use self::lease::is_lost;
 use self::leftovers::Surveys;
@@ -65,7 +66,6 @@ impl Controller {
         self.queue.forget(key);
         self.shared.metrics.rotations.forget_leftovers(key);
         self.surveys.forget(|it| it == key);
-        self.shared.identity_recipients.lock().remove(&state.uid);
 
         // A state without a destination has revoked a leftover, which its neighbours still list.
         if state.holder.is_none() {
@@ -90,7 +90,9 @@ impl Controller {
     }
 
     async fn maintain(&self, case: &Case<'_>) -> Result<Outcome, ApiError> {
-        identity::remember_recipient(case).await?;
+        if Box::pin(identity::sign(case)).await? {
+            return Ok(Outcome::Done);
+        }
         let left = case.time_left();
         if left == Some(Duration::ZERO) {
             let resource_version = case.object.metadata.resource_version.as_deref().unwrap_or_default();

@@ -25,7 +25,7 @@ pub(super) async fn attempt(
         return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: false });
     };
     let issuer = match identity::permitted_login(case, issuer).await? {
-        Ok(issuer) => issuer.with_administrator(case.shared).await?,
+        Ok(issuer) => issuer,
         Err(unknown) => {
             // Waiting for the generator gains nothing after the lease's term, so its end is reported as unconfirmed.
             let has_expired = case.state.term.is_some_and(|it| it.expires <= case.shared.clock.now());

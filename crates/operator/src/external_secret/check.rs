@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use coffer_model::annotations::login::Checked;
 use coffer_model::hash;
-use coffer_providers::contract::ProviderContext;
 use coffer_providers::login::Outcome;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::end::{End, failed};
-use super::login::{Accepted, Change, Pause, Probe};
+use super::login::{Accepted, Change, LoginContext, Pause, Probe};
 use super::machine::Ending;
 use crate::generated::writer;
 use crate::generator;
@@ -27,8 +26,8 @@ const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(900);
 
 impl Controller {
-    pub(super) fn login_context(&self, object: &ExternalSecret) -> ProviderContext {
-        self.shared.resolver.connections.generator_context(&object.key.namespace).1
+    pub(super) fn login_context<'a>(&'a self, object: &'a ExternalSecret) -> LoginContext<'a> {
+        LoginContext::new(&self.shared, object)
     }
 
     /// Tries each of `changes`. Returns `None` if none has logged in, or one that a rotation revokes has no check.

@@ -24,7 +24,7 @@ mod holder_search;
 mod idle;
 mod ignored;
 mod indexes;
-mod login;
+pub(crate) mod login;
 mod loss;
 pub(crate) mod machine;
 mod metadata;

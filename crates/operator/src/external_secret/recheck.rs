@@ -152,8 +152,8 @@ impl Controller {
         };
         let key = ObjectKey::new(&object.key.namespace, &credential.state);
         let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?;
-        match state.and_then(|it| Resolved::recorded(&self.shared, &it.spec["resource"])) {
-            Some(recorded) => recorded.with_administrator(&self.shared).await.map(Some),
+        match state {
+            Some(state) => Box::pin(crate::credential::generator_of(&self.shared, &key, &state)).await,
             None => Ok(None),
         }
     }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use coffer_model::Object;
 use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::annotations::rotation::RETIRE;
-use coffer_model::{Labels, Object};
 
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::Store;
@@ -15,7 +15,7 @@ use coffer_runtime::queue::Urgency;
 use super::controller::{Controller, Writing, counts};
 use super::indexes::Link;
 use super::machine;
-use crate::caches::SecretMeta;
+use crate::caches::{NamespaceMeta, SecretMeta};
 use crate::generated::writer;
 use crate::generator_state::{Holder, State};
 use crate::internal::{self, GENERATED, Lifetime};
@@ -148,9 +148,10 @@ impl Controller {
     }
 
     /// The rotations of a namespace continue when the selector begins to match it, and stop when it ceases to.
-    pub(crate) fn namespace_changed(&self, Change { key, old, new }: &Change<'_, Labels>) {
+    pub(crate) fn namespace_changed(&self, Change { key, old, new }: &Change<'_, NamespaceMeta>) {
         let Some(rotations) = &self.shared.settings.rotations else { return };
-        if rotations.covers(&key.name, old.as_deref()) == rotations.covers(&key.name, new.as_deref()) {
+        let covers = |it: Option<&NamespaceMeta>| rotations.covers(&key.name, it.map(|it| &*it.labels));
+        if covers(old.as_deref()) == covers(new.as_deref()) {
             return;
         }
         let rotating = self.shared.caches.external_secrets.select(&key.name, |key, object| {

@@ -46,7 +46,7 @@ async fn read(view: &View, name: &str) -> Result<(Resolved, Vec<Namespaces>), Un
         resolved.shares_administrator = true;
         resolved.resource[ORIGIN] = name.into();
     }
-    Ok((resolved, conditions))
+    Ok((resolved.cluster_wide(), conditions))
 }
 
 impl Resolved {
@@ -65,6 +65,7 @@ impl Resolved {
         if let Some(spec) = known.into_iter().find(|it| self.has_same_server(it)) {
             self.resource["spec"] = spec;
             self.shares_administrator = true;
+            self.is_cluster_wide = true;
         }
         Ok(self)
     }

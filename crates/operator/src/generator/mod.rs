@@ -12,7 +12,7 @@ use coffer_model::annotations::credentials::{Credential, Term};
 use coffer_model::annotations::rotation::REVOKE;
 use coffer_model::eso::generator::{GROUP, GeneratorRef, OWN_GROUP, VERSION, group_of};
 use coffer_model::{Object, eso};
-use coffer_providers::contract::{Generator, ProviderContext, ProviderError, Relation, SecretMap};
+use coffer_providers::contract::{Author, Generator, ProviderContext, ProviderError, Relation, SecretMap};
 use coffer_providers::login::Outcome;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
@@ -40,13 +40,15 @@ pub(crate) struct Resolved {
     name: Option<GeneratorName>,
     /// Whether its references can name other namespaces. Only [`cluster`] sets this.
     shares_administrator: bool,
+    /// Whether its spec is known to be that of a ClusterGenerator, which an administrator wrote.
+    is_cluster_wide: bool,
 }
 
 impl Resolved {
     fn new(generator: Arc<dyn Generator>, spec: &Json) -> Self {
         let kind = generator.kind();
         let resource = json!({"apiVersion": resource(kind).api_version(), "kind": kind, "spec": spec});
-        Self { generator, resource, name: None, shares_administrator: false }
+        Self { generator, resource, name: None, shares_administrator: false, is_cluster_wide: false }
     }
 
     /// From the `spec.resource` of a GeneratorState. `None` if its kind is unknown.
@@ -56,7 +58,17 @@ impl Resolved {
             resource: resource.clone(),
             name: None,
             shares_administrator: false,
+            is_cluster_wide: false,
         })
+    }
+
+    pub(crate) fn is_cluster_wide(&self) -> bool {
+        self.is_cluster_wide
+    }
+
+    /// Gives it an administrator's authority. The caller has proof that a ClusterGenerator had its spec.
+    pub(crate) fn cluster_wide(self) -> Self {
+        Self { is_cluster_wide: true, ..self }
     }
 
     /// What `present` can do for a credential that this one has issued.
@@ -92,7 +104,11 @@ impl Resolved {
 
     /// The context for its calls, given that of the namespace that uses it.
     pub(crate) fn context(&self, context: &ProviderContext) -> ProviderContext {
-        if self.shares_administrator { context.with_cluster_scope() } else { context.clone() }
+        let context = match self.is_cluster_wide {
+            true => context.with_author(Author::Administrator),
+            false => context.with_spec(self.kind(), self.spec()),
+        };
+        if self.shares_administrator { context.with_cluster_scope() } else { context }
     }
 
     /// `None` if it has no check.
@@ -215,6 +231,14 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
         }
         Ok(Some(object)) if object.metadata.name.is_some() => {
             view.note_unknown_fields(resource, &object);
+            if resource.namespaced && !is_local(resource.kind) {
+                let about = crate::object::reference(
+                    resource,
+                    key,
+                    object.metadata.uid.as_deref().unwrap_or_default(),
+                );
+                view.note_spec(&about, resource.kind, &object.spec).await;
+            }
             Ok(object.spec)
         }
         Ok(_) => {

@@ -1,21 +1,24 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
-//! It sends no request, and where two places cannot be told apart, they count as one.
+//! Where two places cannot be told apart, they count as one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use coffer_model::eso::template::SourceKind;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::{Store, WINDOW};
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use crate::external_secret::machine::Received;
+use crate::generated::writer;
 use crate::generator_state::State;
 use crate::push_secret::{Copies, guards};
+use crate::saved::{self, Saved};
 use crate::view::View;
 
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
@@ -142,6 +145,8 @@ pub(crate) struct Reader {
     is_current: bool,
     /// If its ExternalSecret reads one of the places, the latest issue of a credential that it can get from there.
     declared_until: Option<i64>,
+    /// Whether it is in another namespace and has not synced with its present spec, which can name any place.
+    is_claim: bool,
 }
 
 fn id(uid: &str) -> &str {
@@ -150,7 +155,7 @@ fn id(uid: &str) -> &str {
 
 impl Reader {
     /// `None` unless `object` has written a target that may still exist.
-    fn of(view: &View, object: &ExternalSecret, places: &[Place]) -> Option<Self> {
+    fn of(view: &View, object: &ExternalSecret, places: &[Place], home: &str) -> Option<Self> {
         let (read, target) = (object.status.refresh_time?.as_second(), object.target());
         let creation = object.spec.as_ref().ok().map(|spec| spec.target.creation);
         if creation == Some(CreationPolicy::None) {
@@ -173,7 +178,8 @@ impl Reader {
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
         let succeeds = !secret.is_empty() && creation.is_some() && !merges;
-        Some(Self { id, succeeds, target, read, is_current, declared_until })
+        let is_claim = is_declared && target.namespace != home && !writer::is_unedited(object);
+        Some(Self { id, succeeds, target, read, is_current, declared_until, is_claim })
     }
 
     /// A PushSecret whose template reads the credential. `first` is its creation, if it replaces no value.
@@ -192,13 +198,22 @@ impl Reader {
             read: read.as_second(),
             is_current,
             declared_until,
+            is_claim: false,
         }
     }
 
     /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
     fn departed(id: &str, target: &ObjectKey) -> Self {
         let (id, target) = (id.to_owned(), target.clone());
-        Self { id, succeeds: false, target, read: i64::MAX, is_current: false, declared_until: None }
+        Self {
+            id,
+            succeeds: false,
+            target,
+            read: i64::MAX,
+            is_current: false,
+            declared_until: None,
+            is_claim: false,
+        }
     }
 
     /// Those of the `recorded` readers that it is, or has taken the place of.
@@ -230,16 +245,22 @@ impl Readers {
         let mut places = copies.places(view, secret, issuer);
         places.extend(secret.map(|name| Place::Secret(ObjectKey::new(namespace, name))));
         places.extend_from_slice(former);
-        let mut readers = Self::of(view, &places, issuer, recorded);
+        let mut readers = Self::of(view, &places, (namespace, issuer), recorded);
         readers.0.extend(secret.into_iter().flat_map(|secret| copies.renderers(secret)));
         readers
     }
 
     /// Leaves out the ExternalSecret with the UID `issuer`. A `recorded` Secret that no ExternalSecret has written
     /// any more, as after a rename or under `Orphan`, keeps what it has.
-    pub(crate) fn of(view: &View, places: &[Place], issuer: &str, recorded: &BTreeSet<String>) -> Self {
+    pub(crate) fn of(
+        view: &View,
+        places: &[Place],
+        (namespace, issuer): (&str, &str),
+        recorded: &BTreeSet<String>,
+    ) -> Self {
         let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
-        let mut readers = Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places)));
+        let mut readers =
+            Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places, namespace)));
         let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
         let mut left = BTreeMap::<&str, Vec<_>>::new();
         for reader in recorded.iter().filter(|it| !continued.contains(it)) {
@@ -253,6 +274,21 @@ impl Readers {
             );
         }
         Self(readers)
+    }
+
+    /// Accepts the claims of the targets that have the credential of the GeneratorState `state`. They have read it
+    /// before their edit.
+    pub(crate) async fn verify_claims(&mut self, view: &View, state: &ObjectKey) -> Result<(), ApiError> {
+        if !self.0.iter().any(|it| it.is_claim) {
+            return Ok(());
+        }
+        let Some((saved, _)) = Saved::read(&view.api, state).await? else { return Ok(()) };
+        for reader in self.0.iter_mut().filter(|it| it.is_claim) {
+            let data =
+                view.api.get::<Secret>(&SECRETS, &reader.target).await?.map(|it| it.data).unwrap_or_default();
+            reader.is_claim = !saved.secrets().into_iter().any(|value| saved::contains(&data, value));
+        }
+        Ok(())
     }
 
     /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
@@ -270,7 +306,7 @@ impl Readers {
 
     fn of_credential<'a>(&'a self, state: Option<&State>) -> impl Iterator<Item = &'a Reader> {
         self.0.iter().filter(move |reader| {
-            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
+            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until.filter(|_| !reader.is_claim)
                 || state.is_some_and(|state| reader.among(&state.readers).next().is_some())
         })
     }

@@ -14,13 +14,14 @@ use std::sync::Arc;
 
 use coffer_model::Object;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
-use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::{Informer, Kept};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
 
 use crate::caches::{keep_namespace, keep_secret, keep_store};
+use crate::external_secret::login;
 use crate::metrics::Metrics;
 use crate::view::View;
 use crate::wire;
@@ -31,6 +32,7 @@ pub use self::fields::UnknownField;
 use self::own_secrets::Demands;
 pub use self::own_secrets::OwnSecrets;
 pub use self::push::{Action, Effect, PushEntry};
+pub use crate::tenancy::Dependent;
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -104,15 +106,35 @@ pub struct Report {
     /// The namespaces that reject the operator's own Secrets, or could not be checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_secrets: Vec<OwnSecrets>,
+    /// The namespaces in which the caller may not check that, and the switch writes no such Secret.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub own_secrets_not_checked: Vec<OwnSecrets>,
+    /// The objects that work only in a trusted namespace, sorted by namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub relies_on_trust: Vec<Dependent>,
 }
+
+/// A SecretStore that would send a proof of the caller's identity to an address that its author has chosen.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Borrower {
+    /// The store.
+    pub store: ObjectKey,
+    /// Its address, or the name of its provider.
+    pub address: String,
+}
+
+/// Decides whether SecretStores may use the caller's identity, before any store is contacted.
+pub type Consent = Box<dyn FnOnce(Vec<Borrower>) -> BoxFuture<'static, bool> + Send>;
 
 impl Report {
     /// Whether the target of every ExternalSecret stays as it is, no push would be held, no field would be ignored,
-    /// the operator's own Secrets are admitted, and everything could be listed.
+    /// the operator's own Secrets are admitted, isolation stops nothing, and everything could be listed.
     pub fn is_unchanged(&self) -> bool {
         self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
             && self.push_secrets.iter().flat_map(|entry| &entry.push).all(|it| it.action != Action::Blocked)
             && self.own_secrets.is_empty()
+            && self.relies_on_trust.iter().all(|it| !it.isolated)
             && self.unknown_fields.is_empty()
             && self.push_secrets_unknown.is_none()
             && self.children_unknown.is_none()
@@ -125,7 +147,19 @@ impl Report {
 ///
 /// # Errors
 /// If ExternalSecrets, stores or Secrets cannot be listed.
-pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, Result<Report, ApiError>> {
+pub fn run(config: OperatorConfig, options: Options) -> BoxFuture<'static, Result<Report, ApiError>> {
+    run_with_consent(config, options, Box::new(|_| async { true }.boxed()))
+}
+
+/// Like [`run`]. Without `consent`, the result for a SecretStore that needs the caller's identity is unknown.
+///
+/// # Errors
+/// Those of [`run`].
+pub fn run_with_consent(
+    mut config: OperatorConfig,
+    options: Options,
+    consent: Consent,
+) -> BoxFuture<'static, Result<Report, ApiError>> {
     let namespace = std::mem::take(&mut config.namespace);
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);
@@ -133,11 +167,20 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
     let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
     async move {
         list_all(&view, &namespace).await?;
+        let borrowers = note_stores(&view).await;
+        if !consent(borrowers).await {
+            view.resolver.connections.withhold_identity();
+        }
         let objects = view.caches.external_secrets.select("", |_, object| Some(object.clone()));
         let rehearsal = rehearse::Rehearsal::new(&view, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
         let mut items: Vec<Entry> = entries.buffered(config.concurrent.max(1)).collect().await;
         objects.iter().zip(&mut items).for_each(|(object, entry)| fields::judge(&view, object, entry));
+        for object in &objects {
+            if view.manages(object) {
+                login::rehearse(&view, object).await;
+            }
+        }
         let mut demands = Demands::default();
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
         let pushes = push::run(&view, &namespace, config.concurrent.max(1), &mut demands).await;
@@ -147,6 +190,7 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
             true => cluster::pending::changes(&view, &namespace).await,
             false => Ok(Vec::new()),
         };
+        let (own_secrets, own_secrets_not_checked) = demands.check(&view).await;
         Ok(Report {
             items,
             push_secrets: pushes.unwrap_or_default(),
@@ -154,10 +198,26 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
             children_unknown: children.as_ref().err().map(|error| error.message.clone()),
             children: children.unwrap_or_default(),
             unknown_fields: fields::all(&view),
-            own_secrets: demands.check(&view).await,
+            own_secrets,
+            own_secrets_not_checked,
+            relies_on_trust: view.dependents.all(),
         })
     }
     .boxed()
+}
+
+async fn note_stores(view: &View) -> Vec<Borrower> {
+    let mut borrowers = Vec::new();
+    for store in view.caches.secret_stores.select("", |_, store| view.is_ours(store).then(|| store.clone())) {
+        if view.note_store(&store).await
+            && let Ok((provider, spec)) = view.resolver.connections.provider(&store)
+        {
+            let address = provider.address(&spec).unwrap_or_else(|| provider.key().to_owned());
+            borrowers
+                .push(Borrower { store: ObjectKey::new(&store.key.namespace, &store.key.name), address });
+        }
+    }
+    borrowers
 }
 
 /// False for the rehearsal of an operator that is limited to `namespace`.

@@ -39,6 +39,8 @@ struct Demand {
     missing: BTreeSet<String>,
     /// The name of one Secret for each purpose and set of labels.
     samples: BTreeMap<(&'static str, Labels), ObjectKey>,
+    /// Whether the switch itself writes one of them.
+    is_immediate: bool,
 }
 
 impl Demands {
@@ -69,6 +71,7 @@ impl Demands {
         let demand = self.0.entry(subject.namespace.clone()).or_default();
         let record = internal::key(subject, GENERATED);
         if generates && view.caches.secrets.get(&record).is_none() {
+            demand.is_immediate = true;
             demand.missing.insert(record.name.clone());
             demand.samples.insert((GENERATED, labels.clone()), record);
         }
@@ -77,18 +80,31 @@ impl Demands {
         }
     }
 
-    pub(super) async fn check(self, view: &View) -> Vec<OwnSecrets> {
+    /// Notes that the next push in `namespace` may copy the value that it replaces.
+    pub(super) fn add_copy(&mut self, namespace: &str) {
+        self.0.entry(namespace.to_owned()).or_default().is_immediate = true;
+    }
+
+    /// Returns the obstacles, and the namespaces that need nothing now and that the caller may not check.
+    pub(super) async fn check(self, view: &View) -> (Vec<OwnSecrets>, Vec<OwnSecrets>) {
         let mut found = Vec::new();
+        let mut not_checked = Vec::new();
         for (namespace, demand) in self.0.into_iter().filter(|(_, it)| !it.samples.is_empty()) {
             let detail = match demand.obstacle(view, &namespace).await {
                 Ok(None) => continue,
                 Ok(Some(obstacle)) => obstacle,
+                Err(error) if error.code == 403 && !demand.is_immediate => {
+                    let detail =
+                        format!("not checked: whether a copy of a replaced value is admitted. {PERMISSIONS}");
+                    not_checked.push(OwnSecrets { namespace, detail });
+                    continue;
+                }
                 Err(error) if error.code == 403 => format!("not checked: {error}. {PERMISSIONS}"),
                 Err(error) => format!("not checked: {error}"),
             };
             found.push(OwnSecrets { namespace, detail });
         }
-        found
+        (found, not_checked)
     }
 }
 

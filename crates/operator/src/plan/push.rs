@@ -64,6 +64,9 @@ pub struct Effect {
     pub address: Option<Address>,
     /// The cause. May be empty.
     pub detail: String,
+    /// Whether the operator may first copy the present value into one of its own Secrets.
+    #[serde(skip)]
+    pub(crate) may_copy: bool,
 }
 
 /// The result for one PushSecret.
@@ -108,5 +111,9 @@ pub(super) async fn run(
     objects.iter().for_each(|object| demands.add_push_secret(view, object));
     let entries =
         futures::stream::iter(0..objects.len()).map(|index| rehearse(view, &cache, &objects[index]));
-    Ok(entries.buffered(concurrent).collect().await)
+    let entries: Vec<PushEntry> = entries.buffered(concurrent).collect().await;
+    for entry in entries.iter().filter(|entry| entry.push.iter().any(|it| it.may_copy)) {
+        demands.add_copy(&entry.namespace);
+    }
+    Ok(entries)
 }

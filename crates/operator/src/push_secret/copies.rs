@@ -163,12 +163,13 @@ pub(super) async fn note_readers(
         if places.is_empty() || state.is_traced || state.deadline.is_some() {
             continue;
         }
-        let ids =
-            &Readers::of(view, &places, state.issuer(), &state.readers).ids(Some(&state)) | &state.readers;
+        let key = ObjectKey::new(namespace, name);
+        let mut readers = Readers::of(view, &places, (namespace, state.issuer()), &state.readers);
+        readers.verify_claims(view, &key).await?;
+        let ids = &readers.ids(Some(&state)) | &state.readers;
         if ids != state.readers {
             let patch =
                 with_readers(json!({"metadata": {"resourceVersion": found.metadata.resource_version}}), &ids);
-            let key = ObjectKey::new(namespace, name);
             view.api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER).await?;
         }
     }

@@ -169,7 +169,10 @@ fn step_effect(target: &Target, step: &Step) -> Effect {
         }
         Step::Write { keep: None, .. } => (Action::Overwrite, ""),
     };
-    effect(action, Some(&target.next), detail)
+    let may_copy = matches!(step, Step::Write { keep: Some(WayBack::Copy | WayBack::CopyIfOwn), .. })
+        && !target.has(Content::Equal)
+        && !target.has(Content::Absent);
+    Effect { may_copy, ..effect(action, Some(&target.next), detail) }
 }
 
 fn failure(receipt: Option<&Receipt>, error: &Error) -> Effect {
@@ -183,5 +186,5 @@ fn failure(receipt: Option<&Receipt>, error: &Error) -> Effect {
 fn effect(action: Action, receipt: Option<&Receipt>, detail: &str) -> Effect {
     let (store, entry) = receipt.map(|it| (it.store.clone(), it.entry.id())).unwrap_or_default();
     let address = receipt.and_then(|it| Some(it.location.as_ref()?.address.clone()));
-    Effect { action, store, entry, address, detail: detail.to_owned() }
+    Effect { action, store, entry, address, detail: detail.to_owned(), may_copy: false }
 }

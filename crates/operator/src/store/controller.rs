@@ -152,6 +152,7 @@ impl Controller {
                 return Outcome::Retry;
             }
         };
+        self.shared.note_store(&store).await;
         let verdict = self.validate(&store).await;
         for secret in self.shared.resolver.connections.credentials_of(key).await {
             self.users.lock().entry(secret).or_default().insert(key.clone());

@@ -72,6 +72,7 @@ mod takeover;
 mod target_names;
 mod target_world;
 mod templates;
+mod tenants;
 mod validation;
 mod way_back;
 mod world;

@@ -109,6 +109,15 @@ async fn a_reader_that_no_longer_shows_what_it_has_read_keeps_its_token() {
 }
 
 #[tokio::test]
+async fn an_external_secret_that_names_a_secret_without_reading_it_keeps_no_token() {
+    let (test, tokens) = world(Route::Api, external_secret("r", "10m", &["token=other#token"])).await;
+    let claim = json!({"key": "es", "property": "unreadable"});
+    test.world.api.edit(ES, "app", "reader", |it| it["spec"]["data"][0]["remoteRef"] = claim);
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=x", vec![5, 6]));
+}
+
+#[tokio::test]
 async fn an_immutable_target_keeps_the_token_of_its_creation() {
     let reader = with(external_secret("r", "10m", &["token=es#token"]), "target", json!({"immutable": true}));
     let (test, tokens) = world(Route::Pushed, reader).await;

@@ -100,6 +100,11 @@ subjects:
 {{- end }}
 {{- end -}}
 
+{{/* Not empty if some namespace is isolated. */}}
+{{- define "coffer.isolates" -}}
+{{- if and (kindIs "slice" .Values.trustedNamespaces) (not (has "*" .Values.trustedNamespaces)) }}true{{ end -}}
+{{- end -}}
+
 {{/* Not empty if the operator carries out rotations. */}}
 {{- define "coffer.rotates" -}}
 {{- if or .Values.rotations.namespaces .Values.rotations.namespaceSelector }}true{{ end -}}
@@ -152,6 +157,9 @@ subjects:
 - {apiGroups: [""], resources: [events], verbs: [create, patch]}
 {{- if $wide }}
 - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+{{- end }}
+{{- if include "coffer.isolates" . }}
+- {apiGroups: [""], resources: [services], verbs: [get]}
 {{- end }}
 {{- if $v.rbac.serviceAccountTokenCreate }}
 - {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create]}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_holders::Tracer;
+use coffer_operator::TrustedNamespaces;
 use coffer_operator::holders::Rotations;
 use coffer_types::time::Clock;
 use kube::Client;
@@ -17,11 +18,13 @@ pub(super) fn rotations(
     clock: &Arc<dyn Clock>,
     flags: &RetireFlags,
     restarts: &RestartFlags,
+    trusted: &TrustedNamespaces,
 ) -> Option<Rotations> {
     let mut tracer = Tracer::new(client.clone(), clock.clone());
     let request = &mut tracer.request;
     (request.evict, request.max_parallel) = (restarts.restart_evict, restarts.restart_max_parallel);
     request.probation = restarts.restart_probation;
+    tracer.trusted_namespaces = trusted.clone();
     tracer.kubelet_sync_period = flags.rotation_kubelet_sync_period;
     tracer.acknowledged.clone_from(&flags.rotation_acknowledged_holders);
     if flags.rotation_limit_search && flags.rotation_namespaces.iter().all(|it| it != "*") {

@@ -40,7 +40,9 @@ const CONCURRENT: usize = 16;
 /// Runs until it is asked to end.
 pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
     match flags.command {
-        Some(OperatorCommand::Plan) => return plan::run(global, flags).await,
+        Some(OperatorCommand::Plan { ambient_credentials }) => {
+            return plan::run(global, flags, ambient_credentials).await;
+        }
         Some(OperatorCommand::HandBack { dry_run }) => return hand_back::run(global, flags, dry_run).await,
         None => {}
     }
@@ -58,7 +60,14 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     config.leader_election = election;
     config.metrics = process.metrics.clone();
     options.leader_task = restarts.map(|it| it.task(client.clone(), config.metrics.clone()));
-    options.rotations = holders::rotations(&client, &config.clock, &flags.rotations, &flags.restarts);
+    options.rotations = holders::rotations(
+        &client,
+        &config.clock,
+        &flags.rotations,
+        &flags.restarts,
+        &options.trusted_namespaces,
+    );
+    options.warn_about_trust = true;
     options.own_namespace.clone_from(&configuration.namespace);
     options.health = Some(process.health.clone());
     presence::announce(&config, &mut options, client.clone(), &configuration.namespace);
@@ -112,6 +121,8 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
     options.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;
     options.generic_targets = flags.unsafe_allow_generic_targets;
     options.internal_secret_labels.clone_from(&flags.internal_secret_labels);
+    options.trusted_namespaces = flags.trusted_namespaces.iter().cloned().collect();
+    options.login_check_hosts.clone_from(&flags.login_check_hosts);
     options.optional_copies = flags.optional_copies;
     options.generator_state = flags.enable_generator_state;
     options.generator_gc_grace_period = flags.generator_gc_grace_period;
@@ -153,7 +164,7 @@ pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), F
         Some(flags) => {
             options.login_check_interval = flags.login_check_interval;
             let restarts = default_restarts().map_err(Failure::problem)?;
-            holders::rotations(&parts.admin, &config.clock, flags, &restarts)
+            holders::rotations(&parts.admin, &config.clock, flags, &restarts, &options.trusted_namespaces)
         }
         None => Some(holders::of_demo(parts.admin.clone(), config.clock.clone())),
     };

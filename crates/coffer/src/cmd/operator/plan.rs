@@ -1,15 +1,16 @@
 //! `coffer operator plan`: what a switch to this operator would change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
 
 use coffer_operator::crd;
-use coffer_operator::plan::{self, Entry, Report, Verdict};
+use coffer_operator::plan::{self, Borrower, Entry, Report, Verdict};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-use crate::cli::operator::Operator;
+use crate::cli::operator::{AmbientStores, Operator};
 use crate::cli::{Global, Output};
 use crate::client;
 use crate::exit::{Exit, Failure};
@@ -38,13 +39,18 @@ fn is_operator_limited() -> bool {
         .any(|flag| flag.starts_with("--namespace") || flag.starts_with("-n"))
 }
 
-pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
+pub(super) async fn run(
+    global: &Global,
+    flags: &Operator,
+    ambient: Option<AmbientStores>,
+) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
     let api = Api::new(server.client.clone());
     let (mut config, options) = super::settings(global, flags, server.client);
     config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
-    let report = plan::run(config, options).await.map_err(|error| {
+    let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
+    let report = plan::run_with_consent(config, options, consent).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
             404 => "check that the cluster serves external-secrets.io/v1: kubectl api-versions",
             401 | 403 => {
@@ -74,6 +80,7 @@ pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
             child_table(report),
             field_table(report),
             own_secrets(report),
+            trust_table(report),
             kind_list(&plan),
         ]
         .concat(),
@@ -84,6 +91,27 @@ pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         }
     })?;
     Ok(if is_safe { Exit::Done } else { Exit::Problem })
+}
+
+/// Whether SecretStores may log in as the caller. Released pipelines depend on that, so only a terminal is asked.
+async fn lends_identity(ambient: Option<AmbientStores>, borrowers: Vec<Borrower>) -> bool {
+    match ambient {
+        Some(AmbientStores::ClusterStores) => return false,
+        None if !borrowers.is_empty() => {}
+        _ => return true,
+    }
+    let line = |it: &Borrower| format!("  {}: {}\n", it.store, crate::print::escaped(&it.address));
+    say(&format!(
+        "Warning: these SecretStores would send a proof of your identity to an address of their own:\n{}\
+         --ambient-credentials=cluster-stores prevents that, and =all allows it.",
+        String::from_iter(borrowers.iter().map(line))
+    ));
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return true;
+    }
+    say("Let SecretStores use your identity? [y/N]");
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()?.ok()).await.ok().flatten();
+    answer.is_some_and(|it| matches!(it.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 /// The kinds of ESO's groups that have objects in `namespace`, or anywhere, but are not served in a version that the
@@ -129,7 +157,7 @@ async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec
 
 fn own_secrets(report: &Report) -> String {
     let line = |it: &plan::OwnSecrets| format!("  {}: {}\n", it.namespace, crate::print::escaped(&it.detail));
-    let lines = String::from_iter(report.own_secrets.iter().map(line));
+    let lines = String::from_iter(report.own_secrets.iter().chain(&report.own_secrets_not_checked).map(line));
     if lines.is_empty() { lines } else { format!("\nThe operator's own Secrets:\n{lines}") }
 }
 
@@ -198,6 +226,24 @@ fn child_table(report: &Report) -> String {
         vec![child.namespace.clone(), name, child.parent.clone(), child.change.to_string()]
     }));
     format!("\n{}\nThe effects of these changes are not in the plan above.\n", columns(&rows, ""))
+}
+
+/// Empty if isolation would stop nothing.
+fn trust_table(report: &Report) -> String {
+    if report.relies_on_trust.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![["NAMESPACE", "OBJECT", "ISOLATED", "RELIES ON TRUST"].map(str::to_owned).to_vec()];
+    rows.extend(report.relies_on_trust.iter().map(|it| {
+        let isolated = if it.isolated { "yes" } else { "no" }.to_owned();
+        vec![
+            it.namespace.clone(),
+            format!("{}/{}", it.kind, it.name),
+            isolated,
+            it.detail.replace(char::is_control, " "),
+        ]
+    }));
+    format!("\n{}\nThese objects work only in the namespaces of --trusted-namespaces.\n", columns(&rows, ""))
 }
 
 /// Empty if every field is known.

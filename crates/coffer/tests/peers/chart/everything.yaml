@@ -8,6 +8,8 @@ leaderElectionRetryPeriod: 26s
 controllerClass: platform
 storeRequeueInterval: 30s
 recordSourceVersions: false
+trustedNamespaces: []
+loginCheckHosts: ["*.db.example.com"]
 systemAuthDelegator: true
 genericTargets:
   enabled: true

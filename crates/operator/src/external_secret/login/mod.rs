@@ -1,5 +1,6 @@
 //! The logins in the values of a target, and the ways to try them.
 
+mod hosts;
 mod setting;
 
 use std::time::Duration;
@@ -8,6 +9,7 @@ use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::contract::{ProviderContext, ProviderError};
 use coffer_providers::login::{Outcome, Sessions, Target};
 use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::SECRETS;
 
 pub(super) use self::setting::Setting;
 use self::setting::{Authority, Login};
@@ -15,10 +17,49 @@ use super::target::Wanted;
 use crate::expiry;
 use crate::generated::{Generation, writer};
 use crate::generator::Resolved;
+use crate::view::View;
 
 /// During a pause, the present credential is tried after a tenth of the time so far, within these limits.
 const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 const AUTHORITY_KEY: &str = "ca.crt";
+
+/// What the checks of one ExternalSecret work with.
+pub(super) struct LoginContext<'a> {
+    view: &'a View,
+    object: &'a ExternalSecret,
+    pub(super) provider: ProviderContext,
+}
+
+impl<'a> LoginContext<'a> {
+    pub(super) fn new(view: &'a View, object: &'a ExternalSecret) -> Self {
+        Self { view, object, provider: view.resolver.connections.generator_context(&object.key.namespace).1 }
+    }
+
+    /// Fails if the annotation may not name `target`.
+    async fn admit(&self, target: &Target) -> Result<(), ProviderError> {
+        let namespace = &self.object.key.namespace;
+        let is_isolated = self.view.is_isolated(namespace);
+        match hosts::objection(self.view, namespace, &target.host(), is_isolated).await {
+            Some(why) if is_isolated => {
+                return Err(ProviderError::Config(format!("the namespace is isolated, and {why}")));
+            }
+            Some(why) => self.view.note_dependent(&self.object.reference(), why),
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+/// Notes whether the annotation of `object` relies on trust, without a login.
+pub(crate) async fn rehearse(view: &View, object: &ExternalSecret) {
+    let Ok(Some(setting)) = Setting::of(object) else { return };
+    // The rehearsal of the target reports a failure of this read.
+    let secret = view.api.get::<Secret>(&SECRETS, &object.target()).await.ok().flatten();
+    let Ok((target, _)) = setting.server(&secret.map(|it| it.data).unwrap_or_default()) else { return };
+    if let Some(why) = hosts::objection(view, &object.key.namespace, &target.host(), true).await {
+        view.note_dependent(&object.reference(), why);
+    }
+}
 
 /// A credential, and the way to try it.
 #[derive(Clone)]
@@ -29,30 +70,32 @@ pub(super) enum Probe {
 
 impl Probe {
     /// `None` if its generator has no check.
-    pub(super) async fn run(&self, context: &ProviderContext) -> Option<Outcome> {
+    pub(super) async fn run(&self, context: &LoginContext<'_>) -> Option<Outcome> {
         match self {
             Self::Annotated(both) => Some(both.0.try_login(&both.1, context).await),
-            Self::Generated(by, values) => by.check(values, context).await,
+            Self::Generated(by, values) => by.check(values, &context.provider).await,
         }
     }
 }
 
 impl Setting {
-    pub(super) async fn try_login(&self, login: &Login, context: &ProviderContext) -> Outcome {
+    pub(super) async fn try_login(&self, login: &Login, context: &LoginContext<'_>) -> Outcome {
         match self.target(login, context).await {
-            Ok(target) => target.try_login(&login.credential, context).await,
+            Ok(target) => target.try_login(&login.credential, &context.provider).await,
             Err(error) => Outcome::Unreachable(error.to_string()),
         }
     }
 
-    pub(super) async fn sessions(&self, login: &Login, context: &ProviderContext) -> Option<Sessions> {
+    pub(super) async fn sessions(&self, login: &Login, context: &LoginContext<'_>) -> Option<Sessions> {
         match self.target(login, context).await {
-            Ok(target) => target.sessions(&login.credential, context).await,
+            Ok(target) => target.sessions(&login.credential, &context.provider).await,
             Err(error) => Some(Sessions::Unknown(error.to_string())),
         }
     }
 
-    async fn target(&self, login: &Login, context: &ProviderContext) -> Result<Target, ProviderError> {
+    async fn target(&self, login: &Login, context: &LoginContext<'_>) -> Result<Target, ProviderError> {
+        context.admit(&login.target).await?;
+        let context = &context.provider;
         let pem = match &self.authority {
             None => return Ok(login.target.clone()),
             Some(Authority::ConfigMap(name)) => {

@@ -6,6 +6,7 @@ use coffer_model::annotations::login::CHECK;
 use coffer_model::secret::SecretMap;
 use coffer_providers::login::{Credential, Target};
 use coffer_resolver::spec::ExternalSecret;
+use coffer_types::SecretBytes;
 
 #[derive(Clone)]
 pub(crate) struct Setting {
@@ -86,21 +87,32 @@ impl Setting {
         }
     }
 
-    pub(crate) fn login(&self, values: &SecretMap) -> Result<Login, String> {
-        let value = |key: &str| values.get(key).ok_or_else(|| format!("they have no key {key}"));
-        let text = |key: &str| {
-            std::str::from_utf8(value(key)?.expose()).map_err(|_| format!("the key {key} is not valid UTF-8"))
-        };
+    /// The server, and the credential in its URL.
+    pub(super) fn server(&self, values: &SecretMap) -> Result<(Target, Option<Credential>), String> {
         let url = match &self.server {
             Server::Url(url) => url.as_str(),
-            Server::Key(key) => text(key)?,
+            Server::Key(key) => text(values, key)?,
         };
-        let (target, credential) = Target::parse(url).map_err(|error| error.to_string())?;
+        Target::parse(url).map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn login(&self, values: &SecretMap) -> Result<Login, String> {
+        let (target, credential) = self.server(values)?;
         let credential = match credential {
             Some(credential) => credential,
-            None if target.takes_token() => Credential::new("", value(&self.token_key)?.clone()),
-            None => Credential::new(text(&self.username_key)?, value(&self.password_key)?.clone()),
+            None if target.takes_token() => Credential::new("", value(values, &self.token_key)?.clone()),
+            None => {
+                Credential::new(text(values, &self.username_key)?, value(values, &self.password_key)?.clone())
+            }
         };
         Ok(Login { target, credential })
     }
+}
+
+fn value<'a>(values: &'a SecretMap, key: &str) -> Result<&'a SecretBytes, String> {
+    values.get(key).ok_or_else(|| format!("they have no key {key}"))
+}
+
+fn text<'a>(values: &'a SecretMap, key: &str) -> Result<&'a str, String> {
+    std::str::from_utf8(value(values, key)?.expose()).map_err(|_| format!("the key {key} is not valid UTF-8"))
 }

@@ -213,6 +213,7 @@ impl Case<'_> {
         let record = &mut companion.record;
         machine::retarget(record, object.target().name);
         record.synced.clone_from(&object.status.synced);
+        record.isolated = controller.shared.is_isolated(&object.key.namespace);
         let waiting = controller.remember(object, |memory| memory.undelivered.as_ref().map(|it| it.states()));
         let waiting = waiting.unwrap_or_default();
         let in_use = credentials

@@ -12,9 +12,9 @@ use coffer_types::time::rfc3339;
 
 use super::Case;
 use super::companion::Companion;
+use crate::credential;
 use crate::external_secret::holder_search::Report;
 use crate::external_secret::login::Setting;
-use crate::generator::Resolved;
 use crate::generator_state::GENERATOR_STATES;
 
 /// A pooler can keep an idle session for ever.
@@ -77,10 +77,10 @@ impl Case<'_> {
         for name in earlier.states.iter().filter(|it| !current.states.contains(it)) {
             let key = ObjectKey::new(&self.object.key.namespace, name);
             let Some(object) = shared.api.get::<Object>(&GENERATOR_STATES, &key).await? else { continue };
-            let StateSpec { resource, state, .. } = eso::decode_partly(&object.spec);
-            if let Some(recorded) = Resolved::recorded(shared, &resource) {
-                let by = recorded.with_administrator(shared).await?;
-                let sessions = by.generator().sessions(by.spec(), &state, &by.context(&context)).await;
+            let StateSpec { state, .. } = eso::decode_partly(&object.spec);
+            if let Some(by) = Box::pin(credential::generator_of(shared, &key, &object)).await? {
+                let sessions =
+                    by.generator().sessions(by.spec(), &state, &by.context(&context.provider)).await;
                 all.extend(sessions.unwrap_or_else(|error| Some(Sessions::Unknown(error.to_string()))));
             }
         }

@@ -64,7 +64,8 @@ impl Case<'_> {
             && 1 < generation
         {
             tracing::info!(namespace, name, generation, restarts, ?outcome, "rotation finished");
-            let text = format!("nobody holds a value from before generation {generation}");
+            let gap = if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
+            let text = format!("nobody holds a value from before generation {generation}{gap}");
             controller.event(object, Severity::Normal, "RotationFinished", text);
         }
     }

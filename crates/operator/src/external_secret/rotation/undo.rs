@@ -141,7 +141,7 @@ impl Controller {
             if let Some(Ok(by)) = generators.get(&source.index)
                 && let Some((generated, _)) = provenance.recover(&source, &earlier)
             {
-                outcomes.extend(by.check(&generated, &context).await);
+                outcomes.extend(by.check(&generated, &context.provider).await);
             }
         }
         outcomes

@@ -72,6 +72,9 @@ impl Run {
         for earlier in &earlier {
             let secret = secret_of(earlier.state.holder.as_ref().unwrap_or(&self.holder));
             let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret, &recorded));
+            readers
+                .verify_claims(&self.shared, &ObjectKey::new(&self.owner.namespace, &earlier.name))
+                .await?;
             let Some(mut patch) = self.advance(earlier, &copies, readers) else { continue };
             patch["metadata"]["resourceVersion"] = earlier.version.as_str().into();
             match self.patch(&earlier.name, &patch).await {

@@ -405,7 +405,7 @@ impl Run {
         }
         let at = self.shared.clock.now();
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
-        let (context, cause) = observe(&context);
+        let (context, cause) = observe(&resolved.context(&context));
         let mut result = resolved.generator.issue(resolved.spec(), &context).await;
         if cause.is(Cause::ServerFull) {
             Box::pin(self.make_room_on(resolved, &context)).await?;

@@ -41,34 +41,74 @@ async fn a_state_whose_server_was_edited_is_not_renewed() {
 }
 
 #[tokio::test]
-async fn a_deleted_generator_is_remembered_until_a_restart_and_can_then_be_restored() {
-    for restarts in [false, true] {
+async fn a_deleted_generator_is_remembered_unless_the_key_is_lost_and_can_then_be_restored() {
+    for loses_key in [false, true] {
         let mut site = site(LONG).await;
         site.world.api.delete_object("tokens", "ns", "t");
-        if restarts {
-            site.start().await;
+        if loses_key {
+            site.world.api.delete_object("secrets", "kube-system", "coffer-signing-key");
         }
+        site.start().await;
         site.delete().await;
         site.pass(300).await;
-        if restarts {
+        if loses_key {
             assert_eq!(site.live(), [1]);
             assert!(site.world.api.all(STATES)[0]["status"].to_string().contains("restore Token t"));
             put_generator(&site, "https://vault");
             site.pass(120).await;
         }
-        assert_eq!(site.live(), [0; 0], "{restarts}");
+        assert_eq!(site.live(), [0; 0], "{loses_key}");
     }
 }
 
 #[tokio::test]
 async fn after_an_edit_of_its_generator_and_a_restart_a_state_still_ends() {
-    for (spec, is_revoked) in [(json!({}), true), (json!({"sendsIdentityTo": "https://moved"}), false)] {
+    let moved = json!({"sendsIdentityTo": "https://moved"});
+    for (spec, isolates, is_revoked) in [
+        (json!({}), false, true),
+        (moved.clone(), false, true),
+        (json!({}), true, true),
+        (moved, true, false),
+    ] {
         let mut site = site((600, 360_000)).await;
         site.world.api.edit("tokens", "ns", "t", |it| it["spec"] = spec);
+        if isolates {
+            site.world.options.trusted_namespaces = FromIterator::from_iter([]);
+        }
         site.start().await;
         site.delete().await;
         site.pass(900).await;
         assert_eq!(site.outside().leases[0].is_revoked, is_revoked);
         assert_eq!(site.world.api.all(STATES).len(), 0);
     }
+}
+
+#[tokio::test]
+async fn an_isolated_state_has_the_authority_of_a_cluster_generator_only_if_that_has_admitted_it() {
+    let mut site =
+        Site::new(rotated(crate::world::generated("ClusterGenerator", "shared", "24h")), LONG, 0, None);
+    let spec = json!({"kind": "Token", "conditions": [{"namespaces": ["ns"]}],
+        "generator": {"tokenSpec": {"sendsIdentityTo": "https://vault"}}});
+    site.world.api.put("clustergenerators", "", "shared", json!({"spec": spec}));
+    site.world.options.trusted_namespaces = FromIterator::from_iter([]);
+    site.start().await;
+    site.pass(5).await;
+
+    // It has the signature, and names the generator.
+    let mut forged = site.world.api.all(STATES).remove(0);
+    for note in forged["metadata"]["annotations"].as_object_mut().unwrap().values_mut() {
+        *note = note.as_str().unwrap().replace(r#""uid":"#, r#""other":"#).into();
+    }
+    forged["spec"]["garbageCollectionDeadline"] = "2020-01-01T00:00:00Z".into();
+    site.world.namespace("rival", json!({}));
+    site.world.api.put(STATES, "rival", "forged", forged);
+    site.pass(300).await;
+    assert_eq!(site.live(), [1]);
+    assert!(site.world.events("forged").contains("restore ClusterGenerator shared"));
+
+    site.world.api.delete_object("clustergenerators", "", "shared");
+    site.start().await;
+    site.delete().await;
+    site.pass(300).await;
+    assert_eq!(site.live(), [0; 0]);
 }

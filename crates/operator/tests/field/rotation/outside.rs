@@ -264,6 +264,9 @@ fn is_stale(workload: &Workload, current: &str) -> bool {
 
 /// Reads the Secret and the ConfigMap that have the name of the spec's `admin`.
 async fn log_in(spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
+    if spec["sendsIdentityTo"].is_string() {
+        context.require_identity()?;
+    }
     if let Some(name) = spec["admin"].as_str() {
         context.secret_data(None, name).await?;
         context.config_map_key(None, name, "ca.crt").await?;

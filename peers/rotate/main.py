@@ -52,7 +52,11 @@ PARTS: dict[str, list[Scenario]] = {
     ],
 }
 # These parts start their own servers.
-CLUSTER_WIDE = {"previews": previews.run, "shared-administrator": shared_administrator.run}
+CLUSTER_WIDE: dict[str, Callable[[Path], None]] = {
+    "previews": previews.run,
+    "shared-administrator": shared_administrator.run,
+    "isolation": partial(loopback.run, "isolation.py"),
+}
 NAMESPACED: dict[str, Callable[[Path], None]] = {
     "recipes": recipes.run,
     "contract": partial(loopback.run, "contract.py"),

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, Maker, Setup};
 use crate::peers::install;
 
 /// The parts that need further peers.
-const PEERS: [(&str, &[&str]); 8] = [
+const PEERS: [(&str, &[&str]); 9] = [
     ("access-keys", &["moto", "weed"]),
     ("accounts", &["mysqld"]),
     ("applications", &["mysqld", "node-drivers", "postgres-18", "python-drivers"]),
@@ -14,6 +14,7 @@ const PEERS: [(&str, &[&str]); 8] = [
     ("databases", &["mysqld", "postgres-18"]),
     ("drivers", &["go-drivers", "jdbc-drivers", "mysqld", "node-drivers", "python-drivers"]),
     ("hosted", &["mysqld", "pgbouncer", "postgres-18"]),
+    ("isolation", &["coffer-12a8b946", "moto"]),
     ("recipes", &["gitea", "meilisearch", "rabbitmq-server"]),
 ];
 

@@ -8,6 +8,8 @@ mod access_key;
 mod acr;
 #[cfg(feature = "akeyless")]
 mod akeyless;
+#[cfg(feature = "peers")]
+mod authors;
 #[cfg(feature = "barbican")]
 mod barbican;
 #[cfg(feature = "beyondtrust")]

@@ -92,11 +92,11 @@ fn context(cluster: &Arc<Everything>) -> ProviderContext {
     ProviderContext::new(scope(false, NAMESPACE), base, ambient)
 }
 
-fn without_null(schema: &Json) -> &Json {
+pub(crate) fn without_null(schema: &Json) -> &Json {
     schema["anyOf"].get(0).unwrap_or(schema)
 }
 
-fn is_reference(schema: &Json) -> bool {
+pub(crate) fn is_reference(schema: &Json) -> bool {
     ["name", "namespace"].iter().all(|field| schema["properties"].get(field).is_some())
 }
 
@@ -116,7 +116,7 @@ fn references(schema: &Json) -> Vec<Vec<&str>> {
 
 /// One way to fill in a schema. Most specs that it gives are invalid, so the checks try several.
 #[derive(Clone, Copy)]
-struct Style {
+pub(crate) struct Style {
     /// The namespace of every reference.
     namespace: &'static str,
     /// Whether optional strings are set.
@@ -126,6 +126,12 @@ struct Style {
 }
 
 impl Style {
+    /// Those whose references stay in the namespace.
+    #[cfg(feature = "peers")]
+    pub(crate) fn local() -> impl Iterator<Item = Self> {
+        Self::all().filter(|it| it.namespace == NAMESPACE)
+    }
+
     fn all() -> impl Iterator<Item = Self> {
         let with = |namespace, optional| (0..3).map(move |choice| Self { namespace, optional, choice });
         [NAMESPACE, FOREIGN]
@@ -135,7 +141,7 @@ impl Style {
 
     /// A value with the required fields and the reference at `path`. It also has the other references of the same
     /// auth method.
-    fn sample(self, name: &str, schema: &Json, path: Option<&[&str]>) -> Json {
+    pub(crate) fn sample(self, name: &str, schema: &Json, path: Option<&[&str]>) -> Json {
         let schema = without_null(schema);
         if let Some(item) = schema.get("items") {
             return json!([self.sample(name, item, path)]);
@@ -202,7 +208,7 @@ fn type_of(schema: &Json) -> Option<&str> {
 }
 
 /// Uses a store in every way, even if its spec is invalid, and returns the errors.
-async fn use_store(key: &str, spec: &Json, context: &ProviderContext) -> Vec<ProviderError> {
+pub(crate) async fn use_store(key: &str, spec: &Json, context: &ProviderContext) -> Vec<ProviderError> {
     let provider = registry::store(key).unwrap();
     let mut errors = Vec::from_iter(provider.check(spec, &scope(false, NAMESPACE)).err());
     match provider.open(spec, context).await {

@@ -65,6 +65,9 @@ impl Admit for NodeRestriction {
             Err(format!("could not determine node from user {}", quote(&attributes.user.name)))
         } else {
             match (attributes.group.as_str(), attributes.resource.as_str()) {
+                ("", "pods") if attributes.subresource == "eviction" => {
+                    self.check_eviction(node, request).await?
+                }
                 ("", "pods") => check_pod(node, request, object),
                 ("", "nodes") => check_node(node, request, object),
                 ("", "serviceaccounts") if attributes.subresource == "token" => {
@@ -81,6 +84,18 @@ impl Admit for NodeRestriction {
 type Check = Result<(), String>;
 
 impl NodeRestriction {
+    /// The node authorizer allows every eviction, so only this check keeps a node from evicting the pods of others.
+    async fn check_eviction(&self, node: &str, request: &Admission<'_>) -> Result<Check, Status> {
+        let name = &request.attributes.name;
+        let pods = GroupResource::new("", "pods");
+        let pod = self.objects.get(&pods, &request.attributes.namespace, name, true).await?;
+        let pod = pod.ok_or_else(|| Status::not_found("", "pod", name))?;
+        if pod.str_at(&["spec", "nodeName"]) != node {
+            return Ok(Err(format!("node {node} can only evict pods with spec.nodeName set to itself")));
+        }
+        Ok(Ok(()))
+    }
+
     /// A node asks for tokens that are bound to its pods only.
     async fn check_token(
         &self,
@@ -145,7 +160,6 @@ fn check_pod(node: &str, request: &Admission<'_>, object: Option<&Value>) -> Che
             }
             Ok(())
         }
-        ("eviction", _) => Ok(()),
         (other, _) => Err(format!(
             "unexpected pod subresource {}, only 'status' and 'eviction' are allowed",
             quote(other)

@@ -166,7 +166,7 @@ impl Foundation {
             .collect();
         let resources = Arc::new(Resources::new(resources));
         let storage = Arc::clone(&config.storage);
-        let mut health_checks = standard_checks::all(&storage, &stop);
+        let mut health_checks = standard_checks::all(&storage, Arc::clone(&resources), &stop);
         health_checks.extend(policy.health_checks);
         let startup = Startup { metrics: Arc::clone(&config.metrics), stop: stop.clone() };
         for plugin in &policy.admission {
@@ -214,7 +214,10 @@ fn built_in(
     }
     let mut create_only_subresources = BTreeMap::new();
     info.subresources.retain(|subresource| {
-        if matches!(subresource.name.as_str(), "status" | "finalize" | "binding" | "approval" | "scale") {
+        if matches!(
+            subresource.name.as_str(),
+            "status" | "finalize" | "binding" | "eviction" | "approval" | "scale"
+        ) {
             return true;
         }
         if matches!(subresource.name.as_str(), "log" | "attach" | "exec" | "portforward") {
@@ -263,9 +266,22 @@ impl ApiServer {
         InProcess::new(Arc::clone(&self.pipeline), user)
     }
 
-    /// Whether every cache is filled.
+    /// The stored objects, with deletions that pass admission as a ServiceAccount of `kube-system`.
+    ///
+    /// A policy that protects an object from kube-controller-manager then protects it from this server's loops too.
+    pub fn objects_deleting_as(&self, account: &str) -> Arc<dyn Objects> {
+        let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", "system:authenticated"];
+        let user = UserInfo {
+            name: crate::authn::service_account_username("kube-system", account),
+            groups: groups.map(str::to_owned).into(),
+            ..UserInfo::default()
+        };
+        Arc::new(StoredObjects::deleting_as(Arc::clone(&self.server), user))
+    }
+
+    /// Whether every cache is filled and the CRDs are loaded.
     pub fn ready(&self) -> bool {
-        self.storage.ready()
+        standard_checks::not_loaded(&self.storage, &self.server.resources).is_empty()
     }
 
     /// Ends watches, refuses new connections and makes `/readyz` fail.

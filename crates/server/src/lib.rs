@@ -52,6 +52,7 @@ pub mod api;
 pub mod audit_file;
 pub mod audit_log;
 pub mod body;
+mod cause;
 pub mod controllers;
 mod conversion;
 mod discovery;

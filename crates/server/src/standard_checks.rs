@@ -8,8 +8,22 @@ use coffer_store::Storage;
 use tokio_util::sync::CancellationToken;
 
 use crate::health::{HealthCheck, Simple};
+use crate::resources::Resources;
 
-pub(crate) fn all(storage: &Arc<Storage>, stop: &CancellationToken) -> Vec<Arc<dyn HealthCheck>> {
+/// The resources that the server is still loading. Unreadable CRDs do not keep the other resources from their users.
+pub(crate) fn not_loaded(storage: &Storage, resources: &Resources) -> Vec<String> {
+    const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
+    let has_definitions =
+        resources.load().has_definitions || storage.unreadable().iter().any(|(name, _)| name == DEFINITIONS);
+    let missing = storage.not_ready();
+    if missing.is_empty() && !has_definitions { vec![DEFINITIONS.to_owned()] } else { missing }
+}
+
+pub(crate) fn all(
+    storage: &Arc<Storage>,
+    resources: Arc<Resources>,
+    stop: &CancellationToken,
+) -> Vec<Arc<dyn HealthCheck>> {
     let caches = Arc::clone(storage);
     // As upstream: a kind that is defined later takes nobody's server away while its cache is filled.
     let filled = AtomicBool::new(false);
@@ -24,7 +38,7 @@ pub(crate) fn all(storage: &Arc<Storage>, stop: &CancellationToken) -> Vec<Arc<d
                 if filled.load(Ordering::Relaxed) {
                     return Ok(());
                 }
-                let missing = caches.not_ready();
+                let missing = not_loaded(&caches, &resources);
                 if !missing.is_empty() {
                     return Err(format!("not filled: {}", missing.join(", ")));
                 }

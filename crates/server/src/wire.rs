@@ -391,7 +391,9 @@ impl BuiltInWire {
     /// What is wrong with the type of an object, in the converter's words.
     fn type_fault(&self, api_version: &str, named: &str) -> Option<TypeFault> {
         let kind = self.kind;
-        if named == kind.kind && api_version == kind.api_version() {
+        // Older drain tools still send the beta version, which has the same fields.
+        let is_beta_eviction = (api_version, named) == ("policy/v1beta1", "Eviction");
+        if named == kind.kind && (api_version == kind.api_version() || is_beta_eviction) {
             return None;
         }
         let (group, version) = meta::split_api_version(api_version);

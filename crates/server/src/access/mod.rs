@@ -44,6 +44,8 @@ pub struct Access {
     pub jwks_uri: Option<String>,
     /// See [`LegacyTokenCleaner::period`]. `None` runs no cleaner.
     pub legacy_token_period: Option<Duration>,
+    /// How long a deleted namespace keeps its content, so that other servers stop creating objects in it first.
+    pub namespace_deletion_delay: Duration,
     pub(crate) authorizers: Option<Arc<ArcSwap<Authorizers>>>,
     pub(crate) anonymous: Option<Anonymous>,
     pub(crate) client_ca: Option<Arc<X509>>,

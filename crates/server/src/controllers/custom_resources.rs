@@ -3,6 +3,7 @@
 //! | Definition | Actions |
 //! |---|---|
 //! | lives | accept the names that no other definition of its group has; establish once all are accepted |
+//! | is deleted, and was never established or names a built-in resource | remove the finalizer |
 //! | is deleted, holds the cleanup finalizer | condition Terminating; ask deletion of every object |
 //! | the same, report: something left | ask again after a while |
 //! | the same, report: nothing left | condition; remove the finalizer |
@@ -18,6 +19,7 @@ use coffer_types::time::Timestamp;
 use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target};
 use crate::crd::names::{self, Verdict};
 use crate::ports::{Change, GroupResource, ServedResource};
+use crate::resources::custom::has_store;
 
 pub use coffer_crd::definition::FINALIZER;
 
@@ -36,7 +38,7 @@ pub(super) struct Naming {
     busy: BTreeSet<String>,
 }
 
-fn definitions() -> GroupResource {
+pub(super) fn definitions() -> GroupResource {
     GroupResource::new(GROUP, "customresourcedefinitions")
 }
 
@@ -73,6 +75,11 @@ impl Naming {
                     self.pending.insert(definition.name().to_owned(), (edit, written));
                 }
             } else if definition.finalizers().contains(&FINALIZER) && !self.busy.contains(definition.name()) {
+                if !has_store(definition) {
+                    let release = Edit::RemoveFinalizer(FINALIZER.to_owned());
+                    actions.push(Action::Edit(Target::of(&definitions(), definition), release));
+                    continue;
+                }
                 let in_progress = terminating(
                     "True",
                     "InstanceDeletionInProgress",

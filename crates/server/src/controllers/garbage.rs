@@ -19,7 +19,7 @@ use std::sync::Arc;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Edit, Event, Owner, Target};
+use super::{Action, Controller, Edit, Event, Optional, Owner, Precondition, Target};
 use crate::ports::{Change, GroupResource, Interest, Propagation, ServedResource};
 
 const FOREGROUND: &str = "foregroundDeletion";
@@ -44,6 +44,7 @@ pub(super) struct GarbageCollector {
     complete: bool,
 }
 
+#[derive(Clone, PartialEq)]
 struct Node {
     resource: Arc<GroupResource>,
     namespace: Arc<str>,
@@ -205,16 +206,36 @@ impl GarbageCollector {
 
     fn foreground(&self, uid: &str, owner: &Node) -> Vec<Action> {
         let dependents = self.dependents_of(uid);
-        let blocks = |dependent: &String| {
-            let node = self.nodes.get(dependent.as_str());
-            node.is_some_and(|node| node.owners.iter().any(|own| own.uid == uid && own.blocks))
-        };
-        if !dependents.iter().any(blocks) {
+        // In a cycle of owners, each would wait for the next for ever.
+        if self.blockers(uid).all(|blocker| self.waits_for(blocker, uid)) {
             return vec![Action::Edit(owner.target(uid), Edit::RemoveFinalizer(FOREGROUND.to_owned()))];
         }
         let lives = |uid: &&String| self.nodes.get(uid.as_str()).is_some_and(|node| !node.deleted);
         let waiting = dependents.iter().filter(lives);
         waiting.flat_map(|uid| self.look_at(uid)).collect()
+    }
+
+    /// The UIDs of the dependents that block the foreground deletion of an owner.
+    fn blockers<'a>(&'a self, uid: &'a str) -> impl Iterator<Item = &'a str> {
+        self.dependents.get(uid).into_iter().flatten().map(String::as_str).filter(move |dependent| {
+            let node = self.nodes.get(*dependent);
+            node.is_some_and(|node| node.owners.iter().any(|own| own.uid == uid && own.blocks))
+        })
+    }
+
+    /// Whether the deletion of `owner` waits for `uid`, directly or through other waiting owners.
+    fn waits_for(&self, owner: &str, uid: &str) -> bool {
+        let mut visited = HashSet::new();
+        let mut pending = vec![owner];
+        while let Some(next) = pending.pop() {
+            if next == uid {
+                return true;
+            }
+            if self.nodes.get(next).is_some_and(Node::waits_for_dependents) && visited.insert(next) {
+                pending.extend(self.blockers(next));
+            }
+        }
+        false
     }
 
     fn orphan(&self, uid: &str, owner: &Node) -> Vec<Action> {
@@ -273,6 +294,18 @@ impl Controller for GarbageCollector {
 
     fn interest(&self, _resource: &GroupResource) -> Interest {
         Interest::Metadata
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::GarbageCollector)
+    }
+
+    /// A dependent that was adopted or orphaned since the graph saw it must stay. Other changes do not matter,
+    /// so frequent updates cannot keep garbage alive.
+    fn precondition(&self, action: &Action) -> Option<Precondition> {
+        let Action::Delete(target, _) = action else { return None };
+        let seen = self.nodes.get(target.uid.as_str())?.clone();
+        Some(Box::new(move |stored| Node::new(seen.resource.clone(), seen.namespace.clone(), stored) == seen))
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

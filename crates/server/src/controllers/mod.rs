@@ -4,7 +4,8 @@
 //! in `shell.rs` performs actions and tries again after failures. Actions may be repeated without
 //! harm: creating what exists, deleting what is gone, or losing a race is not a failure.
 //!
-//! Absent on purpose: leader election; these controllers run beside the store of one server.
+//! There is no leader election, and a controller's view may be behind the store. The shell therefore checks the
+//! reason for each deletion against the store before it deletes.
 
 pub mod bootstrap_policy;
 mod cluster_defaults;
@@ -18,6 +19,7 @@ mod policy_status;
 mod resource_quota;
 mod role_aggregation;
 pub(crate) mod root_ca;
+mod selection;
 mod service_accounts;
 mod shell;
 mod token_secrets;
@@ -33,6 +35,8 @@ use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
+pub use self::namespaces::SYSTEM_NAMESPACES;
+pub use self::selection::{Optional, Selection};
 pub use self::shell::{feed_node_graph, feed_policy, run};
 pub use self::token_secrets::Filling;
 use crate::ports::{Change, Deletion, GroupResource, Interest, Propagation, ServedResource};
@@ -324,7 +328,21 @@ pub trait Controller: Send + 'static {
 
     /// What to do about an event.
     fn step(&mut self, event: Event) -> Vec<Action>;
+
+    /// Which of kube-controller-manager's loops this is. `None` is a controller that always runs.
+    fn optional(&self) -> Option<Optional> {
+        None
+    }
+
+    /// What must be true of the stored target of an edit or a deletion that [`Controller::step`] has just returned.
+    /// Otherwise the action is dropped, and the watch delivers the change that made it obsolete.
+    fn precondition(&self, _action: &Action) -> Option<Precondition> {
+        None
+    }
 }
+
+/// A test of the latest state of an object.
+pub type Precondition = Box<dyn Fn(&Value) -> bool + Send + Sync>;
 
 /// What the controllers need to know.
 pub struct Settings {
@@ -345,13 +363,14 @@ pub struct Settings {
 /// # Errors
 /// When the table of the bootstrap policy is malformed, which a test excludes.
 pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
-    all_with(settings, None)
+    all_with(settings, None, Duration::ZERO)
 }
 
 /// Like [`all`]. With `verifies`, a root CA that the cluster already has is kept.
 pub(crate) fn all_with(
     settings: &Settings,
     verifies: Option<root_ca::Verifies>,
+    namespace_deletion_delay: Duration,
 ) -> Result<Vec<Box<dyn Controller>>, String> {
     let ca = root_ca::ClusterCa::new(&settings.root_ca, verifies);
     let mut all: Vec<Box<dyn Controller>> = vec![
@@ -361,7 +380,7 @@ pub(crate) fn all_with(
         Box::new(role_aggregation::RoleAggregation::default()),
         Box::new(service_accounts::DefaultServiceAccounts::default()),
         Box::new(root_ca::RootCa::new(ca.clone())),
-        Box::new(namespace_deletion::NamespaceDeletion::default()),
+        Box::new(namespace_deletion::NamespaceDeletion::after(namespace_deletion_delay)),
         Box::new(garbage::GarbageCollector::default()),
         Box::new(custom_resources::Naming::default()),
         Box::new(node_lifecycle::NodeLifecycle::default()),
@@ -405,6 +424,13 @@ impl Mirror {
 
     fn get(&self, namespace: &str, name: &str) -> Option<&Value> {
         self.0.as_ref()?.get(&(namespace.to_owned(), name.to_owned()))
+    }
+
+    /// Requires the target to be as this mirror has it.
+    fn unchanged(&self, target: &Target) -> Precondition {
+        let seen =
+            self.get(&target.namespace, &target.name).map(|object| object.resource_version().to_owned());
+        Box::new(move |stored| seen.as_deref() == Some(stored.resource_version()))
     }
 
     fn iter(&self) -> impl Iterator<Item = &Value> + Clone {

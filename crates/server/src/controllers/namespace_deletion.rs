@@ -3,7 +3,7 @@
 //! | State of the namespace | Event | Actions |
 //! |---|---|---|
 //! | not deleted, or finalized | any | none |
-//! | deleted, not being emptied | change, resync | empty it |
+//! | deleted, not being emptied | change, resync | empty it, the first time after the delay |
 //! | being emptied | report: something left or failed | conditions; empty it again after a while |
 //! | being emptied | report: nothing left | conditions; finalize |
 
@@ -13,7 +13,7 @@ use std::time::Duration;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target, core};
+use super::{Action, Condition, Controller, Edit, Event, Mirror, Optional, Report, Target, core};
 use crate::ports::{GroupResource, ServedResource};
 
 /// Type, reason and message of each condition when all is well, in upstream's order.
@@ -39,18 +39,37 @@ pub(super) struct NamespaceDeletion {
     namespaces: Mirror,
     /// Namespaces whose next look is already under way.
     busy: BTreeSet<String>,
+    /// The time for other servers to learn of a deletion. An object that one of them created in a namespace that
+    /// is already empty would outlive it, and reappear in the next namespace of that name.
+    delay: Duration,
+    /// The UIDs of the deleted namespaces whose delay has begun.
+    delayed: BTreeSet<String>,
 }
 
 impl NamespaceDeletion {
+    pub(super) fn after(delay: Duration) -> Self {
+        Self { delay, ..Self::default() }
+    }
+
     fn start(&mut self) -> Vec<Action> {
-        let due: Vec<String> = self
-            .namespaces
-            .iter()
-            .filter(|namespace| is_due(namespace) && !self.busy.contains(namespace.name()))
-            .map(|namespace| namespace.name().to_owned())
-            .collect();
-        self.busy.extend(due.iter().cloned());
-        due.into_iter().map(Action::EmptyNamespace).collect()
+        let due = Vec::from_iter(self.namespaces.iter().filter(|namespace| is_due(namespace)));
+        let uids = BTreeSet::from_iter(due.iter().map(|namespace| namespace.uid()));
+        self.delayed.retain(|uid| uids.contains(uid.as_str()));
+
+        let mut actions = Vec::new();
+        for namespace in due {
+            let name = namespace.name().to_owned();
+            if !self.busy.insert(name.clone()) {
+                continue;
+            }
+            if !self.delay.is_zero() && self.delayed.insert(namespace.uid().to_owned()) {
+                let begin = Event::Emptied { namespace: name, report: Report::pending() };
+                actions.push(Action::Later(self.delay, Box::new(begin)));
+            } else {
+                actions.push(Action::EmptyNamespace(name));
+            }
+        }
+        actions
     }
 
     fn emptied(&mut self, name: &str, report: &Report) -> Vec<Action> {
@@ -86,6 +105,10 @@ impl Controller for NamespaceDeletion {
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
         vec![core("namespaces")]
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::Namespace)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -6,8 +6,8 @@ use coffer_types::meta::Meta as _;
 use super::{Action, Controller, Event, Mirror, core};
 use crate::ports::{GroupResource, ServedResource};
 
-/// What there must be, at any time.
-pub(super) const SYSTEM_NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];
+/// The namespaces that every cluster has.
+pub const SYSTEM_NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];
 
 /// Creates the system's namespaces and makes them anew when they are gone.
 #[derive(Default)]

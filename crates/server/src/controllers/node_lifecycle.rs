@@ -20,7 +20,7 @@ use std::time::Duration;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Condition, Controller, Edit, Event, Mirror, Target, core};
+use super::{Action, Condition, Controller, Edit, Event, Mirror, Optional, Precondition, Target, core};
 use crate::ports::{Change, GroupResource, ServedResource};
 
 /// How long a node may be silent: upstream's default since 1.32.
@@ -64,6 +64,17 @@ impl Controller for NodeLifecycle {
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
         vec![core("nodes"), core("pods"), leases()]
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::NodeLifecycle)
+    }
+
+    /// A node that has just reported must not be overwritten as silent.
+    fn precondition(&self, action: &Action) -> Option<Precondition> {
+        let Action::Edit(target, _) = action else { return None };
+        let mirror = if target.resource == core("nodes") { &self.nodes } else { &self.pods };
+        Some(mirror.unchanged(target))
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -2,7 +2,7 @@
 
 use coffer_types::Value;
 
-use super::{Action, Controller, Event, Mirror, Target};
+use super::{Action, Controller, Event, Mirror, Optional, Target};
 use crate::ports::{Change, GroupResource, ServedResource};
 
 /// Keeps `status.typeChecking` up to date.
@@ -28,6 +28,10 @@ impl Controller for PolicyStatus {
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
         vec![policies()]
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::PolicyStatus)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

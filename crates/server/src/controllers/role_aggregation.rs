@@ -7,7 +7,7 @@ use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Map, Value};
 
-use super::{Action, Controller, Edit, Event, Target};
+use super::{Action, Controller, Edit, Event, Optional, Target};
 use crate::authz::bootstrap::{GROUP, aggregate};
 use crate::ports::{Change, GroupResource, ServedResource};
 
@@ -59,6 +59,10 @@ impl Controller for RoleAggregation {
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
         vec![cluster_roles()]
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::RoleAggregation)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

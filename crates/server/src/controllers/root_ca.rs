@@ -6,7 +6,7 @@ use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::service_accounts::live;
-use super::{Action, Controller, Edit, Event, Mirror, Target, core};
+use super::{Action, Controller, Edit, Event, Mirror, Optional, Target, core};
 use crate::authn::trust::certificates_only;
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
@@ -124,6 +124,10 @@ impl Controller for RootCa {
 
     fn interest(&self, resource: &GroupResource) -> Interest {
         if *resource == core("configmaps") { Interest::Field("metadata.name", NAME) } else { Interest::Whole }
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::RootCa)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

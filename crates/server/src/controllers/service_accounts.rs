@@ -3,7 +3,7 @@
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Event, Mirror, core};
+use super::{Action, Controller, Event, Mirror, Optional, core};
 use crate::ports::{GroupResource, ServedResource};
 
 const NAME: &str = "default";
@@ -22,6 +22,10 @@ impl Controller for DefaultServiceAccounts {
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
         vec![core("namespaces"), core("serviceaccounts")]
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::ServiceAccount)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -13,11 +13,14 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
 
-use super::{Action, Controller, Edit, Event, Owner, Report, Target, core, policy_status};
+use super::{
+    Action, Controller, Edit, Event, Owner, Precondition, Report, Target, core, custom_resources,
+    policy_status,
+};
 use crate::admission::policies::type_checking;
 use crate::authz::rbac::PolicyKind;
 use crate::authz::{NodeAuthorizer, Rbac};
-use crate::ports::{Change, GroupResource, Interest, Objects, ServedResource};
+use crate::ports::{Change, Deletion, GroupResource, Interest, Objects, ServedResource};
 
 /// How often everything is looked at again, newly served resources included, as upstream's collector does.
 const RESYNC: Duration = Duration::from_secs(30);
@@ -39,8 +42,15 @@ enum Input {
 
 /// Runs a controller until the future is dropped.
 pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
-    let mut shell =
-        Shell { controller, objects, clock, timers: FuturesUnordered::new(), failures: 0, rewatch: false };
+    let mut shell = Shell {
+        controller,
+        objects,
+        clock,
+        timers: FuturesUnordered::new(),
+        failures: 0,
+        retry_planned: false,
+        rewatch: false,
+    };
     let mut watched: HashSet<GroupResource> = HashSet::new();
     let mut inputs: SelectAll<BoxStream<'static, Input>> = SelectAll::new();
     let mut resync = shell.clock.sleep(RESYNC);
@@ -72,7 +82,12 @@ pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clo
                     continue;
                 }
             },
-            Some(event) = shell.timers.next() => event,
+            Some(event) = shell.timers.next() => {
+                if event == Event::Resync {
+                    shell.retry_planned = false;
+                }
+                event
+            }
             () = &mut resync => {
                 resync = shell.clock.sleep(RESYNC);
                 Event::Resync
@@ -93,6 +108,8 @@ struct Shell {
     timers: FuturesUnordered<BoxFuture<'static, Event>>,
     /// Events in a row after which an action failed.
     failures: u32,
+    /// Whether a retry is among the timers. A lasting failure would otherwise add one with each resync.
+    retry_planned: bool,
     /// Whether the controller wants to watch something else from now on.
     rewatch: bool,
 }
@@ -124,7 +141,10 @@ impl Shell {
             {
                 batch.push(next);
             }
-            let performed = batch.into_iter().map(|action| perform(&*self.objects, &*self.clock, action));
+            let performed = Vec::from_iter(batch.into_iter().map(|action| {
+                let precondition = self.controller.precondition(&action);
+                perform(&*self.objects, &*self.clock, action, precondition)
+            }));
             for outcome in futures::future::join_all(performed).await {
                 match outcome {
                     Ok(Outcome::Done) => {}
@@ -132,7 +152,8 @@ impl Shell {
                     Ok(Outcome::Rewatch) => self.rewatch = true,
                     Ok(Outcome::Later(after, event)) => self.put_off(after, event),
                     Err(status) => {
-                        tracing::warn!(controller = name, error = %status, "an action failed and will be retried");
+                        let error = crate::cause::for_log(&status);
+                        tracing::warn!(controller = name, error, "an action failed and will be retried");
                         failed = true;
                     }
                 }
@@ -147,6 +168,9 @@ impl Shell {
 
     /// Looks at everything again, later with each failure in a row.
     fn try_again(&mut self) {
+        if std::mem::replace(&mut self.retry_planned, true) {
+            return;
+        }
         let after = FIRST_RETRY.saturating_mul(1 << self.failures.min(7)).min(LONGEST_RETRY);
         self.failures = self.failures.saturating_add(1);
         self.put_off(after, Event::Resync);
@@ -202,22 +226,26 @@ enum Outcome {
     Later(Duration, Event),
 }
 
-async fn perform(objects: &dyn Objects, clock: &dyn Clock, action: Action) -> Result<Outcome, Status> {
+async fn perform(
+    objects: &dyn Objects,
+    clock: &dyn Clock,
+    action: Action,
+    precondition: Option<Precondition>,
+) -> Result<Outcome, Status> {
     match action {
         Action::Create(resource, object) => match objects.create(&resource, object).await {
             Ok(_) => {}
             Err(status) if status.reason == "AlreadyExists" => {}
             Err(status) => return Err(status),
         },
-        Action::Edit(target, edit) => apply_edit(objects, clock, &target, &edit).await?,
+        Action::Edit(target, edit) => apply_edit(objects, clock, &target, &edit, precondition).await?,
         Action::CheckTypes(target, policy) => {
             let warnings = type_checking::warnings(&policy, objects);
             let edit = Edit::ReplaceStatus(policy_status::checked(policy, warnings));
-            apply_edit(objects, clock, &target, &edit).await?;
+            apply_edit(objects, clock, &target, &edit, precondition).await?;
         }
         Action::Delete(target, propagation) => {
-            let deletion = target.deletion(propagation);
-            ignore_gone(objects.delete(&target.resource, &target.namespace, &target.name, &deletion).await)?;
+            delete(objects, &target, target.deletion(propagation), precondition).await?;
         }
         Action::Bind { namespace, pod, uid, node } => {
             ignore_gone(
@@ -276,6 +304,7 @@ async fn apply_edit(
     clock: &dyn Clock,
     target: &Target,
     edit: &Edit,
+    precondition: Option<Precondition>,
 ) -> Result<(), Status> {
     let mut conflict = None;
     for _ in 0..EDIT_ATTEMPTS {
@@ -283,6 +312,9 @@ async fn apply_edit(
         let Some(object) = found.filter(|object| target.uid.is_empty() || object.uid() == target.uid) else {
             return Ok(());
         };
+        if precondition.as_ref().is_some_and(|holds| !holds(&object)) {
+            return Ok(());
+        }
         let mut changed = object.clone();
         edit.apply(&mut changed, clock.now());
         if changed == object {
@@ -298,6 +330,53 @@ async fn apply_edit(
     conflict.map_or(Ok(()), Err)
 }
 
+/// With a precondition, deletes only the very version of the object that has met it.
+async fn delete(
+    objects: &dyn Objects,
+    target: &Target,
+    mut deletion: Deletion,
+    precondition: Option<Precondition>,
+) -> Result<(), Status> {
+    let Target { resource, namespace, name, uid } = target;
+    for _ in 0..EDIT_ATTEMPTS {
+        if let Some(holds) = &precondition {
+            let stored = match objects.get(resource, namespace, name, true).await {
+                Ok(Some(stored)) if stored.uid() == uid && holds(&stored) => stored,
+                other => return ignore_gone(other),
+            };
+            deletion.resource_version = Some(stored.resource_version().to_owned());
+        }
+        match objects.delete(resource, namespace, name, &deletion).await {
+            Err(status) if status.code == 409 && precondition.is_some() => {}
+            outcome => return ignore_gone(outcome),
+        }
+    }
+    Ok(())
+}
+
+/// Lists the objects that go with a deleted namespace, or for "" with the resource's deleted CRD.
+///
+/// Another controller may have finished that deletion, and a user may have used the name again. So the namespace
+/// or CRD is read after the list: if it is being deleted then, none of the listed objects belongs to a successor.
+async fn list_for_deletion(
+    objects: &dyn Objects,
+    resource: &GroupResource,
+    namespace: &str,
+) -> Result<Vec<Value>, Status> {
+    let found = objects.list(resource, namespace).await?;
+    if found.is_empty() {
+        return Ok(found);
+    }
+    let (parent, name) = match namespace {
+        "" => (custom_resources::definitions(), format!("{}.{}", resource.resource, resource.group)),
+        name => (core("namespaces"), name.to_owned()),
+    };
+    match objects.get(&parent, "", &name, true).await? {
+        Some(stored) if stored.deletion_timestamp().is_some() => Ok(found),
+        _ => Err(Status::conflict(&parent.group, &parent.resource, &name, "it is no longer being deleted")),
+    }
+}
+
 /// Asks deletion of everything in a namespace: pods first, the rest when no pod is left.
 async fn empty(objects: &dyn Objects, namespace: &str) -> Report {
     let mut report = Report::default();
@@ -306,7 +385,7 @@ async fn empty(objects: &dyn Objects, namespace: &str) -> Report {
     served.sort_by_key(|resource| resource.name != core("pods"));
     for resource in served {
         empty_resource(objects, &resource.name, namespace, &mut report).await;
-        if resource.name == core("pods") && !report.remaining.is_empty() {
+        if resource.name == core("pods") && report != Report::default() {
             break;
         }
     }
@@ -322,17 +401,23 @@ async fn empty_resource(
     report: &mut Report,
 ) {
     let what = format!("{}.{}", resource.resource, resource.group);
-    let found = match objects.list(resource, namespace).await {
+    let found = match list_for_deletion(objects, resource, namespace).await {
         Ok(found) => found,
         Err(status) => return report.errors.push(status.message),
     };
+    let mut first_error = None;
     for object in found.iter().filter(|object| object.deletion_timestamp().is_none()) {
         let deletion = Target::of(resource, object).deletion(Some(crate::ports::Propagation::Background));
         let deleted = objects.delete(resource, object.namespace(), object.name(), &deletion).await;
-        if let Err(status) = ignore_gone(deleted) {
-            report.errors.push(status.message);
+        let Err(status) = ignore_gone(deleted) else { continue };
+        first_error.get_or_insert(status.message);
+        report.estimate = report.estimate.max(FINALIZER_ESTIMATE);
+        // A dead webhook would cost its timeout for each object, while other namespaces wait.
+        if 500 <= status.code {
+            break;
         }
     }
+    report.errors.extend(first_error);
     let left = if found.is_empty() { Ok(found) } else { objects.list(resource, namespace).await };
     let left = match left {
         Ok(left) => left,

@@ -1,6 +1,7 @@
 //! Each controller over its table, and the shell over stored objects in memory.
 
 mod definitions;
+mod safeguards;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -795,6 +796,12 @@ fn every_controller_is_started() {
     let names: Vec<&str> =
         all(&settings).expect("controllers").iter().map(|controller| controller.name()).collect();
     assert_eq!(names.len(), 14);
+    let mut required = all(&settings).expect("controllers");
+    required.retain(|controller| Selection::parse(&[]).expect("a selection").runs(&**controller));
+    assert_eq!(
+        Vec::from_iter(required.iter().map(|controller| controller.name())),
+        ["system-namespaces", "cluster-defaults", "bootstrap-policy", "custom-resource-naming", "pod-binder"]
+    );
     let distinct: std::collections::BTreeSet<&&str> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     assert_eq!(Propagation::default(), Propagation::Background);

@@ -13,7 +13,7 @@ use coffer_types::{SecretBytes, Value};
 use serde_json::{Map, Value as Json};
 
 use super::root_ca::{self, ClusterCa};
-use super::{Action, Controller, Edit, Event, Mirror, Owner, Target, core};
+use super::{Action, Controller, Edit, Event, Mirror, Optional, Owner, Precondition, Target, core};
 use crate::authn::service_account_username;
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 use crate::tokens::LEGACY_ISSUER;
@@ -157,6 +157,18 @@ impl Controller for TokenSecrets {
             "configmaps" => Interest::Field("metadata.name", root_ca::NAME),
             _ => Interest::Whole,
         }
+    }
+
+    fn optional(&self) -> Option<Optional> {
+        Some(Optional::ServiceAccountToken)
+    }
+
+    /// A Secret that has changed may belong to another account now.
+    fn precondition(&self, action: &Action) -> Option<Precondition> {
+        let (Action::Delete(target, _) | Action::Edit(target, Edit::FillToken(_))) = action else {
+            return None;
+        };
+        Some(self.secrets.unchanged(target))
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

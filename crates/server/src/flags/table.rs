@@ -50,6 +50,7 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
         "kubelet-certificate-authority kubelet-client-certificate kubelet-client-key
         kubelet-preferred-address-types",
     ),
+    (Honoured("read unless --tls-cert-file is set; no certificate is generated"), "cert-dir"),
     (Honoured("process"), "help v version"),
     (Honoured("always on; `false` is ignored with a warning"), "service-account-lookup"),
     (
@@ -74,7 +75,6 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
     ),
     (Ignored("only the limits on requests in flight apply"), "enable-priority-and-fairness?"),
     (Ignored("cross-origin requests are never allowed"), "cors-allowed-origins"),
-    (Ignored("the certificate comes from --tls-cert-file"), "cert-dir"),
     (
         Ignored("connection settings are fixed"),
         "goaway-chance http2-max-streams-per-connection kubelet-timeout max-connection-bytes-per-sec
@@ -136,7 +136,13 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
         ),
         "audit-log-mode",
     ),
-    (Only(&["true"], "the garbage collector always runs"), "enable-garbage-collector?"),
+    (
+        Only(
+            &["true"],
+            "deletions always honour their propagation policy; --controllers turns off the collector",
+        ),
+        "enable-garbage-collector?",
+    ),
     (Only(&["1.37", "kube=1.37"], "the API is always that of 1.37"), "emulated-version"),
     (Only(&["30000-32767"], "the range of node ports is fixed"), "service-node-port-range"),
     (Only(&["NAME=true"], "the set of served APIs is fixed"), "runtime-config"),

@@ -13,8 +13,7 @@ use crate::body::Body;
 use crate::negotiate::{self, Offers};
 use crate::ports::Operation;
 use crate::resources::Resource;
-use crate::resources::info::ResourceInfo;
-use crate::wire::{Wire, undecodable};
+use crate::wire::Wire;
 use crate::{respond, tokens};
 
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
@@ -40,15 +39,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let dry_run = options.dry_run;
     let decoded = wire.decode(&body, media)?;
     let mut scope = Scope::of_call(call, resource, options);
-    let (kind, unknown) = (decoded.object.kind().to_owned(), decoded.strict.join(", "));
-    let mut object = scope.take_strict(decoded).map_err(|status| {
-        // What is posted to a subresource is of another kind.
-        if subresource.is_empty() {
-            return status;
-        }
-        let described = ResourceInfo { kind, ..resource.info.clone() };
-        undecodable(&described, &format!("strict decoding error: {unknown}"))
-    })?;
+    let mut object = scope.take_strict(decoded)?;
     if object.kind() == "TokenRequest" {
         tokens::request::set_defaults(&mut object);
     }

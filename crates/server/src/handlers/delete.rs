@@ -211,7 +211,7 @@ fn preconditions(options: &DeleteOptions) -> Preconditions {
 }
 
 /// UID and version must be what the client expects.
-fn check_preconditions(
+pub(super) fn check_preconditions(
     scope: &Scope<'_>,
     options: &DeleteOptions,
     object: &Value,

@@ -6,8 +6,8 @@ use http::{Method, Response};
 
 use super::call::Call;
 use super::{
-    bind, create, create_only, delete, delete_collection, get, list, patch, pod_log, pod_stream, scale,
-    update, watch,
+    bind, create, create_only, delete, delete_collection, evict, get, list, patch, pod_log, pod_stream,
+    scale, update, watch,
 };
 use crate::body::Body;
 use crate::resources::Resource;
@@ -29,6 +29,11 @@ async fn route(call: &mut Call) -> Result<Response<Body>, Status> {
     let Some(resource) = resources.find(&group, &version, &call.info.resource).cloned() else {
         let built_in = resources.groups().iter().any(|served| served.name == group)
             && !resources.is_custom_group(&group);
+        if !built_in && !resources.has_definitions {
+            // A garbage collector would take a 404 to mean that an owner is gone, and delete its dependents.
+            let why = "the CustomResourceDefinitions are not loaded";
+            return Err(Status::new(503, "ServiceUnavailable", why).retry_after(1));
+        }
         return if built_in { Err(respond::no_such_resource()) } else { Ok(respond::page_not_found()) };
     };
     drop(resources);
@@ -59,6 +64,7 @@ async fn route(call: &mut Call) -> Result<Response<Body>, Status> {
             Box::pin(create_only::handle(call, &resource))
         }
         ("binding", "create") => Box::pin(bind::handle(call, &resource)),
+        ("eviction", "create") => Box::pin(evict::handle(call, &resource)),
         ("scale", verb) if resource.scale.is_some() => Box::pin(scale_of(call, &resource, verb)),
         ("log", "get") => Box::pin(pod_log::handle(call, &resource)),
         ("attach" | "exec" | "portforward", _) => Box::pin(pod_stream::handle(call, &resource)),

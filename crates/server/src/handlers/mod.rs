@@ -9,6 +9,7 @@ mod create_only;
 pub(crate) mod delete;
 mod delete_collection;
 pub(crate) mod dispatch;
+mod evict;
 mod finalizers;
 mod forms;
 mod get;

@@ -31,26 +31,35 @@ const MANAGER: &str = "kube-apiserver";
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
 /// [`Objects`] over the served resources; usable once the server exists.
-pub(crate) struct StoredObjects(Arc<SetOnce<Arc<Server>>>);
+pub(crate) struct StoredObjects {
+    server: Arc<SetOnce<Arc<Server>>>,
+    /// The user under whom deletions pass admission. Without one they skip it.
+    deleter: Option<UserInfo>,
+}
 
 impl StoredObjects {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(SetOnce::new()))
+        Self { server: Arc::new(SetOnce::new()), deleter: None }
+    }
+
+    pub(crate) fn deleting_as(server: Arc<Server>, deleter: UserInfo) -> Self {
+        Self { server: Arc::new(SetOnce::from(server)), deleter: Some(deleter) }
     }
 
     /// Gives access to the server, once.
     pub(crate) fn connect(&self, server: Arc<Server>) {
-        if self.0.set(server).is_err() {
+        if self.server.set(server).is_err() {
             tracing::error!("the server was connected twice");
         }
     }
 
     fn server(&self) -> Result<&Arc<Server>, Status> {
-        self.0.get().ok_or_else(|| Status::new(503, "ServiceUnavailable", "the server is starting"))
+        self.server.get().ok_or_else(|| Status::new(503, "ServiceUnavailable", "the server is starting"))
     }
 
     fn resource(&self, name: &GroupResource) -> Result<Arc<Resource>, Status> {
-        let found = self.server()?.resources.preferred(name);
+        let served = self.server()?.resources.load();
+        let found = served.preferred(name).or_else(|| served.unserved.get(name)).cloned();
         found.ok_or_else(|| Status::not_found(&name.group, &name.resource, ""))
     }
 
@@ -61,20 +70,15 @@ impl StoredObjects {
         let found = self.server()?.resources.load().find(&name.group, version, &name.resource).cloned();
         found.ok_or_else(|| Status::not_found(&name.group, &name.resource, ""))
     }
-
-    async fn list_at(
-        &self,
-        resource: &GroupResource,
-        namespace: &str,
-        at: ReadAt,
-    ) -> Result<Vec<Value>, Status> {
-        let resource = self.resource(resource)?;
-        let page = resource.registry()?.list(everything(namespace, at)).await?;
-        page.items.iter().map(|stored| resource.wire.read(stored)).collect()
-    }
 }
 
-fn scope<'a>(
+pub(super) async fn list(resource: &Resource, namespace: &str, at: ReadAt) -> Result<Vec<Value>, Status> {
+    let page = resource.registry()?.list(everything(namespace, at)).await?;
+    page.items.iter().map(|stored| resource.wire.read(stored)).collect()
+}
+
+/// A write by the server itself.
+pub(super) fn scope<'a>(
     server: &'a Server,
     resource: &'a Resource,
     verb: &str,
@@ -149,11 +153,11 @@ impl Objects for StoredObjects {
     }
 
     async fn list(&self, resource: &GroupResource, namespace: &str) -> Result<Vec<Value>, Status> {
-        self.list_at(resource, namespace, ReadAt::Latest).await
+        list(&*self.resource(resource)?, namespace, ReadAt::Latest).await
     }
 
     async fn cached(&self, resource: &GroupResource, namespace: &str) -> Result<Vec<Value>, Status> {
-        self.list_at(resource, namespace, ReadAt::Any).await
+        list(&*self.resource(resource)?, namespace, ReadAt::Any).await
     }
 
     async fn create(&self, resource: &GroupResource, mut object: Value) -> Result<Value, Status> {
@@ -195,6 +199,10 @@ impl Objects for StoredObjects {
     ) -> Result<(), Status> {
         let resource = self.resource(resource)?;
         let mut scope = scope(self.server()?, &resource, "delete", namespace, name, "");
+        if let Some(deleter) = &self.deleter {
+            scope.attributes.user = deleter.clone();
+            scope.admission = true;
+        }
         let policy = deletion.propagation.map(|propagation| {
             match propagation {
                 Propagation::Background => "Background",
@@ -214,7 +222,7 @@ impl Objects for StoredObjects {
 
     fn watch(&self, resource: &GroupResource, interest: Interest) -> BoxStream<'static, Change> {
         let state =
-            Watching { server: Arc::clone(&self.0), resource: resource.clone(), interest, open: None };
+            Watching { server: Arc::clone(&self.server), resource: resource.clone(), interest, open: None };
         stream::unfold(state, |mut state| async move {
             match state.next().await {
                 Some(change) => Some((change, state)),

@@ -42,7 +42,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) manager: String,
     /// Whether managedFields are kept at all: an object that is too large for the store goes without.
     pub(crate) tracks_fields: bool,
-    /// Whether admission is asked; the server's own writes are always allowed.
+    /// Whether admission is asked; most of the server's own writes skip it.
     pub(crate) admission: bool,
     /// When the request must have been answered, on the monotonic clock.
     pub(crate) deadline: Option<Duration>,
@@ -87,9 +87,12 @@ impl<'a> Scope<'a> {
                     self.warnings.extend(texts);
                 }
                 FieldValidation::Strict => {
-                    let info = &self.resource.info;
+                    let mut info = self.resource.info.clone();
+                    if let Some(subresource) = self.resource.info.subresource(&self.subresource) {
+                        info.kind.clone_from(&subresource.kind);
+                    }
                     return Err(crate::wire::undecodable(
-                        info,
+                        &info,
                         &format!("strict decoding error: {}", decoded.strict.join(", ")),
                     ));
                 }

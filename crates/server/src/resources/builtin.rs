@@ -43,6 +43,11 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Built> {
     BUILT_IN.iter().chain(super::stored::STORED)
 }
 
+/// Whether a built-in resource has this name. A CRD can have it too, for example one from before its API was built in.
+pub(crate) fn contains(group: &str, plural: &str) -> bool {
+    all().any(|built| built.group == group && built.plural == plural)
+}
+
 const BUILT_IN: &[Built] = &[
     core("ConfigMap", "configmaps", "configmap", &["cm"], "core.ConfigMap"),
     Built {
@@ -73,6 +78,7 @@ const BUILT_IN: &[Built] = &[
         subresources: &[
             stream("attach", "PodAttachOptions"),
             Sub { name: "binding", body: None, kind: "Binding", verbs: REVIEW },
+            Sub { name: "eviction", body: Some(("policy", "v1")), kind: "Eviction", verbs: REVIEW },
             stream("exec", "PodExecOptions"),
             Sub { name: "log", body: None, kind: "Pod", verbs: &["get"] },
             stream("portforward", "PodPortForwardOptions"),

@@ -21,7 +21,7 @@ use super::info::{Behaviour, ResourceInfo, SubresourceInfo};
 use super::printer::Printer;
 use super::scale::Scale;
 use super::strategy::Strategy;
-use super::{CustomGroup, Resource};
+use super::{CustomGroup, Resource, Unserved, builtin};
 use crate::conversion::Converter;
 use crate::conversion::registry::Converted;
 use crate::crd::columns::Columns;
@@ -46,6 +46,13 @@ fn definitions() -> GroupResource {
     GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions")
 }
 
+/// Whether a CRD gets a store. One with the name of a built-in resource does not: it would share that resource's
+/// store, and its deletion would delete the built-in objects.
+pub(crate) fn has_store(definition: &Value) -> bool {
+    let group = definition.str_at(&["spec", "group"]);
+    is_established(definition) && !builtin::contains(group, definition.str_at(&["spec", "names", "plural"]))
+}
+
 /// Follows the definitions.
 pub(crate) struct CustomResources {
     server: Arc<Server>,
@@ -66,6 +73,8 @@ struct Opened {
     /// What its cache knows of the objects.
     selection: Vec<Value>,
     codec: Arc<CustomCodec>,
+    /// The storage version, if no version is served. Its objects still have to be deleted with the CRD.
+    unserved: Option<Arc<Resource>>,
 }
 
 impl CustomResources {
@@ -114,7 +123,7 @@ impl CustomResources {
             let current = self.served.remove(&name).filter(|resources| {
                 resources.first().is_some_and(|one| one.definition_version == definition.resource_version())
             });
-            if !is_established(&definition) {
+            if !has_store(&definition) {
                 continue;
             }
             match current.map_or_else(|| self.resources(&definition), Ok) {
@@ -133,7 +142,9 @@ impl CustomResources {
             stays
         });
         let all = self.served.values().flatten().cloned().collect();
-        self.server.resources.set_custom(all, self.groups());
+        let unserved = self.opened.values().filter_map(|opened| opened.unserved.clone());
+        let unserved: Unserved = unserved.map(|resource| (resource.info.name(), resource)).collect();
+        self.server.resources.set_custom(all, self.groups(), unserved);
     }
 
     fn groups(&self) -> Vec<CustomGroup> {
@@ -168,6 +179,7 @@ impl CustomResources {
             uid: definition.uid().to_owned(),
             selection,
             codec: Arc::clone(&codec),
+            unserved: None,
         };
         self.opened.insert(name.to_owned(), opened);
         codec
@@ -234,10 +246,10 @@ impl CustomResources {
             items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
         };
         let mut resources = Vec::new();
-        for version in versions {
-            if version.get("served").and_then(Value::as_bool) != Some(true) {
-                continue;
-            }
+        let has = |version: &Value, flag: &str| version.get(flag).and_then(Value::as_bool) == Some(true);
+        let is_served = versions.iter().any(|version| has(version, "served"));
+        let flag = if is_served { "served" } else { "storage" };
+        for version in versions.iter().filter(|version| has(version, flag)) {
             let name = version.str_at(&["name"]).to_owned();
             let scale = ScalePaths::of_version(version);
             let has_status = version.at(&["subresources", "status"]).is_some_and(|status| !status.is_null());
@@ -292,6 +304,9 @@ impl CustomResources {
                 deprecation: deprecation(version, versions, &group, &kind),
                 definition_version: definition.resource_version().to_owned(),
             }));
+        }
+        if let Some(opened) = self.opened.get_mut(definition.name()) {
+            opened.unserved = resources.pop_if(|_| !is_served);
         }
         Ok(resources)
     }

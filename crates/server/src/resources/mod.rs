@@ -72,12 +72,19 @@ pub(crate) struct Served {
     /// Everything, in each version.
     pub(crate) versions: Arc<[ServedResource]>,
     resources: BTreeMap<(String, String, String), Arc<Resource>>,
+    /// Whether the CRDs have been read since the start. Until then, a missing resource may still exist.
+    pub(crate) has_definitions: bool,
+    /// The custom resources without a served version, which only the server itself reaches.
+    pub(crate) unserved: Unserved,
     /// Groups of custom resources.
     custom_groups: Vec<CustomGroup>,
     /// What tells a version of an OpenAPI document from the one before, by its path; found out when
     /// somebody asks.
     pub(crate) openapi: OnceLock<BTreeMap<String, String>>,
 }
+
+/// Custom resources in their storage versions.
+pub(crate) type Unserved = BTreeMap<GroupResource, Arc<Resource>>;
 
 /// A group that only custom resources have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -204,7 +211,12 @@ impl Resources {
     }
 
     /// Replaces all custom resources. A built-in resource cannot be replaced.
-    pub(crate) fn set_custom(&self, custom: Vec<Arc<Resource>>, groups: Vec<CustomGroup>) {
+    pub(crate) fn set_custom(
+        &self,
+        custom: Vec<Arc<Resource>>,
+        groups: Vec<CustomGroup>,
+        unserved: Unserved,
+    ) {
         let _writing = self.writing.lock();
         let current = self.served.load();
         let mut resources: BTreeMap<_, _> = current
@@ -216,7 +228,11 @@ impl Resources {
         for resource in custom {
             resources.entry(key(&resource.info)).or_insert(resource);
         }
-        self.served.store(Arc::new(Served::new(resources, groups)));
+        self.served.store(Arc::new(Served {
+            has_definitions: true,
+            unserved,
+            ..Served::new(resources, groups)
+        }));
     }
 }
 

@@ -159,7 +159,7 @@ impl Pipeline {
                 tracing::warn!(
                     method = %parts.method, path = parts.uri.path(), code = status.code,
                     user = record.user(), authenticator = record.authenticator(),
-                    internal = status.internal.as_deref().unwrap_or_default(), "request failed"
+                    internal = crate::cause::for_log(&status), "request failed"
                 );
             }
             record.refusal(&status, &parts, &query)

@@ -1,0 +1,45 @@
+//! What the log says about the cause of a failure.
+
+use coffer_types::Status;
+
+/// A message can quote a part of the request, such as its path, so a client could fill the log with it.
+const MAX_CHARACTERS: usize = 500;
+
+/// The internal cause, or else the client's message.
+///
+/// The message ends at a webhook's name, because a webhook's own text may quote the Secret that it was sent.
+pub(crate) fn for_log(status: &Status) -> &str {
+    if let Some(internal) = &status.internal {
+        return internal;
+    }
+    let message = status.message.as_str();
+    let foreign = message.find("webhook ").and_then(|start| Some(start + message[start..].find(": ")?));
+    let own = &message[..foreign.unwrap_or(message.len())];
+    own.char_indices().nth(MAX_CHARACTERS).map_or(own, |(end, _)| &own[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_has_a_cause_without_the_text_of_a_webhook() {
+        let longest = "é".repeat(MAX_CHARACTERS);
+        for (status, expected) in [
+            (Status::plain("etcdserver: request timed out"), "etcdserver: request timed out"),
+            (Status::plain("hidden").with_internal("no key"), "no key"),
+            (
+                Status::plain("admission webhook \"a\" denied the request: hunter2"),
+                "admission webhook \"a\" denied the request",
+            ),
+            (
+                Status::internal("conversion webhook for a failed: hunter2"),
+                "Internal error occurred: conversion webhook for a failed",
+            ),
+            (Status::plain(&longest), &longest),
+            (Status::plain(format!("{longest}é")), &longest),
+        ] {
+            assert_eq!(for_log(&status), expected);
+        }
+    }
+}

@@ -36,6 +36,7 @@
 //! # }
 //! ```
 
+mod bootstrap;
 pub mod certificate;
 mod data_dir;
 pub mod encryption;
@@ -48,6 +49,7 @@ mod server;
 #[cfg(test)]
 mod slow_store;
 pub mod store;
+mod takeover;
 mod watched_file;
 
 pub use data_dir::DataDir;

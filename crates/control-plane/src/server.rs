@@ -12,7 +12,7 @@ use coffer_server::access::Access;
 use coffer_server::admission::{Dependencies, Plugins};
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
-use coffer_server::controllers;
+use coffer_server::controllers::{self, Controller, Optional, Selection};
 use coffer_server::endpoints::Reconciler;
 use coffer_server::health::HealthCheck;
 use coffer_server::kubelet::Kubelets;
@@ -28,15 +28,20 @@ use coffer_types::time::Clock;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::bootstrap::Bootstrap;
 use crate::encryption::Configured;
 use crate::error::{Error, ErrorKind};
 use crate::key_guard;
 use crate::policy::{self, CheckTimeouts};
 use crate::routes::{at_rest, audit, backup, in_use, stored};
 use crate::store::StorageSettings;
+use crate::takeover::Survey;
 
 /// How long the server may take until every cache is filled.
 const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_POLL: Duration = Duration::from_millis(2);
+/// kube-controller-manager's delay. No other server can share the embedded store, which therefore needs none.
+const NAMESPACE_DELETION_DELAY: Duration = Duration::from_secs(5);
 
 /// What an API server is started with.
 #[non_exhaustive]
@@ -52,6 +57,8 @@ pub struct ServerOptions {
     pub access: Access,
     /// The admission plugins.
     pub admission: Plugins,
+    /// Which of kube-controller-manager's loops run in this server.
+    pub controllers: Selection,
     /// The limits and other settings of the HTTP server.
     pub serving: Options,
     /// The address to publish in the kubernetes Service.
@@ -79,6 +86,7 @@ impl ServerOptions {
             storage: StorageSettings::default(),
             access: Access::default(),
             admission: Plugins::default(),
+            controllers: Selection::default(),
             serving: Options::default(),
             endpoint: None,
             kubelets: None,
@@ -99,6 +107,7 @@ pub struct ControlPlane {
     pub metrics: Arc<MetricsRegistry>,
     pub(crate) objects: Arc<dyn Objects>,
     tasks: JoinSet<()>,
+    survey: Survey,
     guard: Arc<key_guard::Guard>,
     endpoints: Option<Reconciler>,
     stop: CancellationToken,
@@ -115,7 +124,8 @@ impl ControlPlane {
             prefix,
             encryption,
             security,
-            access,
+            mut access,
+            controllers: selection,
             clock,
             random,
             storage: settings,
@@ -146,6 +156,13 @@ impl ControlPlane {
         })
         .map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
         let objects = foundation.objects();
+        if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
+            access.namespace_deletion_delay = access.namespace_deletion_delay.max(NAMESPACE_DELETION_DELAY);
+        }
+        if !selection.contains(Optional::LegacyTokenCleaner) {
+            // A period of zero still tracks the use of tokens, which is kube-apiserver's part.
+            access.legacy_token_period = access.legacy_token_period.and(Some(Duration::ZERO));
+        }
         let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
             .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
         let mut policy = policy::policy(&security);
@@ -172,6 +189,9 @@ impl ControlPlane {
             policy.routes.push(in_use::route(encryption.clone(), watched));
             policy.health_checks.push(guard.clone());
         }
+        let policy_fed = Arc::new(AtomicBool::new(false));
+        let policy_ready = [policy_fed.clone(), security.policy_ready];
+        policy.health_checks.push(Arc::new(Bootstrap::new(objects.clone(), policy_ready.clone())));
         let timeouts = CheckTimeouts::new(settings.health_timeout, settings.ready_timeout);
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, timeouts));
         policy.health_checks.extend(encryption.health_checks());
@@ -190,22 +210,29 @@ impl ControlPlane {
             tasks.spawn(guard.clone().run());
         }
         tasks.spawn(access.run(objects.clone(), clock.clone()));
-        let policy_fed = Arc::new(AtomicBool::new(false));
-        tasks.spawn(controllers::feed_policy(security.rbac, objects.clone(), policy_fed.clone()));
+        tasks.spawn(controllers::feed_policy(security.rbac, objects.clone(), policy_fed));
         tasks.spawn(controllers::feed_node_graph(security.node, objects.clone()));
-        for controller in security.controllers {
-            tasks.spawn(controllers::run(controller, objects.clone(), clock.clone()));
+        for controller in security.controllers.into_iter().filter(|controller| selection.runs(&**controller))
+        {
+            match controller.optional().and_then(Optional::deletes_as) {
+                Some(account) => tasks.spawn(run_deleter(controller, account, server.clone(), clock.clone())),
+                None => tasks.spawn(controllers::run(controller, objects.clone(), clock.clone())),
+            };
         }
+        let runs_controllers = !selection.is_empty();
+        let survey =
+            Survey { objects: objects.clone(), storage: storage.clone(), clusters, prefix, runs_controllers };
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
         Ok(Self {
             server,
             metrics,
             objects,
             tasks,
+            survey,
             guard,
             endpoints,
             stop,
-            policy: [policy_fed, security.policy_ready],
+            policy: policy_ready,
             clock,
         })
     }
@@ -219,10 +246,15 @@ impl ControlPlane {
                 let message = format!("the store did not respond within {} s", READY_LIMIT.as_secs());
                 return Err(Error::new(ErrorKind::NotReady, message));
             }
-            self.clock.sleep(Duration::from_millis(2)).await;
+            self.clock.sleep(READY_POLL).await;
         }
         self.guard.cleared().await;
         Ok(())
+    }
+
+    /// Describes what the stored cluster uses and this server cannot serve. Call it once the server is ready.
+    pub async fn unsupported(&self) -> Vec<String> {
+        self.survey.findings().await
     }
 
     /// Keeps this server in the endpoints of the kubernetes Service until it stops.
@@ -241,4 +273,18 @@ impl ControlPlane {
         }
         self.server.shutdown();
     }
+}
+
+/// Runs a loop that deletes objects of every kind. Before the CRDs are loaded, it would take a namespace for empty,
+/// or release an owner whose custom dependents it has not orphaned yet.
+async fn run_deleter(
+    controller: Box<dyn Controller>,
+    account: &str,
+    server: ApiServer,
+    clock: Arc<dyn Clock>,
+) {
+    while !server.ready() {
+        clock.sleep(READY_POLL).await;
+    }
+    controllers::run(controller, server.objects_deleting_as(account), clock).await;
 }

@@ -1,5 +1,6 @@
 //! The flags of `coffer apiserver`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -80,12 +81,34 @@ pub(crate) struct Apiserver {
     pub(crate) token_auth_file: Option<PathBuf>,
 
     /// Certificate of the server
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_cert_file: PathBuf,
+    #[arg(
+        long,
+        value_name = "FILE",
+        required_unless_present = "cert_dir",
+        requires = "tls_private_key_file"
+    )]
+    tls_cert_file: Option<PathBuf>,
 
     /// Key of the server's certificate
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_private_key_file: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "cert_dir", requires = "tls_cert_file")]
+    tls_private_key_file: Option<PathBuf>,
+
+    /// Directory with apiserver.crt and apiserver.key, instead of --tls-cert-file and its key
+    #[arg(long, value_name = "DIR")]
+    cert_dir: Option<OsString>,
+
+    /// Loops of kube-controller-manager to run: * is all, NAME adds one, -NAME omits one, and none runs only what
+    /// kube-apiserver does
+    #[arg(
+        long,
+        value_name = "NAME,…",
+        value_delimiter = ',',
+        default_value = "*",
+        allow_hyphen_values = true,
+        env = "COFFER_CONTROLLERS",
+        hide_env_values = true
+    )]
+    pub(crate) controllers: Vec<String>,
 
     #[command(flatten)]
     pub(crate) serving: ServingFlags,
@@ -194,6 +217,15 @@ impl Apiserver {
             3..6 => "debug",
             _ => "trace",
         })
+    }
+
+    /// The files of the serving certificate and of its key, each with the flag that selects it.
+    pub(crate) fn serving_files(&self) -> [(&'static str, PathBuf); 2] {
+        if let (Some(certificate), Some(key)) = (&self.tls_cert_file, &self.tls_private_key_file) {
+            return [("--tls-cert-file", certificate.clone()), ("--tls-private-key-file", key.clone())];
+        }
+        let directory = PathBuf::from(self.cert_dir.clone().unwrap_or_default());
+        ["apiserver.crt", "apiserver.key"].map(|name| ("--cert-dir", directory.join(name)))
     }
 
     /// The host and port in URLs that point to this server.

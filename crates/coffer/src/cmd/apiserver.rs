@@ -11,6 +11,7 @@ use coffer_control_plane::{Announcement, ControlPlane, Error, ServerOptions, cer
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::admission::Enabled;
+use coffer_server::controllers::Optional;
 use coffer_server::endpoints::is_publishable;
 use coffer_server::flags::Review;
 use coffer_server::kubelet::Kubelets;
@@ -48,18 +49,14 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         .next("specify the file to reload with --encryption-provider-config"));
     }
     flags.data_dir.as_deref().map_or(Ok(()), refuse_directory_of_up)?;
+    let [(certificate_flag, certificate_file), (key_flag, key_file)] = flags.serving_files();
     let security = security(flags)?;
     let certificate = certificate::from_pem(
-        &format!(
-            "--tls-cert-file {}, --tls-private-key-file {}",
-            flags.tls_cert_file.display(),
-            flags.tls_private_key_file.display()
-        ),
-        &read_for("--tls-cert-file", &flags.tls_cert_file)?,
-        &SecretBytes::new(read_for("--tls-private-key-file", &flags.tls_private_key_file)?),
+        &format!("{certificate_flag} {}, {key_flag} {}", certificate_file.display(), key_file.display()),
+        &read_for(certificate_flag, &certificate_file)?,
+        &SecretBytes::new(read_for(key_flag, &key_file)?),
     )?;
-    let _reloading =
-        certificate::follow(&certificate, &flags.tls_cert_file, &flags.tls_private_key_file, &clock);
+    let _reloading = certificate::follow(&certificate, &certificate_file, &key_file, &clock);
     audit_log::create_directory(&flags.audit_log)?;
     let audit_log = audit_log::open(&flags.audit_log)?;
     let gates = FeatureGates::parse(&gates)?;
@@ -75,7 +72,9 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     };
     let mut access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
     access.keep_root_ca(certificate.clone(), clock.clone());
-    if !certificate.is_verified_by(&security.root_ca, clock.now()) {
+    if customization.controllers.contains(Optional::RootCa)
+        && !certificate.is_verified_by(&security.root_ca, clock.now())
+    {
         review.ignored.push(
             "pods may be unable to verify this server: put the CA of --tls-cert-file into the ConfigMap kube-system/kube-root-ca.crt".to_owned(),
         );
@@ -93,6 +92,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     options.storage = (&flags.storage).into();
     options.access = access;
     options.admission = customization.admission;
+    options.controllers = customization.controllers;
     options.serving = customization.serving;
     options.endpoint = endpoint(flags, address, &mut review);
     options.kubelets = kubelets(flags)?;
@@ -107,6 +107,9 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let ready = async {
         control_plane.wait_ready().await?;
         control_plane.publish_endpoint();
+        for finding in control_plane.unsupported().await {
+            say(&format!("coffer: warning: {finding}"));
+        }
         say(&format!("coffer: https://{address} is ready"));
         std::future::pending::<Result<(), Failure>>().await
     };
@@ -222,9 +225,10 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
         None => None,
     };
     // Clients inside verify the server with the CA of its certificate; without one that is the certificate itself.
+    let [(certificate_flag, certificate_file), _] = flags.serving_files();
     let root_ca = match &client_ca {
         Some(ca) => ca.clone(),
-        None => read_for("--tls-cert-file", &flags.tls_cert_file)?,
+        None => read_for(certificate_flag, &certificate_file)?,
     };
     Ok(SecurityConfig {
         client_ca,

@@ -5,6 +5,7 @@ use std::path::Path;
 use coffer_config::admission::AdmissionConfiguration;
 use coffer_server::admission::Plugins;
 use coffer_server::admission::selection::Selection;
+use coffer_server::controllers;
 use coffer_server::flags::Review;
 use coffer_server::serve::options::Options;
 
@@ -15,6 +16,7 @@ use crate::{config_files, environment};
 /// The settings that only `coffer apiserver` changes.
 pub(crate) struct Customization {
     pub(crate) admission: Plugins,
+    pub(crate) controllers: controllers::Selection,
     pub(crate) serving: Options,
 }
 
@@ -24,6 +26,8 @@ impl Customization {
         let serving = flags.serving.options().map_err(|error| review.rejected.push(error));
         let selection = Selection::parse(&flags.enable_admission_plugins, &flags.disable_admission_plugins)
             .map_err(|errors| review.rejected.extend(errors));
+        let controllers = controllers::Selection::parse(&flags.controllers)
+            .map_err(|error| review.rejected.push(format!("--controllers or COFFER_CONTROLLERS: {error}")));
         if flags.audit_log.audit_policy_file.is_some() && flags.audit_log.audit_log_path.is_none() {
             review
                 .rejected
@@ -33,7 +37,9 @@ impl Customization {
             review.rejected.push("--endpoint-reconciler-type: must be lease or none".to_owned());
         }
         let files = check_unused_files(flags, review);
-        let (Ok(serving), Ok(selection), []) = (serving, selection, review.rejected.as_slice()) else {
+        let (Ok(serving), Ok(selection), Ok(controllers), []) =
+            (serving, selection, controllers, review.rejected.as_slice())
+        else {
             return Err(Failure::usage(review.rejected.join("\ncoffer: "))
                 .next("remove or correct these flags; docs/reference/apiserver-flags.md lists all flags"));
         };
@@ -44,7 +50,7 @@ impl Customization {
         }
         let mut admission = plugins(flags, selection, review)?;
         admission.deny_privileged = !flags.allow_privileged;
-        Ok(Self { admission, serving })
+        Ok(Self { admission, controllers, serving })
     }
 }
 

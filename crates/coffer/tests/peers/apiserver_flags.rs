@@ -87,6 +87,7 @@ fn all_rejected_flags_are_reported_at_once() {
         ("enable-admission-plugins", "ImagePolicyWebhook"),
         ("disable-admission-plugins", "PodSecurityPolicy"),
         ("tls-cipher-suites", "ROT13"),
+        ("controllers", "*,-deployment"),
         ("audit-policy-file", "policy"),
         ("endpoint-reconciler-type", "master-count"),
     ];

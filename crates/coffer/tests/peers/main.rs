@@ -41,6 +41,7 @@ mod python;
 mod readiness;
 mod release;
 mod reload;
+mod replacement;
 mod requests;
 mod restart;
 mod roles;

@@ -8,6 +8,7 @@
 //! `tmp/differential`.
 
 mod answer;
+mod eviction;
 mod known;
 mod protobuf;
 mod request;

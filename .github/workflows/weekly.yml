@@ -55,6 +55,7 @@ jobs:
           - delivery
           - differential
           - dr
+          - envtest
           - etcd
           - features
           - fuzz --minutes 5

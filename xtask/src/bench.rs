@@ -158,7 +158,7 @@ pub(crate) fn demo() -> anyhow::Result<()> {
 }
 
 /// The most memory that a process has used, in kB.
-fn high_water(status: &Path) -> Option<u64> {
+pub(crate) fn high_water(status: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(status).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     line.trim().strip_suffix(" kB")?.trim().parse().ok()

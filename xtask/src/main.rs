@@ -14,6 +14,7 @@ mod crds;
 mod cycles;
 mod deny;
 mod dist;
+mod envtest;
 mod files;
 mod fuzz;
 mod generate;

@@ -6,8 +6,9 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::cluster::Maker;
 use crate::{
-    api, arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, fuzz, generate,
-    gitops, keys, kubernetes, lint, node, peers, restart, rotate, site, suites, templates, test, trace,
+    api, arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, envtest, fuzz,
+    generate, gitops, keys, kubernetes, lint, node, peers, restart, rotate, site, suites, templates, test,
+    trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -125,6 +126,8 @@ pub(crate) enum Conformance {
     Backup,
     /// Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
     Etcd,
+    /// Run controller-runtime's own suites under envtest, on kube-apiserver and on Coffer
+    Envtest,
     /// Simulate the replicator, and run the disaster-recovery runbooks on each server; kube-apiserver (1.34) runs
     /// with its controllers and needs micromamba
     Dr(keys::Choice<keys::DrPart>),
@@ -242,6 +245,8 @@ pub(crate) enum Bench {
     Trip,
     /// Compare writes, reads, memory and start-up time with kube-apiserver
     Store,
+    /// Compare the start, the memory and a test suite under envtest with kube-apiserver
+    Envtest,
     /// Compare replication with etcdctl make-mirror
     Sync {
         /// Numbers of keys; defaults to 20000 and 200000
@@ -341,6 +346,7 @@ impl Conformance {
             Self::Long { filters } => test::long(&borrow(&filters)),
             Self::Linearizability { minutes } => conformance::linearizability(minutes),
             Self::Backup => conformance::backup(),
+            Self::Envtest => envtest::conformance(),
             Self::Etcd => conformance::etcd(),
             Self::Dr(choice) => keys::dr(&choice),
             Self::Upgrade => keys::upgrade(),
@@ -382,6 +388,7 @@ impl Bench {
     fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Trip => bench::trip(),
+            Self::Envtest => envtest::bench(),
             Self::Store => bench::store(),
             Self::Sync { sizes } => bench::sync(&sizes),
             Self::Node { pods } => node::bench(pods),

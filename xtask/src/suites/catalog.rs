@@ -95,6 +95,12 @@ pub(super) const SUITES: &[Suite] = &[
         paths: &["deploy", "peers", "crates/coffer/tests", "crates/keys/tests", "docs/encryption"],
     },
     Suite {
+        arguments: "envtest",
+        method: "four suites of controller-runtime 0.25, unchanged, compared with kube-apiserver",
+        package: Some("coffer"),
+        paths: &["peers"],
+    },
+    Suite {
         arguments: "etcd",
         method: "etcd 3.5.35, 3.6.16 and 3.7.3; 3.4.23 without watch progress requests",
         package: Some("coffer-store"),

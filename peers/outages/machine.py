@@ -20,7 +20,8 @@ CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 # For a step of a set-up, whose time is no result.
 SETUP_SECONDS = 400
 # Nothing else listens in the namespace, and ephemeral ports begin above these.
-PORTS = itertools.count(20000)
+# OpenBao also takes the port after each of its own.
+PORTS = itertools.count(20000, 2)
 NAMES: dict[str, tuple[str, ...]] = {}
 NAMES_LOCK = threading.Lock()
 

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
+import connections
 import failures
 import machine
 import programs
@@ -24,7 +25,7 @@ import watches
 from lab import Case, Cluster
 
 CASES: dict[str, Callable[[Case], None]] = {
-    case.__name__: case for module in (watches, programs, failures) for case in module.CASES
+    case.__name__: case for module in (watches, programs, failures, connections) for case in module.CASES
 }
 # These keep the machine busy, and would distort the times of the others.
 LAST = {"helm_releases"}

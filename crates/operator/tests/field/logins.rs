@@ -196,8 +196,9 @@ async fn validations_keep_a_login_until_it_stops_working() {
 #[tokio::test]
 async fn a_requested_refresh_does_not_wait_for_the_old_status_of_its_store() {
     let (world, vault) = world();
-    world.api.put(ES, "ns", "requested", external_secret("bao", "1h", &["k=plum#k"]));
     let operator = start(&world, VALIDATION_INTERVAL).await;
+    world.api.put(ES, "ns", "requested", external_secret("bao", "1h", &["k=plum#k"]));
+    world.settle().await;
     let role = vault.lock().role.take();
     force_sync(&world, STORES, "bao");
     world.settle().await;

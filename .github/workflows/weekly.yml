@@ -62,6 +62,7 @@ jobs:
           - gitops
           - install
           - keys
+          - kms
           - kubernetes
           - kubernetes --alone
           - kubernetes --json

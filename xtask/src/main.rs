@@ -20,6 +20,7 @@ mod fuzz;
 mod generate;
 mod gitops;
 mod keys;
+mod kms;
 mod kubernetes;
 mod lint;
 mod node;

@@ -7,8 +7,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::cluster::Maker;
 use crate::{
     api, arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, envtest, fuzz,
-    generate, gitops, keys, kubernetes, lint, node, peers, restart, rotate, site, suites, templates, test,
-    trace,
+    generate, gitops, keys, kms, kubernetes, lint, node, peers, restart, rotate, site, suites, templates,
+    test, trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -106,6 +106,8 @@ pub(crate) enum Conformance {
     Install,
     /// Install the chart from a registry, and feed it with Flux, on the upstream kubelet (needs root)
     Gitops(gitops::Arguments),
+    /// Encrypt a kubeadm node through the KMS plugin and OpenBao, and break both (needs root)
+    Kms(kms::Arguments),
     /// Run the peer tests and their long variants against a live kube-apiserver
     Differential {
         /// Run only the tests whose CRATE/TARGET::NAME contains one of these
@@ -341,6 +343,7 @@ impl Conformance {
             Self::Api => api::conformance(),
             Self::Packages { parts } => dist::conformance(&parts),
             Self::Install => chart::conformance(),
+            Self::Kms(arguments) => kms::conformance(&arguments),
             Self::Gitops(arguments) => gitops::conformance(&arguments),
             Self::Differential { filters } => test::live(&borrow(&filters)),
             Self::Long { filters } => test::long(&borrow(&filters)),

@@ -144,6 +144,12 @@ pub(super) const SUITES: &[Suite] = &[
         ],
     },
     Suite {
+        arguments: "kms",
+        method: "the guide's static pod on kubelet 1.37.2, with OpenBao and kube-apiserver 1.30, 1.34 and 1.37",
+        package: Some("coffer"),
+        paths: &["deploy/kms", "peers", "docs/encryption/encryption.md", "docs/encryption/kms.md"],
+    },
+    Suite {
         arguments: "kubernetes",
         method: "Kubernetes' API conformance tests, with kube-controller-manager 1.37.2",
         package: Some("coffer"),

@@ -122,7 +122,9 @@ async fn outcome(
     let (controller, pods) =
         (parse(workload, pod).0, Vec::from_iter(pods.iter().map(|it| parse(workload, it).1)));
     let record = Record::default();
-    let member = Member::new(&controller, pods.iter().collect(), &record, NOW);
+    let mut member = Member::new(&controller, pods.iter().collect(), &record, NOW);
+    member.stale.insert(Input::new(InputKind::Secret, "db"));
+    member.stale_pods.insert(&pods[0].name);
     requirements::check(&kube::Client::new(service, "n"), &member, Method::Template, &record)
         .await
         .map(|it| it.skipped)
@@ -171,6 +173,79 @@ async fn a_restart_names_a_dry_run_that_was_forbidden() {
     forbidden.1["message"] = "User \"coffer\" cannot create resource \"pods\"".into();
     let message = skipped(&workload, &pod, &[("dryRun", forbidden)]).await.unwrap().to_string();
     assert!(message.contains("; not checked: the admission of a new pod"), "{message}");
+}
+
+#[tokio::test]
+async fn a_restart_names_the_nodes_that_it_may_not_list() {
+    let answers = [("/nodes?", failure(403))];
+    let found = skipped(&workload(&json!({}), &json!({})), &pod(&Value::Null), &answers).await.unwrap();
+    assert!(found.to_string().contains("may not list nodes"), "{found}");
+}
+
+#[tokio::test]
+async fn admission_is_asked_about_the_revision_in_which_a_pod_returns() {
+    let mut paused = workload(&json!({}), &json!({}));
+    paused["spec"]["paused"] = true.into();
+    let mut earlier = pod(&Value::Null);
+    earlier["spec"]["serviceAccountName"] = "own".into();
+    for workload in [paused, partitioned(2)] {
+        for (refusal, expected) in [
+            ("User \"coffer\" cannot create resource \"pods\"", "its ServiceAccount own does not exist"),
+            ("violates PodSecurity ", "violates PodSecurity"),
+        ] {
+            let mut dry_run = failure(403);
+            dry_run.1["message"] = refusal.into();
+            let answers = [("dryRun", dry_run), ("/serviceaccounts/own", failure(404))];
+            let (hindrance, why) = check(&workload, &earlier, &answers).await.unwrap();
+            assert_eq!(hindrance, Hindrance::Blocked);
+            assert!(why.contains(&format!("earlier revision; {expected}")), "{why}");
+        }
+    }
+}
+
+fn partitioned(partition: u8) -> Value {
+    let mut workload = workload(&json!({}), &json!({}));
+    workload["kind"] = "StatefulSet".into();
+    workload["spec"]["updateStrategy"] = json!({"rollingUpdate": {"partition": partition}});
+    workload["status"] = json!({"currentRevision": "first"});
+    workload
+}
+
+#[tokio::test]
+async fn no_eviction_takes_a_pod_back_to_an_earlier_release() {
+    for (partition, revision, expected) in
+        [(2, "second", Some(Hindrance::Blocked)), (2, "first", None), (1, "second", None)]
+    {
+        let mut pod = pod(&Value::Null);
+        pod["metadata"]["labels"] = json!({"controller-revision-hash": revision});
+        let found = check(&partitioned(partition), &pod, &[]).await;
+        assert_eq!(found.map(|it| it.0), expected, "{partition} {revision}");
+    }
+}
+
+#[tokio::test]
+async fn a_secret_that_is_younger_than_its_pod_is_judged_by_its_predecessor() {
+    let secret = |created: i64, is_immutable: bool| {
+        json!({"immutable": is_immutable,
+            "metadata": {"name": "db", "namespace": "n", "resourceVersion": "9", "creationTimestamp": time(created)}})
+    };
+    // The history, the start of the container, and whether a doubt remains.
+    for (history, started, expected) in [
+        (list(&secret(0, true)), 100, Err(Hindrance::Blocked)),
+        (list(&secret(0, false)), 100, Ok(false)),
+        (failure(410), 100, Ok(true)),
+        (failure(410), 500, Ok(false)),
+    ] {
+        let mut pod = pod(&Value::Null);
+        pod["metadata"]["creationTimestamp"] = time(100).into();
+        pod["status"]["conditions"] =
+            json!([{"type": "PodReadyToStartContainers", "status": "True", "lastTransitionTime": time(100)}]);
+        pod["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(started).into();
+        let answers = [("/secrets/db", (200, secret(500, false))), ("/secrets?", history)];
+        let found = skipped(&workload(&json!({}), &pod["spec"]), &pod, &answers).await;
+        let found = found.map(|it| !it.recreated.is_empty()).map_err(|it| it.0);
+        assert_eq!(found, expected, "{started} {answers:?}");
+    }
 }
 
 #[tokio::test]

@@ -123,6 +123,7 @@ async fn a_wrong_image_holds_nobody() {
         }
         run.assert_invariants("a wrong image");
         assert!(!run.has_logged("RestartHalted"));
+        assert_eq!(run.has_logged("RestartFailed Deployment/a"), driver == Driver::Controller);
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) enum Effect {
     Crashes,
 }
 
-/// Each serial number is another value.
+/// Each serial number is another value, and 0 is the absence of the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Password(pub(super) Effect, pub(super) u64);
 
@@ -33,21 +33,28 @@ pub(super) enum Strategy {
     OnDelete,
 }
 
+/// The time of a restart, whether the image is wrong, and the pod spec unless it is the default one.
+type Template = (Json, bool, Option<Json>);
+
 #[derive(Default)]
 pub(super) struct Pod {
     pub(super) name: String,
     pub(super) created: i64,
-    template: (Json, bool),
+    template: Template,
     /// The last start of its container.
     pub(super) started: Option<i64>,
     /// One for each Secret of its workload.
     pub(super) values: Vec<Password>,
     pub(super) is_ready: bool,
-    is_running: bool,
+    pub(super) is_running: bool,
     readiness_changed: i64,
     restarts: u64,
     /// The start and the end of its last run that has ended.
     exit: Option<(i64, i64)>,
+    /// Whether `Recreate` waits in vain for its end.
+    pub(super) is_stuck: bool,
+    /// Merged into its object.
+    pub(super) patch: Option<Json>,
 }
 
 #[derive(Default)]
@@ -60,6 +67,34 @@ pub(super) struct Workload {
     pub(super) annotations: BTreeMap<String, Json>,
     pub(super) restarted_at: Json,
     pub(super) pods: Vec<Pod>,
+    pub(super) replicas: usize,
+    /// Whether it lacks the annotation that asks for automatic restarts.
+    pub(super) is_unannotated: bool,
+    /// Whether its new pods are still waiting for their image.
+    pub(super) is_pulling: bool,
+    /// Replaces the default pod spec, which imports each Secret as a whole.
+    pub(super) pod_spec: Option<Json>,
+    /// Merged into its object.
+    pub(super) patch: Option<Json>,
+}
+
+/// The object and the key that `OBJECT` or `OBJECT.KEY` stands for.
+pub(super) fn locate(name: &str) -> (&str, &str) {
+    name.split_once('.').unwrap_or((name, "pw"))
+}
+
+/// Objects are merged, and any other value is replaced.
+pub(super) fn merged(mut object: Json, patch: Option<&Json>) -> Json {
+    match patch {
+        Some(Json::Object(fields)) => {
+            for (name, value) in fields {
+                object[name] = merged(object[name].take(), Some(value));
+            }
+            object
+        }
+        Some(value) => value.clone(),
+        None => object,
+    }
 }
 
 impl Pod {
@@ -94,24 +129,26 @@ impl Workload {
         if self.strategy == Strategy::OnDelete { "StatefulSet" } else { "Deployment" }
     }
 
-    fn template(&self) -> (Json, bool) {
-        (self.restarted_at.clone(), self.has_wrong_image)
+    fn template(&self) -> Template {
+        (self.restarted_at.clone(), self.has_wrong_image, self.pod_spec.clone())
     }
 
     /// One step of the kubelet and of its controller. `values` are those of its Secrets.
     pub(super) fn tick(&mut self, now: i64, values: &[Password], is_database_away: bool) {
-        self.pods.iter_mut().for_each(|pod| pod.tick(now, values, is_database_away));
-        let (template, mut limit) = (self.template(), REPLICAS);
+        for pod in self.pods.iter_mut().filter(|it| it.started.is_some() || !self.is_pulling) {
+            pod.tick(now, values, is_database_away);
+        }
+        let (template, mut limit) = (self.template(), self.replicas);
         match self.strategy {
             Strategy::Rolling => {
                 self.pods.retain(|it| it.is_ready || it.template == template);
-                if REPLICAS < self.ready() {
+                if self.replicas < self.ready() {
                     self.pods
                         .remove(self.pods.iter().position(|it| it.template != template).unwrap_or_default());
                 }
                 limit += usize::from(self.pods.iter().any(|it| it.template != template));
             }
-            Strategy::Recreate => self.pods.retain(|it| it.template == template),
+            Strategy::Recreate => self.pods.retain(|it| it.is_stuck || it.template == template),
             Strategy::OnDelete => {}
         }
         for index in self.pods.len()..limit {
@@ -120,7 +157,10 @@ impl Workload {
         }
     }
 
-    fn spec(&self) -> Json {
+    fn spec(&self, own: Option<&Json>) -> Json {
+        if let Some(own) = own {
+            return own.clone();
+        }
         let sources =
             Json::from_iter(self.uses.iter().map(|it| json!({"secretRef": {"name": it}, "prefix": it})));
         json!({"nodeName": "n", "containers": [{"name": "c", "readinessProbe": {}, "envFrom": sources}]})
@@ -130,13 +170,15 @@ impl Workload {
         let updated = self.pods.iter().filter(|it| it.template == self.template()).count();
         let (strategy, mut annotations) =
             (json!({"type": format!("{:?}", self.strategy)}), json!(self.annotations));
-        for name in ["reloader.stakater.com/auto", "coffer.dev/skip-pod-checks"] {
-            annotations[name] = "true".into();
+        annotations["coffer.dev/skip-pod-checks"] = "true".into();
+        if !self.is_unannotated {
+            annotations["reloader.stakater.com/auto"] = "true".into();
         }
-        json!({"metadata": {"name": self.name, "namespace": self.namespace, "uid": self.name, "annotations": annotations},
-            "spec": {"replicas": REPLICAS, "strategy": strategy, "updateStrategy": strategy, "progressDeadlineSeconds": 180,
-                "template": {"metadata": {"annotations": {RESTARTED_AT: self.restarted_at}}, "spec": self.spec()}},
-            "status": {"observedGeneration": 0, "replicas": self.pods.len(), "updatedReplicas": updated, "availableReplicas": self.ready()}})
+        let object = json!({"metadata": {"name": self.name, "namespace": self.namespace, "uid": self.name, "annotations": annotations},
+            "spec": {"replicas": self.replicas, "strategy": strategy, "updateStrategy": strategy, "progressDeadlineSeconds": 180,
+                "template": {"metadata": {"annotations": {RESTARTED_AT: self.restarted_at}}, "spec": self.spec(self.pod_spec.as_ref())}},
+            "status": {"observedGeneration": 0, "replicas": self.pods.len(), "updatedReplicas": updated, "availableReplicas": self.ready()}});
+        merged(object, self.patch.as_ref())
     }
 
     pub(super) fn pod(&self, pod: &Pod) -> Json {
@@ -152,9 +194,10 @@ impl Workload {
         let container = json!({"name": "c", "state": state, "lastState": {"terminated": exit}, "restartCount": pod.restarts});
         let ready = json!({"type": "Ready", "status": if pod.is_ready { "True" } else { "False" },
             "lastTransitionTime": time(pod.readiness_changed)});
-        json!({"metadata": {"name": pod.name, "namespace": self.namespace, "uid": pod.name,
+        let object = json!({"metadata": {"name": pod.name, "namespace": self.namespace, "uid": pod.name,
                 "creationTimestamp": time(pod.created), "annotations": {RESTARTED_AT: pod.template.0},
                 "ownerReferences": [{"kind": self.kind(), "name": self.name, "controller": true}]},
-            "spec": self.spec(), "status": {"conditions": [ready], "containerStatuses": [container]}})
+            "spec": self.spec(pod.template.2.as_ref()), "status": {"conditions": [ready], "containerStatuses": [container]}});
+        merged(object, pod.patch.as_ref())
     }
 }

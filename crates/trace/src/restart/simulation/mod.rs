@@ -4,6 +4,7 @@
 
 mod cases;
 mod cluster;
+mod scenarios;
 mod server;
 
 use std::sync::Arc;
@@ -31,6 +32,8 @@ const API: (&str, &str) = ("n", "api");
 /// These get the values of [`DB`] now and then.
 const TWIN: (&str, &str) = ("n", "twin");
 const COPY: (&str, &str) = ("far", "db");
+/// A key of [`DB`] that is absent at first.
+const ADDED: &str = "db.added";
 const WITHHELD: &str = "a good value did not arrive";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +58,7 @@ fn workload(name: &'static str, strategy: Strategy, uses: &[(&'static str, &'sta
         name,
         strategy,
         uses: uses.iter().map(|it| it.1).collect(),
+        replicas: REPLICAS,
         ..Workload::default()
     }
 }
@@ -77,6 +81,13 @@ impl Run {
         };
         for secret in [DB, API, TWIN, COPY] {
             run.write(&[secret], Effect::Works);
+        }
+        for key in workloads.iter().flat_map(|it| it.uses.iter().map(|name| (it.namespace, *name))) {
+            if key.1 == ADDED {
+                run.server.lock().write(key, Password(Effect::Works, 0), &json!({}));
+            } else if !run.server.lock().secrets.contains_key(&key) {
+                run.write(&[key], Effect::Works);
+            }
         }
         run.server.lock().workloads = workloads;
         [TICK, TICK, 3590].into_iter().for_each(|seconds| run.server.lock().tick(seconds));
@@ -152,12 +163,11 @@ impl Run {
 
     /// Waits until every workload with a right image works with the present values.
     async fn converge(&mut self, limit: i64) {
-        let is_current =
-            |server: &Server| {
-                server.workloads.iter().filter(|it| !it.has_wrong_image).all(|it| {
-                    it.ready() == REPLICAS && it.pods.iter().all(|pod| pod.values == server.values(it))
-                })
-            };
+        let is_current = |server: &Server| {
+            server.workloads.iter().filter(|it| !it.has_wrong_image).all(|it| {
+                it.ready() == it.replicas && it.pods.iter().all(|pod| pod.values == server.values(it))
+            })
+        };
         for _ in 0..limit / TICK {
             self.pass(TICK).await;
             if is_current(&self.server.lock()) {

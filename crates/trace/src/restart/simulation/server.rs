@@ -10,19 +10,24 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use super::cluster::{Effect, Password, REPLICAS, Strategy, Workload};
-use crate::cluster::object::{members, string};
+use super::cluster::{Effect, Password, REPLICAS, Strategy, Workload, locate, merged};
+use crate::cluster::object::{items, members, string};
 use crate::consumers::timing::START_MARGIN;
 use crate::restart::annotation::ANNOTATION;
 use crate::restart::{RECORD, RESTARTED_AT, Record};
 use crate::text::time;
 
+/// The only object that is a ConfigMap.
+pub(super) const CONFIG_MAP: &str = "app";
+
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) now: i64,
     pub(super) workloads: Vec<Workload>,
-    /// The values that each Secret has had, with their times, by namespace and name.
+    /// The values that each key has had, with their times, by namespace and by its name for [`locate`].
     pub(super) secrets: BTreeMap<(&'static str, &'static str), Vec<(i64, Password)>>,
+    /// Merged into the Secret or ConfigMap of this name whenever it is written.
+    pub(super) patches: BTreeMap<&'static str, Json>,
     pub(super) is_database_away: bool,
     /// Whether the caller has the roles of a release without the record.
     pub(super) forbids_record: bool,
@@ -82,15 +87,29 @@ impl Server {
         if self.secrets.values().all(|it| it.last().unwrap().1 != value) {
             self.given.remove(&value);
         }
-        let versions = self.secrets.entry((namespace, name)).or_default();
-        versions.push((self.now, value));
-        let fields = json!([{"time": time(self.now), "fieldsV1": {"f:data": {"f:pw": {}}}}]);
+        self.secrets.entry((namespace, name)).or_default().push((self.now, value));
+        self.publish(namespace, locate(name).0, annotations);
+    }
+
+    /// Stores a Secret or ConfigMap with its present values. Each key has its own field manager.
+    pub(super) fn publish(&mut self, namespace: &str, name: &str, annotations: &Json) {
+        let mut data = json!({});
+        let mut fields = Vec::new();
+        for ((own_namespace, own_name), versions) in &self.secrets {
+            let (object, key) = locate(own_name);
+            let (written, Password(effect, serial)) = *versions.last().unwrap();
+            if (*own_namespace, object) != (namespace, name) || serial == 0 {
+                continue;
+            }
+            let password = format!("{effect:?}-s3cret-{serial}");
+            let text = if key == "url" { format!("postgres://app:{password}@db/app") } else { password };
+            data[key] = BASE64_STANDARD.encode(text).into();
+            fields.push(json!({"time": time(written), "fieldsV1": {"f:data": {format!("f:{key}"): {}}}}));
+        }
         let metadata = json!({"name": name, "namespace": namespace, "annotations": annotations,
-            "creationTimestamp": time(versions[0].0), "managedFields": fields});
-        self.store(
-            "secrets",
-            json!({"metadata": metadata, "data": {"pw": BASE64_STANDARD.encode(format!("{value:?}"))}}),
-        );
+            "creationTimestamp": time(0), "managedFields": fields});
+        let object = merged(json!({"metadata": metadata, "data": data}), self.patches.get(name));
+        self.store(if name == CONFIG_MAP { "configmaps" } else { "secrets" }, object);
     }
 
     pub(super) fn store(&mut self, plural: &str, mut object: Json) -> Json {
@@ -148,10 +167,8 @@ impl Server {
             uri.query().unwrap_or_default().split('&').filter_map(|it| it.split_once('=')),
         );
         if query.contains_key("sendInitialEvents") {
-            return Poll::Ready((
-                422,
-                json!({"kind": "Status", "status": "Failure", "code": 422}).to_string(),
-            ));
+            self.requests += 1;
+            return Poll::Ready((200, self.streamed_list(plural, namespace)));
         }
         if query.contains_key("watch") && !query.contains_key("fieldSelector") {
             let events =
@@ -161,6 +178,11 @@ impl Server {
             return if text.is_empty() { Poll::Pending } else { Poll::Ready((200, text)) };
         }
         self.requests += 1;
+        // The listener hears of only one workload for each halt.
+        if plural == "events" && body["reason"] == "RestartHalted" {
+            let name = string(&body["involvedObject"]["name"]);
+            self.note(format!("{name} has the event RestartHalted: {}", body["message"]));
+        }
         let key = [plural, namespace, name.unwrap_or_default()].map(str::to_owned);
         let result = match name {
             _ if plural.is_empty() || plural == "events" || body["deleteOptions"]["dryRun"].is_array() => {
@@ -179,6 +201,15 @@ impl Server {
             |(code, reason)| (code, failure(code, reason).to_string()),
             |it| (200, it.to_string()),
         ))
+    }
+
+    /// A later watch gets no response before its first event, so only this shows a caller that it is current.
+    fn streamed_list(&self, plural: &str, namespace: &str) -> String {
+        let list = self.list(plural, namespace);
+        let mut end = json!({"apiVersion": "v1", "kind": "Object", "metadata": list["metadata"]});
+        end["metadata"]["annotations"] = json!({"k8s.io/initial-events-end": "true"});
+        let events = items(&list["items"]).iter().map(|it| ("ADDED", it)).chain([("BOOKMARK", &end)]);
+        events.map(|(kind, object)| json!({"type": kind, "object": object}).to_string() + "\n").collect()
     }
 
     fn list(&self, plural: &str, namespace: &str) -> Json {

@@ -4,8 +4,8 @@ value, or passes the null on if there is no default.
 Afterwards a null boolean is false, a null list is empty, and most others are defaults.
 */}}
 {{- define "coffer.resolveNulls" -}}
-{{- $defaults := .Files.Get "files/defaults.yaml" | required "files/defaults.yaml is missing: copy the chart with `helm package`" | fromYaml -}}
 {{- if not (hasKey .Values "_ignored") -}}
+{{- $defaults := .Files.Get "files/defaults.yaml" | required "files/defaults.yaml is missing: copy the chart with `helm package`" | fromYaml -}}
 {{- $schema := .Files.Get "files/schema.json" | fromJson -}}
 {{- $ignored := dict "given" (deepCopy (omit .Values)) "paths" list -}}
 {{- include "coffer.removeIgnored" (list .Values $schema "" $schema.definitions $ignored) -}}

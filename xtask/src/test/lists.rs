@@ -67,6 +67,8 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "isolation::"),
     // CI has a few scenarios of each kind, and trace's simulation checks the rules.
     ("coffer/peers", "restart::the_remaining_scenarios_"),
+    // CI reads the data of every release, and compares flags and JSON with the latest.
+    ("coffer/peers", "release::earlier_releases_"),
     // CI takes over each issuer and each state of the latest release once.
     ("coffer/peers", "release::credentials::every_"),
     // CI rotates logins and a lease on PostgreSQL, and takes over MariaDB's accounts. operator/field has the rules.
@@ -84,7 +86,8 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "rotation::derived::a_backup_"),
     ("coffer/peers", "rotation::escrow::two_nodes_warn_"),
     ("coffer/peers", "rotation::joining::"),
-    // CI runs the runbooks and the demo of a pair. keys/it has the replicator's rules.
+    // CI runs the replicator, and the demo of a pair with its rotation and failover. keys/it has the rules.
+    ("coffer/peers", "dr::the_runbooks_"),
     ("coffer/peers", "dr::a_missing_bundle_"),
     ("coffer/peers", "dr::procedures::"),
     // CI has the same steps on the embedded store, and store/peers compares that store with etcd.

@@ -67,6 +67,8 @@ impl Group {
         command.args([&format!("--test-threads={THREADS}"), "--exact"]).args(tests);
         // The test harness reports times only as an unstable option.
         command.args(["-Zunstable-options", "--report-time"]).env("RUSTC_BOOTSTRAP", "1");
+        // The jobs keep every core busy, so further threads of a Go peer would only spin and switch.
+        command.env("GOMAXPROCS", "1");
         command.envs((tier == Tier::Live).then_some(("COFFER_LIVE", "1")));
         command.envs((!needs_peers).then_some(("COFFER_PEERS", NO_PEERS)));
         Ok(Job { binary: binary.name.clone(), name, command, waits, needs_peers })

@@ -21,8 +21,10 @@ use crate::quiet;
 use crate::requests::client;
 use crate::upstream::block_on;
 
-/// The commit of each archive, and key commands that run in turn on its data, each with the keys that it leaves.
-const RELEASES: [(&str, &[(&str, &str)]); 5] = [
+/// A commit, and key commands that run in turn on its data, each with the keys that it leaves.
+type Archive = (&'static str, &'static [(&'static str, &'static str)]);
+
+const RELEASES: [Archive; 5] = [
     (
         "16dbd9f",
         &[
@@ -72,7 +74,7 @@ struct Recorded {
 
 #[test]
 fn every_object_of_the_released_data_directory_is_read() {
-    each_release(|release, recorded| {
+    each_release(&RELEASES, |release, recorded| {
         release.assert_clean_audit("--data-dir=data --config=data/encryption.yaml");
         let _server = release.start();
         let mut count = 0;
@@ -94,7 +96,21 @@ fn every_object_of_the_released_data_directory_is_read() {
 
 #[test]
 fn one_command_rotates_the_keys_of_the_released_data_directory() {
-    each_release(|release, recorded| {
+    let [first, .., latest] = RELEASES;
+    keys_are_rotated(&[first, latest]);
+}
+
+/// Each release has passed these checks against its predecessors, so CI compares only with the latest.
+#[test]
+fn earlier_releases_keep_their_keys_flags_and_json_fields_too() {
+    let [earlier @ .., _] = RELEASES;
+    keys_are_rotated(&earlier[1..]);
+    flags_exist(&earlier);
+    json_fields_exist(&earlier);
+}
+
+fn keys_are_rotated(releases: &[Archive]) {
+    each_release(releases, |release, recorded| {
         let mut server = release.start();
         let values = || {
             let list = last_document(&release.get("/api/v1/secrets?labelSelector=fixture"));
@@ -172,8 +188,13 @@ fn contains(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn released_commands_and_flags_still_exist() {
+    let [.., latest] = RELEASES;
+    flags_exist(&[latest]);
+}
+
+fn flags_exist(releases: &[Archive]) {
     let completed = AtomicUsize::new(0);
-    each_release(|release, recorded| {
+    each_release(releases, |release, recorded| {
         let mut count = 0;
         for (command, help) in &recorded.help {
             let output = release.run(&format!("{command} -h"));
@@ -250,7 +271,12 @@ fn completed_flags(script: &str) -> BTreeSet<String> {
 
 #[test]
 fn released_json_fields_and_exit_codes_still_exist() {
-    each_release(|release, recorded| {
+    let [.., latest] = RELEASES;
+    json_fields_exist(&[latest]);
+}
+
+fn json_fields_exist(releases: &[Archive]) {
+    each_release(releases, |release, recorded| {
         let etcds = Vec::from_iter(recorded.etcds.iter().map(|(word, contents)| {
             let etcd = Etcd::start();
             contents.iter().for_each(|(key, value)| etcd.put(key, value.as_bytes()));
@@ -347,10 +373,10 @@ fn removals_are_noticed_and_additions_are_not() {
     assert_eq!(Vec::from_iter(completed_flags(script)), ["keys init --b", "operator --a"]);
 }
 
-/// Runs `check` for all releases at once. A failure names its release as the thread.
-fn each_release(check: impl Fn(&Release, &Recorded) + Sync) {
+/// Runs `check` for all `releases` at once. A failure names its release as the thread.
+fn each_release(releases: &[Archive], check: impl Fn(&Release, &Recorded) + Sync) {
     std::thread::scope(|scope| {
-        for (commit, key_commands) in RELEASES {
+        for &(commit, key_commands) in releases {
             let check = &check;
             let thread = std::thread::Builder::new().name(commit.to_owned());
             let body = move || {

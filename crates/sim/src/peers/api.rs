@@ -1,4 +1,4 @@
-//! Polls an API server from the test's own process. Each start of kubectl takes CPU time from the server that it
+//! Calls an API server from the test's own process. Each start of kubectl takes CPU time from the server that it
 //! waits for.
 
 use std::path::Path;
@@ -11,10 +11,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::Value;
 
-use super::http::{connect, exchange};
+use super::http::{Answer, connect, exchange};
 use super::until;
 
-/// A client that only reads.
+/// A client for frequent requests.
 #[non_exhaustive]
 pub struct Api {
     /// `HOST:PORT`.
@@ -56,12 +56,29 @@ impl Api {
 
     /// The body of `path`, if the server responds with 200.
     pub fn text(&self, path: &str) -> Option<String> {
+        let response = self.request("GET", path, &[], "")?;
+        (response.status == 200).then_some(response.body)
+    }
+
+    /// Sends a patch with the media type `application/FORMAT`, and returns the object.
+    ///
+    /// # Panics
+    /// When the server rejects it.
+    pub fn patch(&self, path: &str, format: &str, patch: &Value) -> Value {
+        let media_type = format!("application/{format}");
+        let response = self
+            .request("PATCH", path, &[("Content-Type", &media_type)], &patch.to_string())
+            .expect("a response");
+        assert!(response.status < 300, "{path}: {}", response.body);
+        serde_json::from_str(&response.body).expect("JSON")
+    }
+
+    fn request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Option<Answer> {
         let (host, _) = self.address.rsplit_once(':')?;
         let session =
             ClientConnection::new(self.tls.clone(), ServerName::try_from(host.to_owned()).ok()?).ok()?;
         let stream = StreamOwned::new(session, connect(&self.address)?);
-        let response = exchange(stream, &self.address, ("GET", path), &[], "")?;
-        (response.status == 200).then_some(response.body)
+        exchange(stream, &self.address, (method, path), headers, body)
     }
 
     /// The object or list at `path`, if there is one.

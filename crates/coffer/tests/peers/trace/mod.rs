@@ -112,8 +112,17 @@ impl Namespace<'_> {
         serde_json::from_str(&output.stdout).expect("JSON")
     }
 
+    /// The frequent kinds go without kubectl, whose starts would be a quarter of these tests' CPU time.
     fn apply(&self, object: &Value) -> Value {
-        self.send(&object.to_string())
+        let (root, plural) = match (object["apiVersion"].as_str(), object["kind"].as_str()) {
+            (Some("v1"), Some("Pod")) => ("api/v1", "pods"),
+            (Some("v1"), Some("Secret")) => ("api/v1", "secrets"),
+            (Some("apps/v1"), Some("Deployment")) => ("apis/apps/v1", "deployments"),
+            _ => return self.send(&object.to_string()),
+        };
+        let name = object["metadata"]["name"].as_str().expect("a name");
+        let path = format!("/{root}/namespaces/{}/{plural}/{name}?fieldManager=kubectl", self.name);
+        self.server.kubectl().api().patch(&path, "apply-patch+yaml", object)
     }
 
     /// Creates a Secret with the keys `a` and `b`.
@@ -138,7 +147,13 @@ impl Namespace<'_> {
     }
 
     fn status(&self, object: &str, status: Value) {
-        let patch = json!({"status": status}).to_string();
+        let patch = json!({"status": status});
+        if let Some(pod) = object.strip_prefix("pod/") {
+            let path =
+                format!("/api/v1/namespaces/{}/pods/{pod}/status?fieldManager=kubectl-patch", self.name);
+            self.server.kubectl().api().patch(&path, "merge-patch+json", &patch);
+            return;
+        }
         self.server.kubectl().ok(&[
             "-n",
             self.name,
@@ -147,7 +162,7 @@ impl Namespace<'_> {
             "--subresource=status",
             "--type=merge",
             "-p",
-            &patch,
+            &patch.to_string(),
         ]);
     }
 

@@ -70,6 +70,7 @@ jobs:
           - long
           - node
           - operator
+          - outages
           - packages
           - providers
           - restart

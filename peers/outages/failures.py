@@ -78,8 +78,9 @@ def admission(case: Case) -> None:
 def frozen_leader(case: Case) -> None:
     """The leader stands still in the middle of its work, and wakes after its successor has done that work."""
     gateway = Gateway(case.stack, case.cluster.url)
-    first = case.start("operator", "--enable-leader-election", "--concurrent=10", server=gateway.url)
-    case.start("operator", "--enable-leader-election")
+    elect = {"leaderElect": True}
+    first = case.start("operator", "--enable-leader-election", "--concurrent=10", server=gateway.url, values=elect)
+    case.start("operator", "--enable-leader-election", values=elect)
     names = [f"app-{number}" for number in range(10)]
     for name in names:
         case.sync(name, interval="5s")

@@ -180,8 +180,10 @@ class Case:
     ) -> Controller:
         """Runs the operator, restarter or monitor in this namespace, under the chart's role for these `values`."""
         defaults: Json = {"createOperator": False, command: {"create": True}}
+        if command == "monitor":
+            defaults[command]["scopedNamespace"] = self.namespace
         if command == "operator":
-            defaults = roles.one_namespace(self.namespace) | {"leaderElect": True}
+            defaults = roles.one_namespace(self.namespace) | {"leaderElectionID": "external-secrets-controller"}
         token = self.cluster.token(command, self.namespace, defaults | (values or {}))
         flags += (f"--namespace={self.namespace}", f"--kubeconfig={self.cluster.kubeconfig(token, server)}")
         controller = Controller(self.stack, f"{self.name}-{command}-{free_port()}", command, *flags, **variables)

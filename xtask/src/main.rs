@@ -24,6 +24,7 @@ mod kms;
 mod kubernetes;
 mod lint;
 mod node;
+mod outages;
 mod peers;
 mod pki;
 // A link to the file in coffer-sim: a dependency on that crate would build the store before any task could start.

@@ -7,8 +7,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::cluster::Maker;
 use crate::{
     api, arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, envtest, fuzz,
-    generate, gitops, keys, kms, kubernetes, lint, node, peers, restart, rotate, site, suites, templates,
-    test, trace,
+    generate, gitops, keys, kms, kubernetes, lint, node, outages, peers, restart, rotate, site, suites,
+    templates, test, trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -185,6 +185,8 @@ pub(crate) enum Conformance {
     },
     /// Rotate PostgreSQL users from OpenBao under pods that log in, on the upstream kubelet (needs root)
     Rotate(rotate::Arguments),
+    /// Break the links to real servers, and print the time that each recovery takes (needs root)
+    Outages(outages::Arguments),
     /// Run the unmodified External Secrets Operator and its controller suite on Coffer
     Operator,
     /// Record the golden templates, regular expressions and gjson paths again, and test them
@@ -370,6 +372,7 @@ impl Conformance {
             Self::Clients { changes } => conformance::clients(changes),
             Self::Trace => trace::conformance(),
             Self::Restart { part } => restart::conformance(part),
+            Self::Outages(arguments) => outages::conformance(&arguments),
             Self::Rotate(arguments) => rotate::conformance(&arguments),
             Self::Operator => conformance::operator(),
             Self::Templates => templates::conformance(),

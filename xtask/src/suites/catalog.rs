@@ -192,6 +192,12 @@ pub(super) const SUITES: &[Suite] = &[
         paths: &["deploy", "peers", "crates/coffer/tests"],
     },
     Suite {
+        arguments: "outages",
+        method: "[rejected watches, resets, a restore and servers that move](docs/contributing/testing.md#outages), each with its time to recover",
+        package: Some("coffer"),
+        paths: &["deploy", "peers"],
+    },
+    Suite {
         arguments: "packages",
         method: "the archives, the images, `cargo install` and the crates; actionlint. [Other platforms](docs/start/install.md#macos-and-windows) have fewer checks",
         package: Some("coffer"),

@@ -50,7 +50,7 @@ pub(crate) use self::storage::*;
 pub(crate) use self::trace::*;
 pub(crate) use self::up::*;
 
-/// Sync, trace and encrypt Kubernetes Secrets, from the external store to the process that reads them.
+/// Rotate, sync, trace and encrypt Kubernetes Secrets, from the store to the process that reads them.
 #[derive(Debug, Parser)]
 #[command(name = "coffer", bin_name = "coffer", version, max_term_width = 100)]
 #[command(after_help = "Start with: coffer demo, or on a cluster: coffer trace -A\n\

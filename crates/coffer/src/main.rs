@@ -40,7 +40,10 @@ fn main() -> ExitCode {
 fn run() -> ExitCode {
     // clap ends the process itself: with 0 after --help, with 2 on wrong usage.
     let cli = cli::shared::parse();
-    logging::start(cli.global.verbose, cli.command.log_level(), cli.command.log_json());
+    // The demo provokes failures, and explains them in its own words.
+    let is_quiet = matches!(cli.command, cli::Command::Demo(_)) && cli.global.verbose == 0;
+    let level = if is_quiet { Some("error") } else { cli.command.log_level() };
+    logging::start(cli.global.verbose, level, cli.command.log_json());
     // The one provider of TLS and crypto in this process; a second call would only fail.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

@@ -26,7 +26,7 @@ fn files_below(top: PathBuf) -> Vec<PathBuf> {
 #[test]
 fn the_readme_has_no_command_that_nothing_runs() {
     let languages = BTreeSet::from_iter(readme::all_blocks().into_iter().map(|it| it.0));
-    assert_eq!(Vec::from_iter(languages), ["console", "sh", "shell-session", "yaml"]);
+    assert_eq!(Vec::from_iter(languages), ["console", "sh", "shell-session", "text", "yaml"]);
     let rotate = "coffer rotate es/db --wait";
     let excerpts = Vec::from_iter(readme::steps("shell-session").into_iter().map(|it| it.0));
     assert_eq!(excerpts, [rotate, "coffer audit --snapshot snapshot.db --config encryption.yaml"]);
@@ -49,7 +49,8 @@ fn the_cargo_commands_of_the_readme_are_those_of_ci_and_the_suites() {
                 has("xtask/src/bench.rs", r#""--profile=quick", "--locked", "--package", "coffer""#);
                 let home = tempfile::tempdir().expect("a directory");
                 let output = run(coffer(home.path()).args(arguments).arg("--once"));
-                assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+                assert_eq!((output.code, output.stderr.as_str()), (0, ""), "{}", output.stdout);
+                assert_eq!(words(&output.stdout), words(&readme::blocks("text")));
             }
             // The flag only adds the second tier.
             ["cargo", "xtask", "test"] => has(".ci/run", " cargo xtask test --peers\n"),
@@ -61,6 +62,11 @@ fn the_cargo_commands_of_the_readme_are_those_of_ci_and_the_suites() {
             _ => panic!("nothing runs {line}"),
         }
     }
+}
+
+/// Without ports, times and counts, which differ between runs.
+fn words(text: &str) -> Vec<&str> {
+    text.split(|it: char| !it.is_alphabetic()).filter(|word| !["", "s", "min"].contains(word)).collect()
 }
 
 /// The lines outside code blocks.

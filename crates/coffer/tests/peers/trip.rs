@@ -266,7 +266,7 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     let data = directory.path().join("data");
     let mut demo = Process::start("demo", quiet().args(["demo", "--data-dir"]).arg(&data), directory.path());
     let log = directory.path().join("demo.log");
-    demo.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains("coffer trace secret/db")));
+    demo.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains(" trace secret/db")));
     let kubeconfig = data.join("kubeconfig");
     assert!(demo.log().contains(&format!("export KUBECONFIG={}\n", kubeconfig.display())), "{}", demo.log());
     let kubectl = Kubectl::new(&kubeconfig);
@@ -282,9 +282,13 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     let states = kubectl.ok(&["get", "generatorstates,events", "-o", "json"]);
     assert!(states.contains("HttpCredential") && !states.contains("correct-horse"));
     let printed = demo.log();
-    assert!(printed.lines().filter(|line| !line.contains(" WARN ")).count() <= 22, "{printed}");
-    for command in [["trace", "secret/db"].as_slice(), &["rotate", "es/db", "--status"]] {
-        let ran = run(quiet().args(command).arg("--kubeconfig").arg(&kubeconfig));
+    assert!(printed.lines().count() <= 22, "{printed}");
+    for arguments in ["trace secret/db", "rotate es/db --status"] {
+        let line = printed.lines().find(|line| line.ends_with(arguments)).expect("a suggestion");
+        let ran = run(std::process::Command::new("/bin/sh")
+            .args(["-c", line])
+            .env_clear()
+            .env("KUBECONFIG", &kubeconfig));
         assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);
     }
     for seen in ["the old variable of Pod/web", "the old token gets status 401; 0 of the client's"] {

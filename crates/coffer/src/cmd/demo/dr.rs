@@ -64,7 +64,8 @@ pub(super) async fn run(
 async fn stay(global: &Global, show: &Show, kubeconfig: &Path, signals: &mut Signals) -> Result<(), Failure> {
     let console = ui::of_demo(global, kubeconfig).await?;
     show.line(&format!("See its keys in a browser: {}", console.link("/keys")))?;
-    show.line(&format!("Until Ctrl-C, try: coffer keys status --kubeconfig {}", kubeconfig.display()))?;
+    let status = format!("keys status --kubeconfig {}", super::quote(&kubeconfig.to_string_lossy()));
+    show.line(&format!("Until Ctrl-C, try: {}", super::command(&status)))?;
     ui::serve(console, signals).await;
     Ok(())
 }

@@ -7,6 +7,7 @@ mod story;
 use std::path::{Path, PathBuf};
 
 use coffer_runtime::clock::SystemClock;
+use coffer_trace::text::quote;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 
@@ -79,12 +80,18 @@ async fn stay(global: &Global, show: &mut Show, chain: &Chain, signals: &mut Sig
     let console = ui::of_demo(global, &chain.kubeconfig).await?;
     show.step("It keeps running until Ctrl-C; open the console, or use another terminal")?;
     show.line(&console.link(&format!("/secrets/{NAMESPACE}/db")))?;
-    show.line(&format!("export KUBECONFIG={}", chain.kubeconfig.display()))?;
+    show.line(&format!("export KUBECONFIG={}", quote(&chain.kubeconfig.to_string_lossy())))?;
     show.line("kubectl get secret,externalsecret,pod")?;
-    show.line("coffer rotate es/db --status")?;
-    show.line("coffer trace secret/db")?;
+    show.line(&command("rotate es/db --status"))?;
+    show.line(&command("trace secret/db"))?;
     ui::serve(console, signals).await;
     Ok(())
+}
+
+/// A command for another terminal. After `cargo quick demo`, no `coffer` is on the `PATH`.
+fn command(arguments: &str) -> String {
+    let program = std::env::current_exe().unwrap_or_else(|_| "coffer".into());
+    format!("{} {arguments}", quote(&program.to_string_lossy()))
 }
 
 fn chain_options(directory: &Path) -> ChainOptions {

@@ -51,12 +51,9 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
         signals::ended();
         return Ok(Exit::Done);
     };
-    put(&format!("export KUBECONFIG={}\n", chain.kubeconfig.display()))?;
-    say(&format!(
-        "coffer: https://{} is up. Type the line above in another terminal, then: kubectl get namespaces",
-        chain.address
-    ));
+    let announcement = announce(chain.components.clone(), chain.kubeconfig.clone(), chain.address);
     let ended = tokio::select! {
+        Err(failure) = announcement => Err(failure),
         () = signals.asked_to_end() => Ok(Exit::Done),
         failure = chain.part_ended() => Err(failure),
     };
@@ -64,6 +61,19 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
     let exit = ended.and_then(|exit| stopped.map(|()| exit))?;
     signals::ended();
     Ok(exit)
+}
+
+async fn announce(
+    components: Arc<readiness::Components>,
+    kubeconfig: PathBuf,
+    address: SocketAddr,
+) -> Result<(), Failure> {
+    components.wait_for_start(&SystemClock::new()).await;
+    put(&format!("export KUBECONFIG={}\n", kubeconfig.display()))?;
+    say(&format!(
+        "coffer: https://{address} is up. Type the line above in another terminal, then: kubectl get namespaces"
+    ));
+    Ok(())
 }
 
 /// What the chain is started with.
@@ -86,6 +96,7 @@ pub(crate) struct Chain {
     pub(crate) admin: kube::Client,
     pub(crate) kv: Arc<dyn Kv>,
     control_plane: ControlPlane,
+    components: Arc<readiness::Components>,
     node_name: String,
     /// If so, the volumes stay mounted at the end.
     runs_containers: bool,
@@ -169,7 +180,6 @@ impl Chain {
             metrics: control_plane.metrics.clone(),
         };
         keys.announce();
-        components.keys.store(true, Ordering::Release);
         let reported = components.clone();
         let report = move |is_current| reported.escrow.store(is_current, Ordering::Release);
         // The server is announced only afterwards, so that even the first snapshot has the escrow.
@@ -186,7 +196,8 @@ impl Chain {
         let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
         let (started, registered) = tokio::sync::oneshot::channel();
         node.started = Some(started);
-        tokio::spawn(async move { components.node.store(registered.await.is_ok(), Ordering::Release) });
+        let node_ready = components.node.clone();
+        tokio::spawn(async move { registered.await.map(|_| node_ready.cancel()) });
         let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
         let node_stop = stop.clone();
         let url = format!("https://{address}");
@@ -201,6 +212,7 @@ impl Chain {
             admin: client(admin()),
             kv,
             control_plane,
+            components,
             node_name: options.node_name,
             runs_containers,
             data,

@@ -205,8 +205,9 @@ impl Embedded {
         let mut keeper =
             Keeper::new(api.clone(), self.node(), self.file.clone(), self.recipients.clone(), clock.clone());
         let mut copier = Copier::new(api, self.store.0.clone(), self.store.1.clone());
-        keeper.check().await;
+        let is_current = keeper.check().await;
         copier.check().await;
+        report(is_current && !copier.has_failed());
 
         let interval = self.timing.poll_interval;
         let gauge = escrow_gauge(&self.metrics, &self.recipients);

@@ -17,6 +17,8 @@ use super::{Backend, BackendError};
 const INTERVAL: Duration = Duration::from_secs(15);
 /// The time limit of one check.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long `Status` waits for its check. By default, an API server waits three seconds.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// What a check encrypts. It has the size of an API server's seed.
 const PROBE: &[u8; 32] = b"coffer kms-plugin: health check.";
 
@@ -30,11 +32,14 @@ pub(super) struct Monitor {
 struct State {
     /// The result of the last check.
     result: Option<Result<(), BackendError>>,
+    /// When that check started, in monotonic time. A slow check does not overwrite the result of a later one.
+    started: Duration,
     /// The last ID of a write key that worked.
     key_id: String,
-    /// The probe under the write key. After a rotation, it is replaced only once it has been decrypted again.
+    /// The probe under the write key. It is decrypted once more when that key changes.
     witness: Option<KmsEncrypted>,
-    /// Whether a write key was replaced and no longer decrypts.
+    /// Whether a write key was replaced and did not decrypt afterwards. Only a restart clears this, because
+    /// restoring that key loses its successor, under which servers may have written meanwhile.
     has_lost_key: bool,
 }
 
@@ -50,6 +55,7 @@ impl Monitor {
 
     /// Encrypts and decrypts a value, and returns the ID of the write key. It logs changes after the first check.
     pub(super) async fn check(&self) -> Result<String, BackendError> {
+        let started = self.clock.monotonic();
         let result = tokio::select! {
             biased;
             result = self.round_trip() => result,
@@ -59,6 +65,10 @@ impl Monitor {
         };
 
         let mut state = self.state.lock();
+        if started < state.started {
+            return result;
+        }
+        state.started = started;
         let verdict = result.clone().map(|key_id| state.key_id = key_id);
         if state.result.as_ref().is_some_and(|last| *last != verdict) {
             match &result {
@@ -68,6 +78,21 @@ impl Monitor {
         }
         state.result = Some(verdict);
         result
+    }
+
+    /// Like [`Self::check`], but a slow check continues in the background, and the last result is returned.
+    pub(super) async fn status(self: &Arc<Self>) -> Result<String, BackendError> {
+        let monitor = self.clone();
+        let check = tokio::spawn(async move { monitor.check().await });
+        let last_result = async {
+            self.clock.sleep(STATUS_TIMEOUT).await;
+            self.state.lock().result.clone()
+        };
+        tokio::select! {
+            biased;
+            result = check => result.map_err(|_| BackendError::Unavailable("the check was interrupted".to_owned()))?,
+            Some(result) = last_result => result.map(|()| self.key_id()),
+        }
     }
 
     /// Checks at each interval, so that a fault shows although no server calls.
@@ -106,23 +131,18 @@ impl Monitor {
         if let Some(previous) = previous
             && let Err(error) = self.decrypt_probe(&previous).await
         {
-            let is_lost = matches!(error, BackendError::Invalid(_) | BackendError::NoSuchKey(_));
-            if is_lost && !std::mem::replace(&mut self.state.lock().has_lost_key, true) {
-                tracing::error!(
-                    key = previous.key_id,
-                    %error,
-                    "the previous write key no longer decrypts: restore it, or run `coffer keys migrate` before any \
-                     API server restarts"
-                );
+            if matches!(error, BackendError::Unavailable(_) | BackendError::Denied(_)) {
+                return;
             }
-            return;
+            self.state.lock().has_lost_key = true;
+            tracing::error!(
+                key = previous.key_id,
+                %error,
+                "the previous write key no longer decrypts: run `coffer keys migrate` and `coffer audit` before \
+                 any API server restarts, and then restart this plugin"
+            );
         }
-
-        let mut state = self.state.lock();
-        state.witness = Some(current);
-        if std::mem::take(&mut state.has_lost_key) {
-            tracing::info!("the previous write key decrypts again");
-        }
+        self.state.lock().witness = Some(current);
     }
 
     /// Returns the readiness checks, and publishes them and the token's lifetime in `metrics`.

@@ -237,7 +237,7 @@ where
 impl Plugin {
     /// Always an answer: a server that gets none cannot tell a sick backend from a dead plugin.
     async fn status(self, _: StatusRequest) -> Result<StatusResponse, Status> {
-        let (healthz, key_id) = match self.count("Status", self.check().await) {
+        let (healthz, key_id) = match self.count("Status", self.monitor.status().await) {
             Ok(key_id) => (WELL.to_owned(), key_id),
             Err(error) => (error.to_string(), self.monitor.key_id()),
         };

@@ -86,20 +86,26 @@ impl Session {
     /// Sends a request. If it is denied, it is sent once more with a new token.
     pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Value, BackendError> {
         let current = self.state.lock().token.clone();
-        if let Some(token) = &current {
-            match self.client.call(Some(token), path, body).await {
-                Err(BackendError::Denied(_)) => {}
-                result => return result,
+        let mut token = match current {
+            Some(token) => token,
+            None => self.replace_denied(None).await?,
+        };
+        let mut result = self.client.call(Some(&token), path, body).await;
+        if matches!(result, Err(BackendError::Denied(_))) {
+            let next = self.replace_denied(Some(token.clone())).await?;
+            if next != token {
+                token = next;
+                result = self.client.call(Some(&token), path, body).await;
             }
         }
 
-        let token = self.replace_denied(current).await?;
-        let result = self.client.call(Some(&token), path, body).await;
         let Err(BackendError::Denied(denial)) = result else { return result };
-        let owner = match (self.look_up(&token).await, &self.source) {
-            (Ok(info), Source::File(_)) => format!("{:?}, accessor {}", info.display_name, info.accessor),
-            (Err(_), Source::File(_)) => "an unknown identity".to_owned(),
-            (_, Source::AppRole(_)) => "the AppRole".to_owned(),
+        let owner = match self.source {
+            Source::AppRole(_) => "the AppRole".to_owned(),
+            Source::File(_) => match self.look_up(&token).await {
+                Ok(info) => format!("{:?}, accessor {}", info.display_name, info.accessor),
+                Err(_) => "an unknown identity".to_owned(),
+            },
         };
         Err(BackendError::Denied(format!("{denial} of {owner} ({})", self.source.file().display())))
     }

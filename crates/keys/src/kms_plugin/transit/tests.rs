@@ -203,6 +203,32 @@ fn a_recreated_key_fails_readiness_but_lets_the_servers_migrate() {
 
     world.server.lock().key = 0;
     world.pass(16);
+    assert_eq!(world.health.failing(), ["previous-key"], "a restore loses the key of the meantime");
+}
+
+#[tokio::test]
+async fn status_responds_in_time_while_the_backend_hangs() {
+    let mut world = World::with_app_role();
+    world.server.lock().fault = Some(("/", 0, ""));
+    let monitor = world.monitor.clone();
+    let silent = BackendError::Unavailable("the backend did not respond within 15 s".to_owned());
+    for expected in [Ok("transit/k/v1/0".to_owned()), Err(silent)] {
+        let mut status = monitor.status().boxed();
+        assert_eq!((&mut status).now_or_never(), None);
+        world.pass(2);
+        assert_eq!(status.now_or_never(), Some(expected));
+        world.pass(30);
+    }
+}
+
+#[test]
+fn a_check_that_hung_does_not_overwrite_a_later_one() {
+    let mut world = World::with_app_role();
+    world.server.lock().fault = Some(("/", 0, ""));
+    world.pass(20);
+    world.server.lock().fault = None;
+    world.check().expect("healthy");
+    world.pass(15);
     assert!(world.health.failing().is_empty());
 }
 

@@ -68,7 +68,7 @@ def restart(*programs: str) -> None:
 
 def audit(code: int = 0, migrate: bool = False) -> str:
     commands = blocks(GUIDE, "sh")[-1].splitlines()[0 if migrate else 1 :]
-    return shell("\n".join(["config=/etc/kubernetes/encryption/config.yaml", *commands]), code)
+    return shell("\n".join([blocks(GUIDE, "sh")[0], *commands]), code)
 
 
 @contextlib.contextmanager
@@ -96,14 +96,16 @@ def writing(acknowledged: list[str]) -> Iterator[None]:
 
 def follow_guide(configuration: str, is_old: bool) -> None:
     [settings] = blocks(GUIDE, "yaml")
-    endpoint, *steps = blocks(GUIDE, "sh")
+    variables, *steps = blocks(GUIDE, "sh")
     if is_old:
         settings = re.sub(r"- \{name: (\S+), value: (\S+)\}", r"  \1: \2", settings)
         [endpoint] = re.findall(r"`(ENDPOINT=\S+)`", GUIDE.read_text())
+        variables += endpoint
     # This stands for `kubectl edit`.
     Path("edited.yaml").write_text(configuration + settings)
     shell("env -u KUBECONFIG kubeadm init phase upload-config kubeadm --config edited.yaml")
-    shell("\n".join([endpoint, *steps]))
+    # A reader who has interrupted the last step runs it again.
+    shell("\n".join([variables, *steps, *steps[-2:]]))
 
     report = audit()
     assert "Clean" in report and "transit/kubernetes/v1/" in report, report

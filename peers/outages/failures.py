@@ -107,13 +107,13 @@ def stale_cache(case: Case) -> None:
     operator = case.start("operator", server=gateway.url)
     case.sync(target={"deletionPolicy": "Delete"})
     unavailable = Response(503, status(503, "ServiceUnavailable"))
-    gateway.fault = lambda request: unavailable if request.path.endswith("/secretstores") else None
-    gateway.end_watches("/secretstores")
+    gateway.fault = lambda it: unavailable if it.path.endswith("/secrets") and it.method == "GET" else None
+    gateway.end_watches("/secrets")
     until("the watch has failed", lambda: operator.log("ServiceUnavailable"))
 
     case.delete("ExternalSecret", "app")
     case.sees_new_object()
-    until("an event names the watch", lambda: case.warnings("watch of secretstores"), 60)
+    until("an event names the watch", lambda: case.warnings("watch of secrets "), 60)
     assert case.data()
     gateway.repair()
     case.within("the Secret is deleted", lambda: not case.data())

@@ -57,9 +57,14 @@ impl From<Stale> for coffer_runtime::api::ApiError {
 impl Caches {
     /// Fails unless the caches that show who reads and writes a value are current.
     pub(crate) fn require_current(&self) -> Result<(), Stale> {
-        Stale::check("externalsecrets", &self.external_secrets)?;
+        self.require_current_writers()?;
         Stale::check("secretstores", &self.secret_stores)?;
-        Stale::check("clustersecretstores", &self.cluster_stores)?;
+        Stale::check("clustersecretstores", &self.cluster_stores)
+    }
+
+    /// Fails unless the caches that show who writes a Secret are current.
+    pub(crate) fn require_current_writers(&self) -> Result<(), Stale> {
+        Stale::check("externalsecrets", &self.external_secrets)?;
         Stale::check("secrets", &self.secrets)
     }
 }

@@ -248,7 +248,8 @@ impl Watches {
     ) {
         self.shared.probes.watch(name.clone());
         let keep = |object: Object| kept(&object.into_json(), &parse);
-        self.follow(&name, (resource, Detail::Whole), cache, keep, changed).await;
+        self.follow((&self.shared.probes.watches, &name), (resource, Detail::Whole), cache, keep, changed)
+            .await;
     }
 }
 

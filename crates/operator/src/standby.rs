@@ -8,15 +8,13 @@ use coffer_runtime::site::Site;
 
 use crate::shared::Shared;
 
-const MARKER: &str = "kube-public/etcd-sync";
-
 /// Pauses every queue unless the marker permits writes. Never returns.
 pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
     let help = "1 while the controllers are idle, because the cluster is or may be a Standby.";
     let gauge = shared.probes.registry.gauge("coffer_operator_idle", help, &["reason"]);
     let outages = Outages::new("standby-check", shared.clock.clone()).exported(&shared.probes.registry);
     let probed = outages.clone();
-    shared.probes.health.add("standby-check", move || !probed.lasts(MARKER));
+    shared.probes.health.add("standby-check", move || !probed.lasts(Site::MARKER));
 
     let (mut last, mut warned) = (None, false);
     let report = |site: &Site| {
@@ -25,14 +23,14 @@ pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
         gauge.set(&["unknown"], f64::from(matches!(site, Site::Unknown(_))));
         let previous = last.replace(std::mem::discriminant(site));
         if let Site::Unknown(error) = site {
-            if outages.record_failure(MARKER, Cause::of(error), &error.message) {
-                tracing::warn!(%error, "cannot tell whether this cluster is a Standby; idle until {MARKER} can be read");
+            if outages.record_failure(Site::MARKER, Cause::of(error), &error.message) {
+                tracing::warn!(%error, "cannot tell whether this cluster is a Standby; idle until kube-public/etcd-sync can be read");
             }
             return;
         }
 
         // The lines below log the end.
-        outages.forget(MARKER);
+        outages.forget(Site::MARKER);
         match site {
             _ if previous == last => {}
             Site::Standby => {

@@ -10,6 +10,7 @@ use coffer_runtime::api::{NAMESPACES, Resource, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_runtime::list_watch::{Event, Update};
+use coffer_runtime::outage::Outages;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
@@ -156,11 +157,20 @@ impl Watches {
         let (watches, resource, cache) = (self.clone(), *resource, cache.clone());
         self.shared.probes.watch(resource.plural.to_owned());
         self.task(resource.plural, async move {
-            watches.follow(resource.plural, (&resource, detail), &cache, keep, changed).await
+            watches
+                .follow(
+                    (&watches.shared.probes.watches, resource.plural),
+                    (&resource, detail),
+                    &cache,
+                    keep,
+                    changed,
+                )
+                .await
         })
     }
 
-    /// Like [`Self::feed`], for a kind that a tenant's object names. Its failures must not fail a probe.
+    /// Like [`Self::feed`], for a kind that a tenant's object names. Its failures are only logged, because
+    /// the watch outlasts that object.
     pub(crate) fn feed_on_demand<T: Send + Sync + 'static>(
         &self,
         resource: &Resource,
@@ -169,15 +179,19 @@ impl Watches {
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
         let (watches, resource, cache) = (self.clone(), *resource, cache.clone());
-        let name = format!("referenced/{}/{}", resource.api_version(), resource.plural);
-        async move { watches.follow(&name, (&resource, Detail::Metadata), &cache, keep, changed).await }
-            .boxed()
+        let outages = Outages::new("watch", self.shared.clock.clone());
+        async move {
+            watches
+                .follow((&outages, resource.plural), (&resource, Detail::Metadata), &cache, keep, changed)
+                .await
+        }
+        .boxed()
     }
 
-    /// Runs a watch until the operator stops. No other watch may have its `name`.
+    /// Runs a watch until the operator stops. `report` has its outages, and a name that is unique among them.
     pub(crate) async fn follow<T>(
         &self,
-        name: &str,
+        report: (&Outages, &str),
         (resource, detail): (&Resource, Detail),
         cache: &Informer<T>,
         keep: impl Fn(Object) -> Option<Kept<T>>,
@@ -189,7 +203,7 @@ impl Watches {
             }
             changed(change);
         };
-        let mut updates = self.updates(name, resource, detail);
+        let mut updates = self.updates(report, resource, detail);
         while let Some(update) = updates.next().await {
             cache.update(update, &keep, &changed);
         }
@@ -197,12 +211,11 @@ impl Watches {
 
     fn updates<'a>(
         &'a self,
-        name: &str,
+        (outages, name): (&Outages, &str),
         resource: &'a Resource,
         detail: Detail,
     ) -> BoxStream<'a, Update<Object>> {
-        let source =
-            wire::source(&self.client, resource, &self.namespace).reported(&self.shared.probes.watches, name);
+        let source = wire::source(&self.client, resource, &self.namespace).reported(outages, name);
         let updates = wire::updates(source, detail, &*self.shared.clock).inspect(|update| match update {
             Update::Event(Event::Apply(object) | Event::InitApply(object)) => self.inspect(resource, object),
             Update::Event(Event::Delete(object)) => self.shared.unknown_fields.forget(resource, object),

@@ -144,16 +144,17 @@ impl Election {
 
     /// Reports `leader_election_master_status`, and the failures of the election.
     pub fn export(&self, registry: &Registry) {
-        self.export_failures(registry);
+        self.outages.export(registry);
         let help = "1 while this replica holds the Lease, otherwise 0.";
         let gauge = registry.gauge("leader_election_master_status", help, &["name"]);
         let (name, leads) = (self.config.lease.name.clone(), self.leads.clone());
         registry.on_render(move || gauge.set(&[&name], f64::from(leads.load(Ordering::Relaxed))));
     }
 
-    /// Reports only the failures. Unlike [`Self::export`], this leaves nothing in `registry` when the election ends.
-    pub fn export_failures(&self, registry: &Registry) {
-        self.outages.export(registry);
+    /// Reports the failures to `outages`, for a caller that does not use [`Self::export`].
+    #[must_use]
+    pub fn reported(self, outages: Outages) -> Self {
+        Self { outages, ..self }
     }
 
     /// A readiness check. It passes once the API server has accepted an attempt, whoever leads, and fails when

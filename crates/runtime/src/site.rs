@@ -34,15 +34,30 @@ pub enum Site {
 }
 
 impl Site {
+    /// The namespace and name of the marker, for messages.
+    pub const MARKER: &str = "kube-public/etcd-sync";
+
     /// Reads the marker.
     pub async fn read(api: &Api, clock: &dyn Clock) -> Self {
-        let key = ObjectKey::new(NAMESPACE, MARKER);
-        let found = tokio::select! {
-            biased;
-            found = api.get::<IgnoredAny>(&CONFIG_MAPS, &key) => found,
-            () = clock.sleep(READ_TIMEOUT) => Err(ApiError::unreachable("the API server did not respond")),
+        let read = async {
+            match Self::get(api).await {
+                // The server may have finished starting between the first two requests.
+                Self::Forbidden if has_loaded_roles(api).await => Self::get(api).await,
+                Self::Forbidden => {
+                    Self::Unknown(ApiError::unreachable("the API server has not loaded its roles yet"))
+                }
+                site => site,
+            }
         };
-        match found {
+        tokio::select! {
+            biased;
+            site = read => site,
+            () = clock.sleep(READ_TIMEOUT) => Self::Unknown(ApiError::unreachable("the API server did not respond")),
+        }
+    }
+
+    async fn get(api: &Api) -> Self {
+        match api.get::<IgnoredAny>(&CONFIG_MAPS, &ObjectKey::new(NAMESPACE, MARKER)).await {
             Ok(None) => Self::Active,
             Ok(Some(_)) => Self::Standby,
             Err(error) if error.code == 403 => Self::Forbidden,
@@ -74,6 +89,20 @@ impl Site {
             }
         }
     }
+}
+
+/// A kube-apiserver that is starting denies every request, even discovery, and then some until its informers have synced.
+async fn has_loaded_roles(api: &Api) -> bool {
+    for path in ["/readyz", "/apis"] {
+        let Ok(request) = http::Request::get(path).body(Vec::new()) else { break };
+        match api.client().request_text(request).await {
+            Ok(_) => return true,
+            Err(kube::Error::Api(status)) if status.message.contains("[-]informer-sync") => break,
+            // A proxy may hide the first path, or an unrelated check may fail.
+            Err(_) => {}
+        }
+    }
+    false
 }
 
 /// Returns when the marker exists or the watch ends.

@@ -51,8 +51,9 @@ impl Standby<'_> {
         let slot = &mut outcome;
         let lead =
             |stop: CancellationToken| async move { *slot = stop.run_until_cancelled(self.lead()).await };
+        let election = Election::new(config, self.api.clone(), replicator.link.clock.clone());
         let ended = tokio::select! {
-            ended = Election::new(config, self.api.clone(), replicator.link.clock.clone()).run(stop, lead) => ended,
+            ended = election.reported(replicator.outages.clone()).run(stop, lead) => ended,
             never = self.reload_rules(&base) => match never {},
         };
         match (outcome, ended) {

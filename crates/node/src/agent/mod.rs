@@ -26,6 +26,7 @@ use coffer_runtime::api::Resource;
 use coffer_runtime::events::{self, Recorder};
 use coffer_runtime::list_watch::{Config, Event, ListWatch, Update, Watchable};
 use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::Outages;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use futures::stream::BoxStream;
@@ -131,8 +132,10 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
     let api = coffer_runtime::api::Api::new(config.client.clone());
     let (events, writer) = events::channel(registration::MANAGER, api, config.clock.clone());
     tokio::spawn(writer.run(stop.clone()));
+    let reports = Outages::grouped("heartbeat", config.clock.clone()).exported(&config.metrics);
     let (pods, workers) = Default::default();
-    let agent = Arc::new(Agent { manager, place, metrics, config, settings, events, pods, workers, stop });
+    let agent =
+        Arc::new(Agent { manager, place, metrics, config, settings, events, reports, pods, workers, stop });
     tokio::select! {
         () = agent.stop.cancelled() => return Ok(()),
         registered = agent.register() => registered?,
@@ -166,6 +169,8 @@ pub(crate) struct Agent {
     place: Place,
     metrics: Metrics,
     events: Recorder,
+    /// The failures to write the Node and its Lease.
+    reports: Outages,
     workers: TaskTracker,
 }
 
@@ -198,7 +203,7 @@ impl Agent {
     async fn heartbeats(&self) {
         loop {
             self.config.clock.sleep(HEARTBEAT).await;
-            registration::heartbeat(&self.config).await;
+            registration::heartbeat(self).await;
             registration::still_ready(self).await;
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_runtime::api::ApiError;
 use coffer_types::time::rfc3339;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, Pod};
@@ -57,7 +58,7 @@ pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
         Err(error) => return Err(refused(error)),
     }
     report(agent, &nodes, status(agent).await, &[]).await.map_err(refused)?;
-    heartbeat(config).await;
+    heartbeat(agent).await;
     // A node without this right would wait for pods for ever.
     let pods: Api<Pod> = Api::all(config.client.clone());
     pods.list_metadata(&ListParams::default().fields(&mine(config)).limit(1)).await.map_err(refused)?;
@@ -118,7 +119,7 @@ pub(super) async fn still_ready(agent: &Agent) {
     let config = &agent.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let status = status(agent).await;
-    let correct = match nodes.get_opt(&config.node_name).await {
+    let corrected = match nodes.get_opt(&config.node_name).await {
         Ok(Some(node)) => {
             agent.manager.set_ttl(node.annotations());
             let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
@@ -126,18 +127,21 @@ pub(super) async fn still_ready(agent: &Agent) {
                 unchanged(&conditions, wanted)
                     .is_some_and(|stored| wanted["message"].as_str() == stored.message.as_deref())
             });
-            same || report(agent, &nodes, status, &conditions).await.is_ok()
+            if same {
+                Ok(())
+            } else {
+                report(agent, &nodes, status, &conditions).await.map_err(ApiError::from)
+            }
         }
-        Ok(None) => register(agent).await.is_ok(),
-        Err(_) => false,
+        Ok(None) => register(agent).await.map_err(|error| ApiError::unreachable(error.to_string())),
+        Err(error) => Err(error.into()),
     };
-    if !correct {
-        tracing::warn!(node = config.node_name, "the node could not report readiness");
-    }
+    agent.reports.record("status", &corrected);
 }
 
 /// Renews the node's lease. A failure is only logged: the next one comes soon.
-pub(super) async fn heartbeat(config: &NodeConfig) {
+pub(super) async fn heartbeat(agent: &Agent) {
+    let config = &agent.config;
     let leases: Api<Lease> = Api::namespaced(config.client.clone(), LEASE_NAMESPACE);
     let now = MicroTime(config.clock.now());
     let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
@@ -164,7 +168,5 @@ pub(super) async fn heartbeat(config: &NodeConfig) {
         }
         other => other,
     };
-    if done.is_err() {
-        tracing::warn!(node = config.node_name, "the node's lease was not renewed");
-    }
+    agent.reports.record("lease", &done.map_err(ApiError::from));
 }

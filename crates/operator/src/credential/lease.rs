@@ -43,7 +43,14 @@ pub(super) async fn renew(case: &Case<'_>) -> Result<Renewal, ApiError> {
     if !wait.is_zero() {
         return Ok(Renewal::Wait(Some(wait)));
     }
-    let new = match extend(case, term, &issuer).await {
+    let extended = extend(case, term, &issuer).await;
+    let subject = crate::probes::subject(GENERATOR_STATES.kind, case.key);
+    match &extended {
+        Ok(_) => case.shared.probes.renewals.succeeded(&subject),
+        Err(error) => case.shared.probes.renewals.failed_with(&subject, Cause::Other, &error.to_string()),
+    }
+
+    let new = match extended {
         Ok(Some(lifetime)) => Term::new(lifetime.expires, lifetime.limit, Some(now)),
         // A replica that lags does not know a new lease either, so nothing is revoked, and it is asked twice.
         Ok(None) if now < term.expires => ended(now),
@@ -68,7 +75,7 @@ fn lease(case: &Case<'_>) -> Option<(Term, Resolved)> {
     case.state.term.zip(case.issuer().filter(|it| it.is_ours(case.shared)))
 }
 
-/// `None` if the service no longer has the lease. A failure is logged.
+/// `None` if the service no longer has the lease.
 async fn extend(case: &Case<'_>, term: Term, issuer: &Resolved) -> Result<Option<Lifetime>, ProviderError> {
     let (_, context) = case.shared.resolver.connections.generator_context(&case.key.namespace);
     let known = Lifetime::new(term.expires, term.limit);
@@ -77,12 +84,7 @@ async fn extend(case: &Case<'_>, term: Term, issuer: &Resolved) -> Result<Option
         Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
         Err(error) => Err(ProviderError::Retryable(error.to_string())),
     };
-    let subject = crate::probes::subject(GENERATOR_STATES.kind, case.key);
-    match &result {
-        Ok(_) => case.shared.probes.renewals.succeeded(&subject),
-        Err(error) => case.shared.probes.renewals.failed_with(&subject, Cause::Other, &error.to_string()),
-    }
-    result
+    result.inspect_err(|error| tracing::debug!(state = %case.key, %error, "cannot renew a lease"))
 }
 
 /// Deletes the record of a lease that has ended.

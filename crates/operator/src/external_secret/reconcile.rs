@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_resolver::spec::{DeletionPolicy, ExternalSecret, Spec};
+use coffer_resolver::spec::{CreationPolicy, DeletionPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::{Outcome, Remark, Urgency, Work};
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::generated::Stored;
 use crate::{cluster, credential, denial};
 
 /// The pause of a deletion that waits for a watch.
-const STALE_PAUSE: std::time::Duration = std::time::Duration::from_secs(10);
+const STALE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
 
 impl Controller {
     /// One reconciliation.
@@ -66,6 +66,10 @@ impl Controller {
             self.maintain(&object, work).await
         };
         match result {
+            Ok(outcome) if object.deleting => {
+                self.shared.probes.forget(EXTERNAL_SECRETS.kind, key);
+                outcome
+            }
             Ok(outcome) => {
                 crate::object::updated(&self.shared, EXTERNAL_SECRETS.kind, key);
                 outcome
@@ -136,13 +140,13 @@ impl Controller {
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
         // The caches say whether a successor needs the target.
-        if !orphans && let Err(stale) = self.shared.caches.require_current() {
-            self.event(
-                object,
-                coffer_runtime::events::Severity::Warning,
-                "DeletionPostponed",
-                stale.to_string(),
-            );
+        if !orphans
+            && may_lose_target(object)
+            && let Err(stale) = self.shared.caches.require_current_writers()
+        {
+            let message =
+                format!("{stale}; kubectl delete --cascade=orphan does not wait, and keeps the target");
+            self.event(object, coffer_runtime::events::Severity::Warning, "DeletionPostponed", message);
             return Ok(Outcome::After(STALE_PAUSE));
         }
         // A child can write any other Secret again, so the cache is enough to spare most deletions the requests.
@@ -175,4 +179,12 @@ impl Controller {
 /// The spec, if it has `deletionPolicy: Delete`.
 fn deleting_spec(object: &ExternalSecret) -> Option<&Spec> {
     object.spec.as_deref().ok().filter(|spec| spec.target.deletion == DeletionPolicy::Delete)
+}
+
+/// Whether its target can go with it. Until an edit has synced, the owner reference of an earlier policy may remain.
+fn may_lose_target(object: &ExternalSecret) -> bool {
+    let is_owner = object.creation().is_none_or(|it| it == CreationPolicy::Owner);
+    is_owner
+        || deleting_spec(object).is_some()
+        || object.status.synced_generation() != Some(object.generation)
 }

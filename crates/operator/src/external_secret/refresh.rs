@@ -412,7 +412,14 @@ impl Refresh<'_> {
         let (key, earlier, fingerprint) =
             (object.target(), self.earlier_targets(), product.fingerprint(object));
         if target.generic.is_none() {
-            let version = controller.shared.caches.secrets.get_versioned(&key).map(|(version, _)| version);
+            let cache = &controller.shared.caches.secrets;
+            let version = match cache.is_stale() {
+                true => Target::read(&controller.shared, object, spec)
+                    .await?
+                    .secret
+                    .and_then(|it| it.metadata.resource_version),
+                false => cache.get_versioned(&key).map(|(version, _)| version),
+            };
             let seen =
                 version.as_ref().and_then(|it| controller.remember(object, |memory| memory.seen(&key, it)));
             let is_known = fingerprint.is_some() && seen.is_some_and(|it| it.content == fingerprint);

@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::caches::SecretMeta;
-use crate::denial;
 use crate::external_secret::status::set_condition;
 use crate::object::reference;
 use crate::shared::{FIELD_MANAGER, Shared};
@@ -133,8 +132,11 @@ impl Controller {
     }
 
     async fn pass(&self, key: &StoreKey) -> Outcome {
+        let kind = if key.cluster { CLUSTER_SECRET_STORES.kind } else { SECRET_STORES.kind };
+        let object = ObjectKey::new(&key.namespace, &key.name);
         let Some(store) = self.shared.store(key) else {
             self.shared.resolver.connections.forget(key).await;
+            self.shared.probes.forget(kind, &object);
             self.metrics(key).forget(&key.name, &key.namespace);
             self.users.lock().retain(|_, users| {
                 users.remove(key);
@@ -162,14 +164,16 @@ impl Controller {
         if let Some(warning) = &store.retry_warning {
             self.event(&store, Severity::Warning, "InvalidRetrySettings", warning);
         }
-        let kind = if key.cluster { "ClusterSecretStore" } else { "SecretStore" };
-        let object = ObjectKey::new(&key.namespace, &key.name);
         if !verdict.failed {
             self.shared.probes.syncs.succeeded(&crate::probes::subject(kind, &object));
         } else if self.shared.probes.sync_failed(kind, &object, &verdict.event.1) {
             tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
         }
-        match self.write(&store, &verdict).await {
+        match self
+            .write(&store, &verdict)
+            .await
+            .inspect(|()| crate::object::updated(&self.shared, kind, &object))
+        {
             Ok(()) if verdict.failed => Outcome::Retry,
             Ok(()) => Outcome::After(crate::schedule::period(key, interval, self.shared.clock.now())),
             Err(outcome) => outcome,
@@ -272,9 +276,7 @@ impl Controller {
             Ok(_) => Ok(()),
             Err(error) if error.is_not_found() => Err(Outcome::Done),
             Err(error) => {
-                tracing::warn!(store = %store.key, code = error.code, "a store's status could not be written");
-                denial::report(&self.shared, &reference(resource, &key, &store.uid), &error);
-                Err(Outcome::Retry)
+                Err(crate::object::retry(&self.shared, &reference(resource, &key, &store.uid), &error))
             }
         }
     }

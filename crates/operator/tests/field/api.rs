@@ -63,6 +63,8 @@ struct State {
     /// Resources that are not installed.
     absent: BTreeSet<String>,
     forbidden: BTreeSet<String>,
+    /// The resource whose watches are rejected.
+    unwatchable: Option<&'static str>,
     /// Resources whose requests are never answered.
     silent: BTreeSet<String>,
     /// Whether it rejects streaming lists, like Kubernetes 1.30.
@@ -195,6 +197,13 @@ impl Server {
         } else {
             state.absent.insert(plural.to_owned())
         };
+    }
+
+    /// Ends the watches of one resource and rejects new ones, until this is called with `None`.
+    pub(crate) fn break_watches(&self, plural: Option<&'static str>) {
+        let mut state = self.state.lock();
+        state.unwatchable = plural;
+        state.watches.retain(|watch| Some(&*watch.plural) != plural);
     }
 
     pub(crate) fn serve_only_pages(&self) {
@@ -381,6 +390,9 @@ impl Server {
         }
         let body = &body;
         let answer = match *request.method() {
+            Method::GET if state.unwatchable == Some(&*place.0) && query.contains_key("watch") => {
+                failure(429, "TooManyRequests", "the server is busy")
+            }
             Method::GET if state.has_only_pages && query.contains_key("sendInitialEvents") => {
                 failure(422, "Invalid", "sendInitialEvents is forbidden for watch")
             }
@@ -628,6 +640,14 @@ impl tower::Service<Request<Body>> for Connection {
             let (head, body) = request.into_parts();
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             let mut body = serde_json::from_slice(&body).unwrap_or_default();
+            if matches!(head.uri.path(), "/readyz" | "/apis") {
+                let is_denied = this.server.state.lock().forbidden.contains(head.uri.path());
+                return Ok(if is_denied {
+                    failure(403, "Forbidden", "denied").0
+                } else {
+                    success(json!({})).0
+                });
+            }
             let (place, _) = parse(head.uri.path());
             let is_list = head.method == Method::GET && place.2.is_empty();
             let fault =

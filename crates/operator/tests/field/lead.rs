@@ -86,6 +86,24 @@ async fn o9_a_leader_without_its_lease_steps_down_and_the_standby_takes_over_war
 }
 
 #[tokio::test]
+async fn a_leader_that_wakes_after_its_term_finishes_no_reconcile() {
+    let world = World::new();
+    world.remote.set("k", "v");
+    world.store("s", json!({"delay": 1}));
+    let leader = world.start("first", |config| config.leader_election = election("first")).await;
+    world.pass(seconds(10)).await;
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+    world.settle().await;
+
+    // The store responds during the freeze, and before the next renewal is due.
+    world.api.take();
+    world.clock.advance(seconds(15));
+    world.settle().await;
+    assert_eq!(world.api.take().iter().filter(|seen| seen.writes()).count(), 0);
+    assert_eq!(leader.end().await, Ended::Lost);
+}
+
+#[tokio::test]
 async fn o9_a_leader_that_ends_hands_over_at_once() {
     let world = World::new();
     let first = world.start("first", |config| config.leader_election = election("first")).await;

@@ -97,6 +97,51 @@ async fn a_watch_that_keeps_failing_fails_readiness_and_never_liveness() {
 }
 
 #[tokio::test]
+async fn a_failing_write_has_a_series_until_it_succeeds() {
+    let mut world = World::new();
+    world.remote.set("k", "v");
+    world.store("s", json!({}));
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+    let probed = Probed::start(&mut world, "one", Some(("/es/status", 500))).await;
+    world.pass(seconds(90)).await;
+    let series = r#"{activity="update",subject="ExternalSecret/ns/es",cause="server-error"}"#;
+    assert!(probed.metrics.render().contains(series));
+    assert_eq!(probed.failing(), [""; 0]);
+
+    *probed.fault.lock() = None;
+    world.pass(seconds(180)).await;
+    assert!(!probed.metrics.render().contains("coffer_failing_since"));
+    probed.operator.end().await;
+}
+
+#[tokio::test]
+async fn without_the_watch_of_secrets_syncs_continue_and_only_the_deletion_of_a_target_waits() {
+    let world = World::new();
+    world.store("s", json!({}));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.break_watches(Some("secrets"));
+    world.remote.set("k", "1");
+    for (name, policy) in [("owned", "Owner"), ("kept", "Orphan")] {
+        let object = with(external_secret("s", "10s", &["k=k"]), "target", json!({"creationPolicy": policy}));
+        world.api.put(ES, "ns", name, object);
+    }
+    world.pass(seconds(15)).await;
+    world.remote.set("k", "2");
+    world.pass(seconds(30)).await;
+    assert_eq!(world.secret("owned").unwrap()["k"], "2");
+
+    let exist = || ["owned", "kept"].map(|name| world.api.get(ES, "ns", name).is_some());
+    world.api.delete_object(ES, "ns", "owned");
+    world.api.delete_object(ES, "ns", "kept");
+    world.pass(seconds(30)).await;
+    assert_eq!(exist(), [true, false]);
+    world.api.break_watches(None);
+    world.pass(seconds(60)).await;
+    assert_eq!(exist(), [false, false]);
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn a_task_that_panics_or_ends_fails_liveness() {
     let mut world = World::new();
     world.options.leader_task = Some(Arc::new(|_| async {}.boxed()));

@@ -222,6 +222,24 @@ async fn a_shared_value_goes_with_the_last_push_secret() {
 }
 
 #[tokio::test]
+async fn a_pushed_value_is_deleted_only_when_the_caches_are_current() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("old", push_secret(&["a>k"])).await;
+    test.world.api.break_watches(Some("externalsecrets"));
+    test.world.settle().await;
+    test.delete("old").await;
+    test.apply("other", push_secret(&["a>j"])).await;
+    test.world.pass(seconds(60)).await;
+    assert!(["main/j=1", "main/k=1"].iter().all(|it| test.backends.shown().contains(it)));
+    assert!(test.get("old")["status"].to_string().contains("watch of externalsecrets"));
+
+    test.world.api.break_watches(None);
+    test.world.pass(seconds(120)).await;
+    assert_eq!((test.get("old"), test.backends.shown()), (Json::Null, "main/j=1".to_owned()));
+}
+
+#[tokio::test]
 async fn a_rename_while_the_operator_is_down_keeps_a_generated_value() {
     let mut test = Pushing::new();
     Tokens::install(&mut test.world);

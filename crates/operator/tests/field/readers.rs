@@ -77,6 +77,20 @@ async fn a_token_stays_valid_while_a_slower_external_secret_serves_it() {
 }
 
 #[tokio::test]
+async fn a_token_that_a_stale_cache_has_kept_goes_before_the_next_delivery() {
+    let (test, tokens) = world(Route::Api, external_secret("r", "10m", &["token=other#token"])).await;
+    test.world.pass(seconds(HOUR + 1800)).await;
+    test.world.api.break_watches(Some("clustersecretstores"));
+    test.world.pass(seconds(2400)).await;
+    assert_eq!(live(&tokens), [1, 2, 3]);
+    test.expect_event("es", "watch of clustersecretstores");
+
+    test.world.api.break_watches(None);
+    test.world.pass(seconds(600)).await;
+    assert_eq!(live(&tokens), [2, 3]);
+}
+
+#[tokio::test]
 async fn a_reader_that_keeps_up_adds_one_token_and_one_of_another_key_none() {
     for route in [Route::Api, Route::Pushed, Route::Generated] {
         for (entry, expected) in [("token=es#token", vec![4, 5, 6]), ("token=other#token", vec![5, 6])] {
@@ -285,6 +299,22 @@ async fn a_deleted_issuer_revokes_its_token_only_after_the_readers_have_let_go()
             assert!(live(&tokens).is_empty(), "{route:?} {is_deleted}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_stale_cache_does_not_show_that_the_last_reader_has_let_go() {
+    let (test, tokens) = world(Route::Api, external_secret("r", "1h", &["token=es#token"])).await;
+    delete_issuer(&test, Route::Api).await;
+    test.world.api.break_watches(Some("clustersecretstores"));
+    test.world.settle().await;
+    test.world.api.edit(ES, "app", "reader", |it| it["spec"]["data"][0]["remoteRef"]["key"] = "other".into());
+    test.world.pass_collecting(seconds(120)).await;
+    assert_eq!(live(&tokens), [1]);
+    assert!(test.world.api.all(STATES)[0]["status"].to_string().contains("watch of clustersecretstores"));
+
+    test.world.api.break_watches(None);
+    test.world.pass_collecting(seconds(120)).await;
+    assert!(live(&tokens).is_empty());
 }
 
 #[tokio::test]

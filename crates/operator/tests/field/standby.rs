@@ -108,3 +108,15 @@ async fn a_forbidden_marker_stops_only_an_operator_that_has_seen_it() {
     assert_eq!(shown(world.secret("es")), "k=1");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn the_denial_of_a_server_that_is_starting_is_no_missing_permission() {
+    for (denied, expected) in [(&["/readyz", "/apis"][..], "-"), (&["/readyz"], "k=1")] {
+        let world = world();
+        denied.iter().for_each(|path| world.api.forbid(path));
+        let (operator, _) = start_with_fault(&world, 403).await;
+        world.pass(seconds(10)).await;
+        assert_eq!(shown(world.secret("es")), expected);
+        operator.end().await;
+    }
+}

@@ -33,7 +33,7 @@ use crate::pages::Pages;
 
 /// The pause after a failure doubles up to this.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The server ends each watch after this time, before the five minutes at which many proxies would.
+/// The server ends each watch within this time, before the five minutes at which many proxies would.
 const WATCH_SECONDS: u32 = 290;
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
@@ -104,8 +104,6 @@ pub struct ListWatch {
     namespace: String,
     config: Config,
     streams: bool,
-    /// Whether pages follow a stream that has failed. Otherwise the updates end.
-    has_fallback: bool,
     needs_watch: bool,
     first_pause: Duration,
     outages: Option<(Outages, String)>,
@@ -120,7 +118,6 @@ impl ListWatch {
             namespace: namespace.to_owned(),
             config,
             streams: true,
-            has_fallback: true,
             needs_watch: false,
             first_pause: Duration::from_secs(1),
             outages: None,
@@ -153,13 +150,10 @@ impl ListWatch {
 
     /// Never ends, and takes its own pauses.
     pub fn updates<K: Watchable>(self, clock: &dyn Clock) -> BoxStream<'_, Update<K>> {
-        let has_fallback = self.has_fallback;
         let start = (Box::new(Reflector::new(self, clock)), State::Unlisted);
         let updates = stream::unfold(start, move |(mut reflector, state)| async move {
-            let was_listing = matches!(state, State::Unlisted | State::Streaming(_));
             let (state, update) = reflector.next(state).await;
-            let stream_has_failed = was_listing && matches!(state, State::Unlisted | State::Paging(_));
-            (has_fallback || !stream_has_failed).then_some((update, (reflector, state)))
+            Some((update, (reflector, state)))
         });
         updates.boxed()
     }
@@ -195,8 +189,9 @@ impl ListWatch {
     async fn watch<K: Watchable>(
         &self,
         version: Option<&str>,
+        seconds: u32,
     ) -> kube::Result<BoxStream<'static, kube::Result<WatchEvent<K>>>> {
-        let seconds = self.config.timeout.unwrap_or(WATCH_SECONDS).to_string();
+        let seconds = seconds.to_string();
         let query = [
             ("watch", Some("true")),
             ("timeoutSeconds", Some(&*seconds)),
@@ -213,13 +208,6 @@ impl ListWatch {
         }
         let request = request.body(Vec::new()).map_err(kube::Error::HttpError)?;
         Ok(self.client.request_events(request).await?.boxed())
-    }
-
-    fn watch_duration(&self) -> Duration {
-        match self.config.timeout.unwrap_or(WATCH_SECONDS) {
-            0 => Duration::MAX,
-            seconds => Duration::from_secs(seconds.into()),
-        }
     }
 
     fn path(&self, namespace: &str, query: &[(&str, Option<&str>)]) -> String {

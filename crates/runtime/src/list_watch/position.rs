@@ -32,8 +32,9 @@ impl Position {
         self.newest.as_ref().map(|newest| &newest.key)
     }
 
-    pub(super) fn has_reached(&self, goal: u64) -> bool {
-        goal <= self.version.parse().unwrap_or(0)
+    /// The version, or 0 if it is no number.
+    pub(super) fn number(&self) -> u64 {
+        self.version.parse().unwrap_or(0)
     }
 
     /// `latest` is the server's version, and `found` what it has under [`Self::newest_key`]. That object shows a
@@ -43,7 +44,7 @@ impl Position {
             Some(object) => version_of(object).is_some_and(|version| version < change.version),
             None => change.exists,
         };
-        let is_ahead = latest.is_some_and(|latest| self.has_reached(latest.saturating_add(1)));
+        let is_ahead = latest.is_some_and(|latest| latest < self.number());
         is_ahead || self.newest.as_ref().is_some_and(is_undone)
     }
 }

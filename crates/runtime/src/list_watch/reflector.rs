@@ -7,14 +7,16 @@ use futures::stream::{BoxStream, StreamExt as _};
 use kube::core::{ObjectMeta, WatchEvent};
 use kube::runtime::watcher::Event;
 use serde::Deserialize;
+use tokio::time::timeout;
 
 use super::position::Position;
-use super::{ListWatch, MAX_PAUSE, Update, Watchable};
+use super::{ListWatch, MAX_PAUSE, Update, WATCH_SECONDS, Watchable};
 use crate::api::ApiError;
 use crate::pages::Pages;
 use crate::queue::core::backoff;
 
-/// A server or proxy that ignores `sendInitialEvents` never ends the list.
+/// A server or proxy that ignores `sendInitialEvents` never ends the list. The silence of a socket is measured
+/// in real time.
 const LIST_SILENCE: Duration = Duration::from_secs(30);
 /// The time by which a server may miss the end that a watch has asked for.
 const MARGIN: Duration = Duration::from_secs(5);
@@ -38,8 +40,16 @@ pub(super) struct Watch<K> {
     events: Stream<K>,
     opened: Duration,
     has_advanced: bool,
-    /// Until the watch is current, the version that it has to reach unless it falls quiet.
-    goal: Option<u64>,
+    progress: Progress,
+}
+
+#[derive(Clone, Copy)]
+enum Progress {
+    /// The watch is current after an event beyond this version, or after a quiet [`MOMENT`].
+    CatchingUp(u64),
+    /// It is current, which the consumer has yet to learn.
+    CaughtUp,
+    Current,
 }
 
 /// The next state, and what the consumer learns on the way to it.
@@ -54,12 +64,15 @@ pub(super) struct Reflector<'a> {
     /// The failures since a watch has last stayed open for [`MAX_PAUSE`].
     failures: u32,
     paused_until: Option<Duration>,
+    /// The time after which the server ends each watch. Zero leaves that to the server.
+    seconds: u32,
 }
 
 impl<'a> Reflector<'a> {
     pub(super) fn new(source: ListWatch, clock: &'a dyn Clock) -> Self {
         let position = Position::default();
-        Self { source, clock, position, listed: Duration::ZERO, failures: 0, paused_until: None }
+        let seconds = source.config.timeout.unwrap_or(WATCH_SECONDS * jitter(clock) / 1000);
+        Self { seconds, source, clock, position, listed: Duration::ZERO, failures: 0, paused_until: None }
     }
 
     pub(super) async fn next<K: Watchable>(&mut self, mut state: State<K>) -> (State<K>, Update<K>) {
@@ -71,8 +84,7 @@ impl<'a> Reflector<'a> {
                 State::Unlisted => self.begin_list().await,
                 State::Streaming(events) => self.read_stream(events).await,
                 State::Paging(pages) => self.read_pages(pages).await,
-                // After a failure, a watch has to show that it stays open.
-                State::Paged => self.open(if self.failures == 0 { 0 } else { u64::MAX }).await,
+                State::Paged => self.open(self.after_list()).await,
                 State::Disconnected => self.resume().await,
                 State::Watching(watch) => self.read_watch(watch).await,
             };
@@ -88,13 +100,22 @@ impl<'a> Reflector<'a> {
             return self.begin_pages();
         }
         self.position = Position::default();
-        match self.source.watch(None).await.map_err(ApiError::from) {
-            Ok(events) => (State::Streaming(events), Some(Update::Event(Event::Init))),
-            // Pages would not find a missing CRD either.
-            Err(error) if error.is_not_found() => self.fail(State::Unlisted, error),
-            Err(error) if error.code == 403 && self.source.needs_watch => self.fail(State::Unlisted, error),
-            Err(_) => self.begin_pages(),
+        let error = match self.source.watch(None, self.seconds).await {
+            Ok(events) => return (State::Streaming(events), Some(Update::Event(Event::Init))),
+            Err(error) => error,
+        };
+        let is_unreachable = is_transport_error(&error);
+        match ApiError::from(error) {
+            // Pages would not find a missing CRD either, and cost a busy server more.
+            error if is_unreachable || matches!(error.code, 404 | 429) => self.fail(State::Unlisted, error),
+            error if error.code == 403 && self.source.needs_watch => self.fail(State::Unlisted, error),
+            _ => self.begin_pages(),
         }
+    }
+
+    /// After a failure, a watch has to show that it stays open.
+    fn after_list(&self) -> Progress {
+        if self.failures == 0 { Progress::CaughtUp } else { Progress::CatchingUp(self.position.number()) }
     }
 
     fn begin_pages<K: Watchable>(&mut self) -> Step<K> {
@@ -105,7 +126,7 @@ impl<'a> Reflector<'a> {
     }
 
     async fn read_stream<K: Watchable>(&mut self, mut events: Stream<K>) -> Step<K> {
-        match within(LIST_SILENCE, &mut events).await {
+        match timeout(LIST_SILENCE, events.next()).await.ok().flatten() {
             Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
                 self.position.note_object(object.meta(), true);
                 (State::Streaming(events), Some(Update::Event(Event::InitApply(object))))
@@ -114,8 +135,13 @@ impl<'a> Reflector<'a> {
                 if !bookmark.metadata.annotations.contains_key("k8s.io/initial-events-end") {
                     return (State::Streaming(events), None);
                 }
-                let watch =
-                    Watch { events, opened: self.clock.monotonic(), has_advanced: true, goal: Some(0) };
+                self.position.version.clone_from(&bookmark.metadata.resource_version);
+                let watch = Watch {
+                    events,
+                    opened: self.clock.monotonic(),
+                    has_advanced: true,
+                    progress: self.after_list(),
+                };
                 self.end_list(State::Watching(watch), Some(bookmark.metadata.resource_version))
             }
             _ => self.begin_pages(),
@@ -160,25 +186,30 @@ impl<'a> Reflector<'a> {
             let message = "the API server lacks a change that it has sent, as after a restore of etcd";
             return self.expire(ApiError { code: 410, ..ApiError::unreachable(message) });
         }
-        // Only a later event shows that this watch works.
-        self.open(latest.unwrap_or(u64::MAX).saturating_add(1)).await
+        self.open(Progress::CatchingUp(latest.unwrap_or_default())).await
     }
 
-    async fn open<K: Watchable>(&mut self, goal: u64) -> Step<K> {
-        match self.source.watch(Some(&self.position.version)).await {
+    async fn open<K: Watchable>(&mut self, progress: Progress) -> Step<K> {
+        match self.source.watch(Some(&self.position.version), self.seconds).await {
             Ok(events) => {
                 let opened = self.clock.monotonic();
-                (State::Watching(Watch { events, opened, has_advanced: false, goal: Some(goal) }), None)
+                (State::Watching(Watch { events, opened, has_advanced: false, progress }), None)
             }
             Err(error) => self.after_error(error),
         }
     }
 
     async fn read_watch<K: Watchable>(&mut self, mut watch: Watch<K>) -> Step<K> {
-        let event = match watch.goal {
-            None => within(self.source.watch_duration().saturating_add(MARGIN), &mut watch.events).await,
-            Some(goal) if self.position.has_reached(goal) => return self.catch_up(watch),
-            Some(_) => tokio::select! {
+        let event = match watch.progress {
+            Progress::Current => {
+                match timeout(self.duration().saturating_add(MARGIN), watch.events.next()).await {
+                    Ok(event) => event,
+                    Err(silence) => Some(Err(kube::Error::ReadEvents(silence.into()))),
+                }
+            }
+            Progress::CaughtUp => return self.catch_up(watch),
+            Progress::CatchingUp(goal) if goal < self.position.number() => return self.catch_up(watch),
+            Progress::CatchingUp(_) => tokio::select! {
                 biased;
                 event = watch.events.next() => event,
                 () = self.clock.sleep(MOMENT) => return self.catch_up(watch),
@@ -209,11 +240,15 @@ impl<'a> Reflector<'a> {
         (State::Watching(watch), event.map(Update::Event))
     }
 
+    fn duration(&self) -> Duration {
+        if self.seconds == 0 { Duration::MAX } else { Duration::from_secs(self.seconds.into()) }
+    }
+
     fn catch_up<K>(&self, watch: Watch<K>) -> Step<K> {
         if let Some((outages, subject)) = &self.source.outages {
             outages.succeeded(subject);
         }
-        (State::Watching(Watch { goal: None, ..watch }), Some(Update::Current))
+        (State::Watching(Watch { progress: Progress::Current, ..watch }), Some(Update::Current))
     }
 
     fn end_watch<K>(&mut self, watch: &Watch<K>, error: Option<kube::Error>) -> Step<K> {
@@ -227,7 +262,7 @@ impl<'a> Reflector<'a> {
                 let error = ApiError::unreachable("the watch has ended at once, without an event");
                 self.fail(State::Unlisted, error)
             }
-            None if self.source.watch_duration() <= age + MARGIN => (State::Disconnected, None),
+            None if self.duration() <= age + MARGIN => (State::Disconnected, None),
             Some(error) if !(has_worked && is_transport_error(&error)) => self.after_error(error),
             _ => (State::Disconnected, Some(Update::Interrupted)),
         }
@@ -252,9 +287,7 @@ impl<'a> Reflector<'a> {
     }
 
     fn fail<K>(&mut self, next: State<K>, error: ApiError) -> Step<K> {
-        // The wall clock's microseconds shorten the pause by up to a quarter, so that nodes do not retry in step.
-        let jitter = self.clock.now().subsec_microsecond().unsigned_abs() % 250;
-        let pause = backoff(self.source.first_pause, MAX_PAUSE, self.failures) * (1000 - jitter) / 1000;
+        let pause = backoff(self.source.first_pause, MAX_PAUSE, self.failures) * jitter(self.clock) / 1000;
         self.paused_until = Some(self.clock.monotonic() + pause);
         self.failures = self.failures.saturating_add(1);
 
@@ -275,9 +308,9 @@ impl Drop for Reflector<'_> {
     }
 }
 
-/// Takes a silence for the end of the stream. It concerns a socket, so it is measured in real time.
-async fn within<K>(silence: Duration, events: &mut Stream<K>) -> Option<kube::Result<WatchEvent<K>>> {
-    tokio::time::timeout(silence, events.next()).await.ok().flatten()
+/// A factor in thousandths that shortens a time by up to a quarter, so that many watches do not act in step.
+fn jitter(clock: &dyn Clock) -> u32 {
+    1000 - clock.now().subsec_microsecond().unsigned_abs() % 250
 }
 
 /// Whether the API server itself has said nothing against the position.

@@ -3,31 +3,21 @@
 use std::future::ready;
 use std::sync::LazyLock;
 
-use futures::StreamExt as _;
+use futures::stream::{self, BoxStream, StreamExt as _};
 use kube::core::Status;
 use kube::runtime::watcher::{Error, Event};
 
+use super::reflector::{Reflector, State};
 use super::{Events, ListWatch, Listed, Update};
 use crate::api::ApiError;
 use crate::clock::SystemClock;
 
+static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
+
 impl ListWatch {
     /// The events and failures of [`Self::updates`], on the system's clock.
     pub fn events<K: Listed>(self) -> Events<K> {
-        static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
-        let mut is_listing = false;
-        let convert = move |update| {
-            ready(match update {
-                Update::Event(event) => {
-                    is_listing = matches!(event, Event::Init | Event::InitApply(_));
-                    Some(Ok(event))
-                }
-                Update::Failed(error) if is_listing => Some(Err(Error::InitialListFailed(to_kube(error)))),
-                Update::Failed(error) => Some(Err(Error::WatchStartFailed(to_kube(error)))),
-                Update::Current | Update::Interrupted => None,
-            })
-        };
-        self.updates(&*CLOCK).filter_map(convert).boxed()
+        to_events(self.updates(&*CLOCK))
     }
 
     /// Never ends, and never asks for a stream. It sends no watch before it is polled past the list.
@@ -39,8 +29,31 @@ impl ListWatch {
     /// Asks only for a stream, and ends without an error if a list cannot be completed.
     #[deprecated(note = "use `updates`")]
     pub fn only_streamed<K: Listed>(&self) -> Events<K> {
-        Self { has_fallback: false, ..self.clone() }.events()
+        let start = (Reflector::new(self.clone(), &*CLOCK), State::Unlisted);
+        let updates = stream::unfold(start, |(mut reflector, state)| async move {
+            let was_listing = matches!(state, State::Unlisted | State::Streaming(_));
+            let (state, update) = reflector.next(state).await;
+            let has_failed = was_listing && matches!(state, State::Unlisted | State::Paging(_));
+            (!has_failed).then_some((update, (reflector, state)))
+        });
+        to_events(updates.boxed())
     }
+}
+
+fn to_events<K: Listed>(updates: BoxStream<'static, Update<K>>) -> Events<K> {
+    let mut is_listing = false;
+    let convert = move |update| {
+        ready(match update {
+            Update::Event(event) => {
+                is_listing = matches!(event, Event::Init | Event::InitApply(_));
+                Some(Ok(event))
+            }
+            Update::Failed(error) if is_listing => Some(Err(Error::InitialListFailed(to_kube(error)))),
+            Update::Failed(error) => Some(Err(Error::WatchStartFailed(to_kube(error)))),
+            Update::Current | Update::Interrupted => None,
+        })
+    };
+    updates.filter_map(convert).boxed()
 }
 
 fn to_kube(error: ApiError) -> kube::Error {

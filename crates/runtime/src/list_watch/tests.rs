@@ -155,6 +155,8 @@ async fn only_a_whole_stream_counts_as_a_list() {
         (&["a@5", "page 7 b@6"], "a LIST b listed WATCH=7 current"),
         (&["a@5 garbage end=7", "page 7 b@6"], "a LIST b listed WATCH=7 current"),
         (&["422", "page 7 b@6"], "LIST b listed WATCH=7 current"),
+        (&["429", "refused"], "failed=429 1s STREAM failed=0 3s STREAM"),
+        (&["429", "end=7 a@8 b@9 open"], "failed=429 1s STREAM listed a current b"),
         (&["404"], "failed=404 1s STREAM"),
         (&["403", "page 7", "403"], "LIST listed WATCH=7 failed=403 1s STREAM"),
     ];
@@ -211,5 +213,17 @@ async fn empty_watches_get_growing_pauses_and_are_one_outage() {
     assert_eq!(
         run(&responses, reported).await.replace("LIST listed WATCH=7 ", "").replace("failed=0", "empty"),
         "current empty 1s empty 3s empty 7s empty 15s empty 31s empty 60s unready 61s empty 91s 92s current ready"
+    );
+}
+
+#[tokio::test]
+async fn a_streamed_list_does_not_end_an_outage_if_its_watch_fails_at_once() {
+    let responses = [["end=7 error=500"].repeat(7), vec!["end=7 open"]].concat();
+    let reported = |source: ListWatch, clock: &SimClock| {
+        source.reported(&Outages::new("watch", Arc::new(clock.clone())), "secrets")
+    };
+    assert_eq!(
+        run(&responses, reported).await.replace("STREAM listed ", "").replace(" failed=500", ""),
+        "current 1s 3s 7s 15s 31s 60s unready 61s 91s 92s current ready"
     );
 }

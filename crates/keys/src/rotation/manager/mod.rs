@@ -113,10 +113,10 @@ impl Manager {
             renew_deadline,
             retry_period,
         };
+        let outages = Outages::new("lease", self.clock.clone()).exported(&self.metrics);
         while !resign.is_cancelled() {
             let election = Election::new(config.clone(), self.api.clone(), self.clock.clone());
-            election.export_failures(&self.metrics);
-            election.run(resign.clone(), lead).await;
+            election.reported(outages.clone()).run(resign.clone(), lead).await;
             step_down();
         }
     }

@@ -1,11 +1,12 @@
 //! Installs the fence, and wakes the workloads that it has held back.
 
-use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, percent_encode};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
+use coffer_runtime::pages::Pages;
 use coffer_types::codec::{json as codec, yaml};
 use serde_json::{Value as Json, json};
 
 use super::decide::Fence;
-use super::site::{MANAGER, SYSTEM_NAMESPACES, items, page, text};
+use super::site::{MANAGER, SYSTEM_NAMESPACES, page, text};
 use crate::sync::Rules;
 
 const GROUP: &str = "admissionregistration.k8s.io";
@@ -73,12 +74,13 @@ pub(super) async fn apply(api: &Api) -> Result<(), ApiError> {
 pub(super) async fn wake_workloads(api: &Api, promotion: &str) -> Result<(), ApiError> {
     let patch = json!({"metadata": {"annotations": {PROMOTED: promotion}}});
     for resource in &WORKLOADS {
-        let mut token = String::new();
-        loop {
-            let mut path = resource.path("", "", "") + "?limit=500&continue=";
-            percent_encode(&token, &mut path);
-            let page = page(api, path).await?.unwrap_or_default();
-            for item in items(&page) {
+        let mut pages = Pages::new(api.client(), resource.path("", "", "") + "?limit=500");
+        let unless_absent = |error| match ApiError::from(error) {
+            error if error.is_not_found() => Ok(None),
+            error => Err(error),
+        };
+        while let Some(page) = pages.next_page::<Json>().await.or_else(unless_absent)? {
+            for item in &page {
                 let key = ObjectKey::new(text(item, "/metadata/namespace"), text(item, "/metadata/name"));
                 if is_finished(item)
                     || item["metadata"]["annotations"][PROMOTED] == promotion
@@ -93,10 +95,6 @@ pub(super) async fn wake_workloads(api: &Api, promotion: &str) -> Result<(), Api
                     }
                     _ => {}
                 }
-            }
-            text(&page, "/metadata/continue").clone_into(&mut token);
-            if token.is_empty() {
-                break;
             }
         }
     }

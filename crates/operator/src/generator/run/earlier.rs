@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
+use coffer_runtime::lease::within_term;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
@@ -38,8 +39,11 @@ impl Reserved {
     }
 }
 
+/// The pause between two looks at a stale cache.
+const STALE_PAUSE: Duration = Duration::from_secs(5);
+
 /// A live credential of the owner, other than the one that was just delivered.
-struct Earlier {
+pub(super) struct Earlier {
     state: Arc<State>,
     name: String,
     version: String,
@@ -48,7 +52,8 @@ struct Earlier {
 }
 
 impl Run {
-    pub(super) async fn confirm_and_retire(&self) -> Result<(), ApiError> {
+    /// Returns the credentials that only a stale cache keeps.
+    pub(super) async fn confirm_and_retire(&self) -> Result<Vec<Earlier>, ApiError> {
         let earlier: Vec<_> = self.superseded.iter().flat_map(|key| self.earlier(key)).collect();
         let own: Vec<_> = self.undelivered.issued.values().filter_map(Issued::state_name).collect();
         let copies = match self.is_traced || own.is_empty() && earlier.is_empty() {
@@ -57,25 +62,43 @@ impl Run {
         };
         let present = secret_of(&self.holder);
         let recorded = earlier.iter().flat_map(|it| &it.state.readers).cloned().collect();
-        let mut readers = BTreeMap::from_iter(
-            copies.iter().flatten().map(|copies| (present, self.readers(copies, present, &recorded))),
-        );
+        let readers = copies.iter().flatten().next().map(|copies| self.readers(copies, present, &recorded));
         // One patch, so that no kill leaves a confirmed credential without its readers.
-        let confirmation = match readers.get(&present).map(|it| it.ids(None)).filter(|it| !it.is_empty()) {
+        let confirmation = match readers.map(|it| it.ids(None)).filter(|it| !it.is_empty()) {
             Some(ids) => with_readers(super::confirmation(), &ids),
             None => super::confirmation(),
         };
         for name in &own {
             self.patch(name, &confirmation).await?;
         }
-        let Some(copies) = copies.transpose()? else { return Ok(()) };
-        for earlier in &earlier {
+        let Some(copies) = copies.transpose()? else { return Ok(Vec::new()) };
+        self.retire(earlier, &copies).await
+    }
+
+    /// Returns the credentials that only a stale cache keeps.
+    async fn retire(&self, earlier: Vec<Earlier>, copies: &Copies) -> Result<Vec<Earlier>, ApiError> {
+        let recorded = earlier.iter().flat_map(|it| &it.state.readers).cloned().collect();
+        let caches = self.shared.caches.require_current();
+        let mut readers = BTreeMap::new();
+        let mut postponed = Vec::new();
+        for earlier in earlier {
             let secret = secret_of(earlier.state.holder.as_ref().unwrap_or(&self.holder));
-            let readers = readers.entry(secret).or_insert_with(|| self.readers(&copies, secret, &recorded));
+            let readers = readers
+                .entry(secret.map(str::to_owned))
+                .or_insert_with(|| self.readers(copies, secret, &recorded));
             readers
                 .verify_claims(&self.shared, &ObjectKey::new(&self.owner.namespace, &earlier.name))
                 .await?;
-            let Some(mut patch) = self.advance(earlier, &copies, readers) else { continue };
+            let (hold, patch) = self.hold((&earlier.name, &earlier.state), earlier.is_due, copies, readers);
+            let hold = hold.or(caches.err().map(Hold::Stale));
+            if let Some(Hold::Stale(stale)) = hold {
+                let message =
+                    format!("the credential of GeneratorState {} stays valid while {stale}", earlier.name);
+                self.shared.recorder.record(&self.owner, Severity::Normal, "RevocationWaits", &message);
+                postponed.push(earlier);
+                continue;
+            }
+            let Some(mut patch) = self.advance(&earlier.state, (hold, patch), readers) else { continue };
             patch["metadata"]["resourceVersion"] = earlier.version.as_str().into();
             match self.patch(&earlier.name, &patch).await {
                 Err(error) if !error.is_conflict() => return Err(error),
@@ -83,13 +106,38 @@ impl Run {
                 _ => {}
             }
         }
-        Ok(())
+        Ok(postponed)
     }
 
-    /// The patch that retires `earlier`, or records what that will depend on.
-    fn advance(&self, earlier: &Earlier, copies: &Copies, readers: &Readers) -> Option<Json> {
-        let Earlier { state, name, is_due, .. } = earlier;
-        let (hold, patch) = self.hold((name, state), *is_due, copies, readers);
+    /// Decides about `postponed` again when the caches are current, because the next delivery may be far away.
+    pub(super) fn retire_later(self, mut postponed: Vec<Earlier>) {
+        if postponed.is_empty() {
+            return;
+        }
+        let count = |run: &Self| run.superseded.iter().map(|key| run.earlier(key).len()).sum::<usize>();
+        let known = count(&self);
+        tokio::spawn(within_term(async move {
+            // A later delivery adds a credential, and takes over.
+            while !postponed.is_empty() && count(&self) <= known {
+                self.shared.clock.sleep(STALE_PAUSE).await;
+                let may_decide = self.shared.caches.require_current().is_ok() && !*self.shared.idle.borrow();
+                if may_decide && let Ok(copies) = Copies::read(&self.shared, &self.owner.namespace).await {
+                    postponed = self.retire(postponed, &copies).await.unwrap_or_else(|error| {
+tracing::warn!(namespace = self.owner.namespace, name = self.owner.name, %error, "a replaced credential stays valid until the next delivery");
+Vec::new()
+});
+                }
+            }
+        }));
+    }
+
+    /// The patch that retires `state`, or records what that will depend on.
+    fn advance(
+        &self,
+        state: &State,
+        (hold, patch): (Option<Hold>, Option<Json>),
+        readers: &Readers,
+    ) -> Option<Json> {
         if let Some(proof) = decide(Facts::new(Phase::Replaced, hold)).proof() {
             let deadline =
                 self.shared.clock.now().checked_add(self.shared.settings.generator_gc_grace_period);

@@ -318,6 +318,7 @@ impl Run {
             Delivery::Complete => {
                 let retired = self.confirm_and_retire().await;
                 return retired
+                    .map(|postponed| self.retire_later(postponed))
                     .map(|()| None)
                     .map_err(|error| format!("error committing generator state: {error}"));
             }

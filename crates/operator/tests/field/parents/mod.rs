@@ -200,6 +200,24 @@ async fn a_new_selector_that_matches_nothing_removes_no_child() {
 }
 
 #[tokio::test]
+async fn a_stale_cache_of_namespaces_removes_no_child() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.test.world.namespace("other", json!({"team": "b"}));
+    family.test.world.pass(seconds(5)).await;
+    let before = family.state();
+    family.test.world.api.break_watches(Some("namespaces"));
+    family.test.world.namespace("ns", json!({"team": "b"}));
+    family.test.world.settle().await;
+    family.edit("namespaceSelectors", json!([team("b")])).await;
+    assert_eq!(family.state(), before);
+
+    family.test.world.api.break_watches(None);
+    family.test.world.pass(seconds(120)).await;
+    assert_eq!(family.state(), before);
+    family.expect_ready(&["ns", "other"]);
+}
+
+#[tokio::test]
 async fn a_misspelled_value_in_a_list_removes_no_child() {
     let teams = |values| json!([{"matchExpressions": [{"key": "team", "operator": "In", "values": values}]}]);
     for kind in [PULL, PUSH] {

@@ -45,8 +45,6 @@ const REST: Duration = Duration::from_secs(30);
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
 /// How long rounds may begin after one read has shown that the cluster is no Standby.
 const SITE_MAX_AGE: Duration = Duration::from_secs(2);
-/// The ConfigMap that marks a Standby.
-const MARKER: &str = "kube-public/etcd-sync";
 /// The namespaces that are observed at once.
 const CONCURRENT: usize = 8;
 
@@ -169,7 +167,7 @@ struct Restarter {
     watch_outages: Outages,
     /// Only for the log, because a role without Rollouts is no fault.
     rollout_outages: Outages,
-    /// By namespace, or [`MARKER`].
+    /// By namespace, or [`Site::MARKER`].
     round_outages: Outages,
     /// What the watches know, by namespace.
     caches: Mutex<BTreeMap<String, Cache>>,
@@ -228,8 +226,8 @@ impl Restarter {
         let end = clock.monotonic() + SITE_MAX_AGE;
         let site = Site::read(&self.api, clock).await;
         match &site {
-            Site::Unknown(error) => self.round_outages.failed(MARKER, error),
-            _ => self.round_outages.succeeded(MARKER),
+            Site::Unknown(error) => self.round_outages.failed(Site::MARKER, error),
+            _ => self.round_outages.succeeded(Site::MARKER),
         }
         if !site.permits_writes() {
             tracing::debug!("restarts wait, because this cluster is or may be a Standby");

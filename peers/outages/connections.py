@@ -71,6 +71,8 @@ def sealed_node(case: Case) -> None:
     balancer.backend = OpenBao(case, "new").port
     old.seal()
     new_value_arrives(case)
+    failures = [it.get("count", 1) for it in case.get("Event")["items"] if "sealed" in it["message"]]
+    assert sum(failures) <= 1, "a retry has used the connection to the sealed node"
 
 
 def new_authority(case: Case) -> None:
@@ -99,9 +101,11 @@ def refresh(case: Case) -> None:
     assert not is_store_ready(case)
 
     server.unseal()
+    start = time.monotonic()
     output = case.coffer("refresh", "es/app", "--timeout=30s")
     assert case.data() == {"value": "new"}, output
-    case.within("the request has succeeded, and the store is ready", lambda: is_store_ready(case))
+    case.note(f"the request has succeeded after {time.monotonic() - start:.0f} s")
+    case.within("the store is ready", lambda: is_store_ready(case))
 
 
 def is_store_ready(case: Case) -> bool:
@@ -128,8 +132,10 @@ def stores_secret(server: Cluster, name: str) -> bool:
 def dead_address_etcd(case: Case) -> None:
     etcd = Etcd(case.stack, case.name)
     host, port = degrade(case, etcd.port)
+    start = time.monotonic()
     server = Cluster(case.stack, case.name, f"--etcd-servers=http://{host}:{port}", program=(COFFER, "apiserver"))
-    case.within("a Secret is stored", lambda: stores_secret(server, "one"))
+    case.note(f"the server is ready after {time.monotonic() - start:.0f} s")
+    assert stores_secret(server, "one")
     assert etcd.has("/registry/secrets/default/one")
 
 

@@ -34,7 +34,8 @@ impl Lifetime {
         self.has_failed() || MAX_AGE <= now.saturating_sub(self.start)
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
+    /// Whether [`Self::end`] was called, for a connection that must outlast the maximum age.
+    pub fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 }

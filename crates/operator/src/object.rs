@@ -1,5 +1,7 @@
 //! Metadata, finalizers and patches of API objects.
 
+use std::collections::BTreeMap;
+
 use std::time::Duration;
 
 use coffer_model::annotations::login::CHECK;
@@ -29,6 +31,11 @@ pub(crate) const ADOPT: &str = "coffer.dev/adopt";
 pub(crate) const PARENT_FORCE_SYNC: &str = "external-secrets.io/force-sync";
 /// The annotations whose new value asks for new values, and whose removal asks for nothing.
 pub(crate) const FORCE_SYNC: [&str; 2] = [rotation::FORCE_SYNC, PARENT_FORCE_SYNC];
+
+/// Whether an edit of the annotations has set one of [`FORCE_SYNC`] to a new value.
+pub(crate) fn requests_refresh(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> bool {
+    FORCE_SYNC.into_iter().any(|name| new.get(name).is_some_and(|value| old.get(name) != Some(value)))
+}
 
 /// Whether the annotation `name` of an ExternalSecret asks for no new value.
 pub(crate) fn is_no_request(name: &str) -> bool {

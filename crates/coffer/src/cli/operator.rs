@@ -56,7 +56,7 @@ pub(crate) struct Operator {
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(4..))]
     pub(crate) concurrent_total: u16,
 
-    /// Read from a store only when it is ready
+    /// Read from a store only when it is ready, or for a requested refresh
     #[arg(long, go_bool = true)]
     pub(crate) enable_flood_gate: bool,
 

@@ -58,6 +58,8 @@ pub(super) struct Memory {
     pub(super) sources: Option<u64>,
     /// A digest of the version that the last refresh was for.
     pub(super) attempted: Option<u64>,
+    /// Whether somebody has requested a refresh since that attempt.
+    pub(super) is_requested: bool,
     /// The monotonic time of the last event that no pass has dealt with. No read from before it is shared.
     pub(super) noticed: Option<Duration>,
     /// The generated values of the last refresh, if it failed.

@@ -201,8 +201,12 @@ impl Refresh<'_> {
     fn freshness(self) -> Freshness {
         let Self { controller, object, spec, why, .. } = self;
         let attempt = hash::digest(&object.synced_version(None));
-        let last_attempt = controller.remember(object, |memory| memory.attempted.replace(attempt));
-        let edited = last_attempt.map_or(why == Why::Changed, |last| last != attempt);
+        let edited = controller
+            .remember(object, |memory| memory.attempted.replace(attempt))
+            .is_some_and(|last| last != attempt);
+        if controller.remember(object, |memory| std::mem::take(&mut memory.is_requested)) {
+            return Freshness::requested();
+        }
         let max_age = match why {
             // Somebody changed it and expects what is there now.
             Why::Changed | Why::Expiring => Duration::ZERO,
@@ -217,8 +221,7 @@ impl Refresh<'_> {
             }
             _ => memory.noticed.unwrap_or_default(),
         });
-        if edited && max_age.is_zero() { Freshness::requested() } else { Freshness::within(max_age) }
-            .since(since)
+        Freshness::within(max_age).since(since)
     }
 
     /// Prepares the generators. The tokens that a failed attempt has issued are used again.

@@ -19,6 +19,7 @@ use crate::caches::{NamespaceMeta, SecretMeta};
 use crate::generated::writer;
 use crate::generator_state::{Holder, State};
 use crate::internal::{self, GENERATED, Lifetime};
+use crate::object::requests_refresh;
 use crate::{saved, wire};
 
 impl Controller {
@@ -45,6 +46,11 @@ impl Controller {
             && old.target() != new.target()
         {
             self.left(old);
+        }
+        if let (Some(old), Some(new)) = (&change.old, &change.new)
+            && requests_refresh(&old.annotations, &new.annotations)
+        {
+            self.remember(new, |memory| memory.is_requested = true);
         }
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,

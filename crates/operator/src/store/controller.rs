@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::caches::SecretMeta;
 use crate::external_secret::status::set_condition;
-use crate::object::reference;
+use crate::object::{reference, requests_refresh};
 use crate::shared::{FIELD_MANAGER, Shared};
 
 const IGNORE_MAINTENANCE: &str = "external-secrets.io/ignore-maintenance-checks";
@@ -98,13 +98,13 @@ impl Controller {
     /// their other users too.
     pub(crate) fn user_changed(&self, change: &Change<'_, ExternalSecret>) {
         let (Some(old), Some(new)) = (&change.old, &change.new) else { return };
+        if !requests_refresh(&old.annotations, &new.annotations) {
+            return;
+        }
         let settings = &self.shared.settings;
         for key in new.stores() {
             let is_validated = if key.cluster { settings.cluster_stores } else { settings.secret_stores };
-            if is_validated
-                && self.shared.store(&key).is_some_and(|store| !store.is_ready())
-                && old.synced_version(None) != new.synced_version(None)
-            {
+            if is_validated && self.shared.store(&key).is_some_and(|store| !store.is_ready()) {
                 self.queue.add(key.clone(), key, Urgency::Fresh);
             }
         }

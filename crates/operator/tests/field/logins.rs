@@ -205,7 +205,9 @@ async fn a_requested_refresh_does_not_wait_for_the_old_status_of_its_store() {
     world.api.put(ES, "ns", "waiting", external_secret("bao", "1h", &["k=plum#k"]));
     world.pass(seconds(150)).await;
     vault.lock().role = role;
-    assert_eq!(status(&world, ES, "waiting"), FAILED);
+    world.api.edit(ES, "ns", "waiting", |object| object["metadata"]["labels"] = json!({"chart": "2"}));
+    world.settle().await;
+    assert_eq!(status(&world, ES, "waiting"), FAILED, "another edit is no request");
     let logins = vault.lock().logins;
 
     force_sync(&world, ES, "requested");

@@ -28,8 +28,9 @@ pub(super) struct Pool {
 #[derive(Clone)]
 pub(super) struct Connection {
     pub(super) client: Arc<reqwest::Client>,
-    /// `None` once it has carried a watch, which would keep it open beside its replacement.
-    pub(super) lifetime: Option<Lifetime>,
+    pub(super) lifetime: Lifetime,
+    /// A watch would keep it open beside its replacement, so only a failure replaces it.
+    has_watched: bool,
 }
 
 impl Pool {
@@ -65,11 +66,10 @@ impl Pool {
     /// Returns a connection with a free stream at the monotonic time `now`.
     pub(super) fn connection(&self, is_watch: bool, now: Duration) -> Result<Connection, HttpsError> {
         let mut connections = self.connections.lock();
-        connections.retain(|it| it.lifetime.as_ref().is_none_or(|lifetime| !lifetime.is_over(now)));
+        connections
+            .retain(|it| if it.has_watched { !it.lifetime.has_failed() } else { !it.lifetime.is_over(now) });
         if let Some(open) = connections.iter_mut().find(|it| Arc::strong_count(&it.client) <= STREAMS) {
-            if is_watch {
-                open.lifetime = None;
-            }
+            open.has_watched |= is_watch;
             return Ok(open.clone());
         }
         // The connection's window covers all streams, so an unread watch stalls no other request.
@@ -79,17 +79,22 @@ impl Pool {
             .http2_initial_connection_window_size(STREAM_WINDOW * STREAMS as u32);
         let connection = Connection {
             client: Arc::new(builder.build()?),
-            lifetime: (!is_watch).then(|| Lifetime::starting(now)),
+            lifetime: Lifetime::starting(now),
+            has_watched: is_watch,
         };
         connections.push(connection.clone());
         Ok(connection)
     }
 
     /// Returns a client for one WebSocket, which needs an HTTP/1.1 connection of its own.
-    pub(super) fn upgrading_client(&self) -> Result<Connection, HttpsError> {
+    pub(super) fn upgrading_client(&self, now: Duration) -> Result<Connection, HttpsError> {
         let mut tls = self.tls.clone();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Connection { client: Arc::new(self.builder(tls).http1_only().build()?), lifetime: None })
+        Ok(Connection {
+            client: Arc::new(self.builder(tls).http1_only().build()?),
+            lifetime: Lifetime::starting(now),
+            has_watched: false,
+        })
     }
 
     fn builder(&self, tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
@@ -117,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_connection_without_a_watch_is_replaced_for_its_age() {
+    fn a_connection_with_a_watch_is_replaced_only_after_a_failure() {
         for is_watch in [false, true] {
             let pool = Pool {
                 base: String::new(),
@@ -131,6 +136,10 @@ mod tests {
             let first = client(false, 0);
             assert!(Arc::ptr_eq(&first, &client(is_watch, 29)));
             assert_eq!(Arc::ptr_eq(&first, &client(false, 30)), is_watch);
+
+            let failing = pool.connection(is_watch, Duration::from_secs(30)).unwrap();
+            failing.lifetime.end();
+            assert!(!Arc::ptr_eq(&failing.client, &client(is_watch, 30)));
         }
     }
 }

@@ -138,8 +138,8 @@ impl Transport {
         headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
         let mut query = request.uri().query().unwrap_or_default().split('&');
         let watch = query.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"));
-        let Connection { client, lifetime } = if headers.contains_key(UPGRADE) {
-            login.pool.upgrading_client()?
+        let Connection { client, lifetime, .. } = if headers.contains_key(UPGRADE) {
+            login.pool.upgrading_client(self.clock.monotonic())?
         } else {
             login.pool.connection(watch, self.clock.monotonic())?
         };
@@ -147,9 +147,7 @@ impl Transport {
             client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
         let received = self.within_deadline(sent.send(), false).await;
         self.count(request.method(), received.as_ref().ok().map(reqwest::Response::status));
-        if let Some(lifetime) = lifetime
-            && received.as_ref().map_or(true, |it| it.status().is_server_error())
-        {
+        if received.as_ref().map_or(true, |it| it.status().is_server_error()) {
             lifetime.end();
         }
         let mut received = received?;

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use coffer_http::Lifetime;
 use coffer_types::time::Clock;
 use futures::future::{Either, select};
 use h2::client::SendRequest;
@@ -37,7 +36,9 @@ pub(super) const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// What is reserved for an answer on the server's word that it will be as long.
 const MAX_RESERVED: usize = 16 * 1024 * 1024;
 
-/// The way to one server. The connection is made when it is needed, and again when it broke or its lifetime is over.
+/// The way to one server. The connection is made when it is needed, and again when it broke.
+///
+/// It has no maximum age: the watches stay with their server, and requests must reach the same cluster as they do.
 pub(super) struct Line {
     scheme: Scheme,
     authority: Authority,
@@ -49,15 +50,9 @@ pub(super) struct Line {
     keepalive_time: Duration,
     keepalive_timeout: Duration,
     /// Held for a copy only.
-    open: Mutex<Option<Open>>,
+    open: Mutex<Option<SendRequest<Bytes>>>,
     /// Held while a connection is made: who comes meanwhile uses it too.
     dialling: tokio::sync::Mutex<()>,
-}
-
-#[derive(Clone)]
-struct Open {
-    sender: SendRequest<Bytes>,
-    lifetime: Lifetime,
 }
 
 impl Line {
@@ -87,10 +82,10 @@ impl Line {
         request: &impl prost::Message,
     ) -> Result<Bytes, Status> {
         let body = framed(request)?;
-        let Open { sender, lifetime } = self.connection().await?;
-        let result = self.exchange(sender, path, body).await;
+        let result = self.exchange(self.sender().await?, path, body).await;
+        // A load balancer sends the next connection to a member that has a leader.
         if result.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
-            lifetime.end();
+            *self.open.lock() = None;
         }
         result
     }
@@ -134,46 +129,27 @@ impl Line {
     }
 
     /// The open connection, or a new one.
-    async fn connection(&self) -> Result<Open, Status> {
-        if let Some(known) = self.known().await {
-            let is_over = known.lifetime.is_over(self.clock.monotonic());
-            return Ok(if is_over { self.replace(known).await } else { known });
+    async fn sender(&self) -> Result<SendRequest<Bytes>, Status> {
+        if let Some(ready) = self.known().await {
+            return Ok(ready);
         }
         let _alone = self.dialling.lock().await;
-        match self.known().await {
-            Some(known) => Ok(known),
-            None => self.connect().await,
+        if let Some(ready) = self.known().await {
+            return Ok(ready);
         }
-    }
-
-    /// The old connection serves the other callers meanwhile. It also stays if no new one opens, so that an outage
-    /// of DNS does not become one of the API server.
-    async fn replace(&self, old: Open) -> Open {
-        let Ok(_alone) = self.dialling.try_lock() else { return old };
-        self.connect().await.unwrap_or_else(|error| {
-            tracing::warn!(server = %self.authority, error = error.message(), "cannot renew the connection to etcd; keeping the open one");
-            self.keep(old.sender)
-        })
-    }
-
-    async fn connect(&self) -> Result<Open, Status> {
-        let sender = match select(Box::pin(self.dial()), self.clock.sleep(self.dial_timeout)).await {
+        let sender = match select(std::pin::pin!(self.dial()), self.clock.sleep(self.dial_timeout)).await {
             Either::Left((dialled, _)) => dialled,
             Either::Right(((), _)) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
         };
-        Ok(self.keep(sender.map_err(unsent)?.ready().await.map_err(unsent)?))
-    }
-
-    fn keep(&self, sender: SendRequest<Bytes>) -> Open {
-        let open = Open { sender, lifetime: Lifetime::starting(self.clock.monotonic()) };
-        *self.open.lock() = Some(open.clone());
-        open
+        let sender = sender.map_err(unsent)?;
+        *self.open.lock() = Some(sender.clone());
+        sender.ready().await.map_err(unsent)
     }
 
     /// The open connection, if it still takes requests.
-    async fn known(&self) -> Option<Open> {
-        let Open { sender, lifetime } = self.open.lock().clone()?;
-        Some(Open { sender: sender.ready().await.ok()?, lifetime })
+    async fn known(&self) -> Option<SendRequest<Bytes>> {
+        let open = self.open.lock().clone()?;
+        open.ready().await.ok()
     }
 
     async fn dial(&self) -> Result<SendRequest<Bytes>, BoxError> {

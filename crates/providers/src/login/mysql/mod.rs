@@ -86,7 +86,7 @@ pub(super) async fn connect(
         async {
             match login.await {
                 Err(Error::Io(mysql_async::IoError::Io(unreachable))) => Err(Error::from(unreachable)),
-                // A server's response is final, so that a rejected password is sent only once.
+                // A server's response is final: another address would count one more failed login.
                 response => Ok(response),
             }
         }

@@ -11,6 +11,7 @@ use coffer_server::ports::{GroupResource, Objects};
 
 pub(crate) struct Bootstrap {
     objects: Arc<dyn Objects>,
+    /// Set when the authorizer knows the stored roles, and when the default roles are stored.
     policy: [Arc<AtomicBool>; 2],
     /// A namespace that is deleted later does not make the server unhealthy.
     passed: AtomicBool,

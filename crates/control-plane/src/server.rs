@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use coffer_runtime::clock::SystemClock;
@@ -12,7 +12,7 @@ use coffer_server::access::Access;
 use coffer_server::admission::{Dependencies, Plugins};
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
-use coffer_server::controllers::{self, Controller, Optional, Selection};
+use coffer_server::controllers::{self, Controller, OptionalController, Selection};
 use coffer_server::endpoints::Reconciler;
 use coffer_server::health::HealthCheck;
 use coffer_server::kubelet::Kubelets;
@@ -40,8 +40,8 @@ use crate::takeover::Survey;
 /// How long the server may take until every cache is filled.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(2);
-/// kube-controller-manager's delay. No other server can share the embedded store, which therefore needs none.
-const NAMESPACE_DELETION_DELAY: Duration = Duration::from_secs(5);
+/// How often a loop checks whether unreadable CRDs have become readable.
+const DEFINITIONS_POLL: Duration = Duration::from_secs(1);
 
 /// What an API server is started with.
 #[non_exhaustive]
@@ -57,7 +57,7 @@ pub struct ServerOptions {
     pub access: Access,
     /// The admission plugins.
     pub admission: Plugins,
-    /// Which of kube-controller-manager's loops run in this server.
+    /// Which of kube-controller-manager's loops run in this server. With none, it also creates no role of its own.
     pub controllers: Selection,
     /// The limits and other settings of the HTTP server.
     pub serving: Options,
@@ -111,8 +111,7 @@ pub struct ControlPlane {
     guard: Arc<key_guard::Guard>,
     endpoints: Option<Reconciler>,
     stop: CancellationToken,
-    /// Set when the policy is known to the authorizer, and when the bootstrap policy is stored.
-    policy: [Arc<AtomicBool>; 2],
+    bootstrap: Arc<Bootstrap>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -157,9 +156,12 @@ impl ControlPlane {
         .map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
         let objects = foundation.objects();
         if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
-            access.namespace_deletion_delay = access.namespace_deletion_delay.max(NAMESPACE_DELETION_DELAY);
+            access.share_store();
         }
-        if !selection.contains(Optional::LegacyTokenCleaner) {
+        if selection.is_empty() {
+            access.omit_own_roles();
+        }
+        if !selection.contains(OptionalController::LegacyTokenCleaner) {
             // A period of zero still tracks the use of tokens, which is kube-apiserver's part.
             access.legacy_token_period = access.legacy_token_period.and(Some(Duration::ZERO));
         }
@@ -190,8 +192,9 @@ impl ControlPlane {
             policy.health_checks.push(guard.clone());
         }
         let policy_fed = Arc::new(AtomicBool::new(false));
-        let policy_ready = [policy_fed.clone(), security.policy_ready];
-        policy.health_checks.push(Arc::new(Bootstrap::new(objects.clone(), policy_ready.clone())));
+        let bootstrap =
+            Arc::new(Bootstrap::new(objects.clone(), [policy_fed.clone(), security.policy_ready]));
+        policy.health_checks.push(bootstrap.clone());
         let timeouts = CheckTimeouts::new(settings.health_timeout, settings.ready_timeout);
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, timeouts));
         policy.health_checks.extend(encryption.health_checks());
@@ -214,7 +217,7 @@ impl ControlPlane {
         tasks.spawn(controllers::feed_node_graph(security.node, objects.clone()));
         for controller in security.controllers.into_iter().filter(|controller| selection.runs(&**controller))
         {
-            match controller.optional().and_then(Optional::deletes_as) {
+            match controller.optional().and_then(OptionalController::deletes_as) {
                 Some(account) => tasks.spawn(run_deleter(controller, account, server.clone(), clock.clone())),
                 None => tasks.spawn(controllers::run(controller, objects.clone(), clock.clone())),
             };
@@ -223,25 +226,13 @@ impl ControlPlane {
         let survey =
             Survey { objects: objects.clone(), storage: storage.clone(), clusters, prefix, runs_controllers };
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
-        Ok(Self {
-            server,
-            metrics,
-            objects,
-            tasks,
-            survey,
-            guard,
-            endpoints,
-            stop,
-            policy: policy_ready,
-            clock,
-        })
+        Ok(Self { server, metrics, objects, tasks, survey, guard, endpoints, stop, bootstrap, clock })
     }
 
-    /// Waits until every cache is filled and the policy is known.
+    /// Waits until every cache is filled, and the default roles and namespaces exist.
     pub async fn wait_ready(&self) -> Result<(), Error> {
         let until = self.clock.monotonic() + READY_LIMIT;
-        let policy = || self.policy.iter().all(|ready| ready.load(Ordering::Acquire));
-        while !(self.server.ready() && policy()) {
+        while !(self.server.ready() && self.bootstrap.check().await.is_ok()) {
             if self.clock.monotonic() > until {
                 let message = format!("the store did not respond within {} s", READY_LIMIT.as_secs());
                 return Err(Error::new(ErrorKind::NotReady, message));
@@ -285,6 +276,12 @@ async fn run_deleter(
 ) {
     while !server.ready() {
         clock.sleep(READY_POLL).await;
+    }
+    if !server.has_definitions() {
+        tracing::warn!(controller = controller.name(), "this controller waits until every CRD can be read");
+    }
+    while !server.has_definitions() {
+        clock.sleep(DEFINITIONS_POLL).await;
     }
     controllers::run(controller, server.objects_deleting_as(account), clock).await;
 }

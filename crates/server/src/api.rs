@@ -279,7 +279,12 @@ impl ApiServer {
         Arc::new(StoredObjects::deleting_as(Arc::clone(&self.server), user))
     }
 
-    /// Whether every cache is filled and the CRDs are loaded.
+    /// Whether the stored CRDs have been read. One that cannot be read prevents that.
+    pub fn has_definitions(&self) -> bool {
+        self.server.resources.load().has_definitions
+    }
+
+    /// Whether every cache is filled, and the CRDs are loaded or cannot be read.
     pub fn ready(&self) -> bool {
         standard_checks::not_loaded(&self.storage, &self.server.resources).is_empty()
     }

@@ -212,9 +212,7 @@ impl Security {
             bind_pods: config.bind_pods,
             service_range: config.service_range,
         };
-        let controllers =
-            controllers::all_with(&settings, access.verifies_server.clone(), access.namespace_deletion_delay)
-                .map_err(SecurityError::BootstrapPolicy)?;
+        let controllers = controllers::all_with(&settings, access).map_err(SecurityError::BootstrapPolicy)?;
         let create_only = create_only(&authn, &authorizer, token_requests, clock);
         Ok(Self {
             authn,

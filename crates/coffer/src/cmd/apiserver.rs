@@ -11,7 +11,7 @@ use coffer_control_plane::{Announcement, ControlPlane, Error, ServerOptions, cer
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::admission::Enabled;
-use coffer_server::controllers::Optional;
+use coffer_server::controllers::OptionalController;
 use coffer_server::endpoints::is_publishable;
 use coffer_server::flags::Review;
 use coffer_server::kubelet::Kubelets;
@@ -72,7 +72,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     };
     let mut access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
     access.keep_root_ca(certificate.clone(), clock.clone());
-    if customization.controllers.contains(Optional::RootCa)
+    if customization.controllers.contains(OptionalController::RootCa)
         && !certificate.is_verified_by(&security.root_ca, clock.now())
     {
         review.ignored.push(

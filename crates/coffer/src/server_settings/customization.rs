@@ -44,6 +44,11 @@ impl Customization {
                 .next("remove or correct these flags; docs/reference/apiserver-flags.md lists all flags"));
         };
         files?;
+        if controllers.is_empty() && flags.controllers.iter().all(|item| item.starts_with('-')) {
+            review.ignored.push(
+                "warning: --controllers only omits names, so none runs; add * to run the others".to_owned(),
+            );
+        }
         let missing = selection.missing().join(", ");
         if !missing.is_empty() {
             review.ignored.push(format!("these admission plugins are not implemented: {missing}"));

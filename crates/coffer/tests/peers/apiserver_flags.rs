@@ -69,9 +69,12 @@ fn every_harmless_flag_is_logged_as_ignored() {
         "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins: [{name: PodSecurty}]";
     std::fs::write(&admission, misspelt).expect("written");
     more.push(format!("--admission-control-config-file={}", admission.display()));
+    let ignored = more.len();
+    more.push("--controllers=-namespace".to_owned());
     let options = ApiserverOptions { more: &more, ..ApiserverOptions::default() };
     let log = Coffer::apiserver(quiet, &etcd, &Pki::create(&etcd.directory().join("pki")), &options).log();
-    assert_eq!(log.matches(" is ignored: ").count(), more.len(), "{log}");
+    assert_eq!(log.matches(" is ignored: ").count(), ignored, "{log}");
+    assert!(log.contains("--controllers only omits names"), "{log}");
     assert!(selection::MISSING_DEFAULT.iter().all(|plugin| log.contains(plugin)), "{log}");
 }
 

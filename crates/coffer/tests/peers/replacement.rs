@@ -56,7 +56,10 @@ fn a_link_and_a_variable_give_envtest_a_server_without_controllers() {
     let mut server = Process::start("coffer", command.arg("--cert-dir=."), directory.path());
     server.wait_until(|| api.text("/healthz").is_some());
     assert!(api.text("/api/v1/namespaces/default").is_some());
-    assert!(api.text("/apis/rbac.authorization.k8s.io/v1/clusterroles/view").is_some());
+    for resource in ["clusterroles", "clusterrolebindings"] {
+        let list = api.text(&format!("/apis/rbac.authorization.k8s.io/v1/{resource}")).expect("a list");
+        assert!(list.contains("system:kube-scheduler") && !list.contains("coffer:"), "{resource}");
+    }
 
     create(&kubectl, &[with_absent_owner("fixture"), crd("example.com", "things", "Thing")]);
     api.wait_for("/apis/example.com/v1alpha1/things", "ThingList");
@@ -171,4 +174,55 @@ fn a_policy_protects_objects_from_the_controllers_until_it_is_removed() {
 
     kubectl.ok(&["delete", "validatingadmissionpolicybinding/keep"]);
     until("both deletions", || secrets.iter().all(|path| api.text(path).is_none()).then_some(()));
+}
+
+#[test]
+fn nothing_is_collected_or_reported_as_absent_while_a_crd_is_unreadable() {
+    const KEY: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/things.example.com";
+    const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+    let etcd = Etcd::start();
+    etcd.put(KEY, b"unreadable");
+    let server = start(&etcd);
+    let kubectl = server.kubectl();
+    let api = kubectl.api();
+    create(&kubectl, &[with_absent_owner("dependent")]);
+    until("the warning", || server.log().contains("waits until every CRD can be read").then_some(()));
+    let owner = kubectl.run(&["get", "--raw", "/apis/example.com/v1alpha1/things/owner"]);
+    assert!(owner.stderr.contains("ServiceUnavailable"), "{owner:?}");
+    assert!(api.text(SECRETS).is_some_and(|list| list.contains("dependent")));
+
+    etcd.ctl(&["del", KEY]);
+    until("the collection", || api.text(SECRETS).filter(|list| !list.contains("dependent")));
+}
+
+#[test]
+fn a_silent_webhook_does_not_stop_the_collection_of_other_kinds() {
+    const DEPENDENTS: usize = 30;
+    let etcd = Etcd::start();
+    let server = start(&etcd);
+    let kubectl = server.kubectl();
+    let api = kubectl.api();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mut webhooks =
+        object("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "silent", json!({}));
+    webhooks["webhooks"] = json!([{
+        "name": "silent.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 1,
+        "clientConfig": {"url": format!("https://{}", silent.local_addr().expect("an address"))},
+        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "resources": ["secrets"], "operations": ["DELETE"]}],
+    }]);
+    create(&kubectl, &[webhooks, object("v1", "ConfigMap", "owner", json!({}))]);
+
+    let maps = "/api/v1/namespaces/default/configmaps";
+    let uid = api.object(&format!("{maps}/owner")).expect("the owner")["metadata"]["uid"].take();
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid});
+    let dependent = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"generateName": "d", "ownerReferences": [owner]}});
+    create(&kubectl, &vec![dependent; DEPENDENTS]);
+    kubectl.ok(&["delete", "--raw", &format!("{maps}/owner")]);
+
+    let mut other = with_absent_owner("other-kind");
+    other["kind"] = json!("ConfigMap");
+    create(&kubectl, &[other]);
+    until("the other kind to go", || api.text(maps).filter(|list| !list.contains("other-kind")));
+    let timeouts = server.log().matches("an action failed").count();
+    assert!((1..DEPENDENTS).contains(&timeouts), "{timeouts}");
 }

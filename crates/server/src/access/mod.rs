@@ -28,6 +28,7 @@ use crate::tokens::cleanup::LegacyTokenCleaner;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const NAMESPACE_DELETION_DELAY: Duration = Duration::from_secs(5);
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 /// Earlier failures are expected at first start, before `kube-system` exists.
 const QUIET_RETRIES: Duration = Duration::from_secs(5);
@@ -44,8 +45,8 @@ pub struct Access {
     pub jwks_uri: Option<String>,
     /// See [`LegacyTokenCleaner::period`]. `None` runs no cleaner.
     pub legacy_token_period: Option<Duration>,
-    /// How long a deleted namespace keeps its content, so that other servers stop creating objects in it first.
-    pub namespace_deletion_delay: Duration,
+    pub(crate) only_upstream_roles: bool,
+    pub(crate) namespace_deletion_delay: Duration,
     pub(crate) authorizers: Option<Arc<ArcSwap<Authorizers>>>,
     pub(crate) anonymous: Option<Anonymous>,
     pub(crate) client_ca: Option<Arc<X509>>,
@@ -136,6 +137,17 @@ impl Access {
     /// Keeps the root CA that the cluster has already published, if it verifies `certificate`.
     pub fn keep_root_ca(&mut self, certificate: Arc<ServerCertificate>, clock: Arc<dyn Clock>) {
         self.verifies_server = Some(Arc::new(move |pem: &str| certificate.is_verified_by(pem, clock.now())));
+    }
+
+    /// Creates only kube-apiserver's default roles and bindings, and not those for Coffer's other parts.
+    pub fn omit_own_roles(&mut self) {
+        self.only_upstream_roles = true;
+    }
+
+    /// Declares that other servers may use the same store. A deleted namespace then keeps its content for as long
+    /// as under kube-controller-manager, so that they stop creating objects in it first.
+    pub fn share_store(&mut self) {
+        self.namespace_deletion_delay = NAMESPACE_DELETION_DELAY;
     }
 
     /// Reloads the files, publishes the CAs and retires legacy tokens until it is dropped.

@@ -23,6 +23,10 @@ impl BootstrapPolicy {
         Ok(Self { expected: objects()?, stored: Default::default(), done })
     }
 
+    pub(super) fn omit_own_roles(&mut self) {
+        self.expected.retain(|object| !object.name().starts_with("coffer:"));
+    }
+
     /// Which kind an expected object is of, and what is stored of it.
     fn stored(&self, expected: &Value) -> Option<(PolicyKind, Option<&Value>)> {
         let index = PolicyKind::ALL.iter().position(|kind| kind.kind() == expected.kind())?;

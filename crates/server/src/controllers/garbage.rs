@@ -19,7 +19,7 @@ use std::sync::Arc;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Edit, Event, Optional, Owner, Precondition, Target};
+use super::{Action, Controller, Edit, Event, OptionalController, Owner, Precondition, Target};
 use crate::ports::{Change, GroupResource, Interest, Propagation, ServedResource};
 
 const FOREGROUND: &str = "foregroundDeletion";
@@ -296,8 +296,8 @@ impl Controller for GarbageCollector {
         Interest::Metadata
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::GarbageCollector)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::GarbageCollector)
     }
 
     /// A dependent that was adopted or orphaned since the graph saw it must stay. Other changes do not matter,

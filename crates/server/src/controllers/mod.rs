@@ -36,9 +36,10 @@ use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
 pub use self::namespaces::SYSTEM_NAMESPACES;
-pub use self::selection::{Optional, Selection};
+pub use self::selection::{OptionalController, Selection};
 pub use self::shell::{feed_node_graph, feed_policy, run};
 pub use self::token_secrets::Filling;
+use crate::access::Access;
 use crate::ports::{Change, Deletion, GroupResource, Interest, Propagation, ServedResource};
 use crate::service_addresses::Range;
 use crate::tokens::jws::SigningKey;
@@ -330,7 +331,7 @@ pub trait Controller: Send + 'static {
     fn step(&mut self, event: Event) -> Vec<Action>;
 
     /// Which of kube-controller-manager's loops this is. `None` is a controller that always runs.
-    fn optional(&self) -> Option<Optional> {
+    fn optional(&self) -> Option<OptionalController> {
         None
     }
 
@@ -363,24 +364,24 @@ pub struct Settings {
 /// # Errors
 /// When the table of the bootstrap policy is malformed, which a test excludes.
 pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
-    all_with(settings, None, Duration::ZERO)
+    all_with(settings, &Access::default())
 }
 
-/// Like [`all`]. With `verifies`, a root CA that the cluster already has is kept.
-pub(crate) fn all_with(
-    settings: &Settings,
-    verifies: Option<root_ca::Verifies>,
-    namespace_deletion_delay: Duration,
-) -> Result<Vec<Box<dyn Controller>>, String> {
-    let ca = root_ca::ClusterCa::new(&settings.root_ca, verifies);
+/// Like [`all`], with what `access` says about the cluster.
+pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<dyn Controller>>, String> {
+    let ca = root_ca::ClusterCa::new(&settings.root_ca, access.verifies_server.clone());
+    let mut policy = bootstrap_policy::BootstrapPolicy::new(settings.policy_ready.clone())?;
+    if access.only_upstream_roles {
+        policy.omit_own_roles();
+    }
     let mut all: Vec<Box<dyn Controller>> = vec![
         Box::new(namespaces::SystemNamespaces::default()),
         Box::new(cluster_defaults::ClusterDefaults::new(settings.service_range)),
-        Box::new(bootstrap_policy::BootstrapPolicy::new(settings.policy_ready.clone())?),
+        Box::new(policy),
         Box::new(role_aggregation::RoleAggregation::default()),
         Box::new(service_accounts::DefaultServiceAccounts::default()),
         Box::new(root_ca::RootCa::new(ca.clone())),
-        Box::new(namespace_deletion::NamespaceDeletion::after(namespace_deletion_delay)),
+        Box::new(namespace_deletion::NamespaceDeletion::after(access.namespace_deletion_delay)),
         Box::new(garbage::GarbageCollector::default()),
         Box::new(custom_resources::Naming::default()),
         Box::new(node_lifecycle::NodeLifecycle::default()),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Condition, Controller, Edit, Event, Mirror, Optional, Report, Target, core};
+use super::{Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Report, Target, core};
 use crate::ports::{GroupResource, ServedResource};
 
 /// Type, reason and message of each condition when all is well, in upstream's order.
@@ -107,8 +107,8 @@ impl Controller for NamespaceDeletion {
         vec![core("namespaces")]
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::Namespace)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::Namespace)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -20,7 +20,9 @@ use std::time::Duration;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Condition, Controller, Edit, Event, Mirror, Optional, Precondition, Target, core};
+use super::{
+    Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Precondition, Target, core,
+};
 use crate::ports::{Change, GroupResource, ServedResource};
 
 /// How long a node may be silent: upstream's default since 1.32.
@@ -66,8 +68,8 @@ impl Controller for NodeLifecycle {
         vec![core("nodes"), core("pods"), leases()]
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::NodeLifecycle)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::NodeLifecycle)
     }
 
     /// A node that has just reported must not be overwritten as silent.
@@ -145,11 +147,13 @@ impl NodeLifecycle {
             let target = Target::of(&core("nodes"), node);
             let unknown = if heard.silent { unknown_conditions(node) } else { Vec::new() };
             if !unknown.is_empty() {
-                actions.push(Action::Edit(target.clone(), Edit::Conditions(unknown)));
+                actions.push(Action::Edit(target, Edit::Conditions(unknown)));
+                // Taints and pods follow once this is stored, because the node may have reported meanwhile.
+                continue;
             }
             // A node that has posted nothing yet is in nobody's way.
             let Some(ready) = ready else { continue };
-            let ready = if heard.silent { "Unknown" } else { ready.str_at(&["status"]) };
+            let ready = ready.str_at(&["status"]);
             let key = taint_key(ready);
             if taints(node) != wanted_taints(node, key) {
                 actions.push(Action::Edit(target, Edit::NodeTaints(key)));
@@ -304,6 +308,9 @@ mod tests {
         let rest = "nodes /n1: MemoryPressure=Unknown:NodeStatusNeverUpdated DiskPressure=Unknown:NodeStatusNeverUpdated PIDPressure=Unknown:NodeStatusNeverUpdated";
         let unreachable = "nodes /n1: taint node.kubernetes.io/unreachable";
         let marked = "pods a/p: Ready=False: coffer.dev/SecretsMaterialized=Unknown:NodeStatusUnknown";
+        let mut all_unknown = node("Unknown");
+        let conditions = CONDITIONS.map(|kind| Value::from([("type", kind), ("status", "Unknown")]));
+        all_unknown.set(&["status", "conditions"], Vec::from(conditions));
         let no_leases = Event::Changed(leases(), Change::Reset(Vec::new()));
         check(
             &mut NodeLifecycle::default(),
@@ -317,10 +324,12 @@ mod tests {
                 (lease("2026-01-02T03:04:15.000000Z"), vec![]),
                 (silent(1), vec![]),
                 (silent(2), vec![]),
-                (silent(3), vec![unknown, unreachable, marked]),
+                (silent(3), vec![unknown]),
                 // What failed is tried again, what is done is not.
-                (Event::Resync, vec![unknown, unreachable, marked]),
-                (applied("nodes", &tainted(node("Unknown"), UNREACHABLE)), vec![rest, marked]),
+                (Event::Resync, vec![unknown]),
+                (applied("nodes", &tainted(node("Unknown"), UNREACHABLE)), vec![rest]),
+                (applied("nodes", &all_unknown), vec![unreachable, marked]),
+                (applied("nodes", &tainted(all_unknown.clone(), UNREACHABLE)), vec![marked]),
                 // Heard again: the node says itself that it is ready.
                 (lease("2026-01-02T03:09:05.000000Z"), vec!["later 50", "pods a/p: Ready=False:"]),
                 (applied("nodes", &tainted(node("True"), UNREACHABLE)), vec!["nodes /n1: taint "]),

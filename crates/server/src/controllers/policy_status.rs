@@ -2,7 +2,7 @@
 
 use coffer_types::Value;
 
-use super::{Action, Controller, Event, Mirror, Optional, Target};
+use super::{Action, Controller, Event, Mirror, OptionalController, Target};
 use crate::ports::{Change, GroupResource, ServedResource};
 
 /// Keeps `status.typeChecking` up to date.
@@ -30,8 +30,8 @@ impl Controller for PolicyStatus {
         vec![policies()]
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::PolicyStatus)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::PolicyStatus)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

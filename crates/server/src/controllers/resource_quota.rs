@@ -23,7 +23,7 @@ use coffer_types::codec::quantity::Fixed as Quantity;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
-use super::{Action, Controller, Edit, Event, Mirror, Optional, Target, core};
+use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
 /// How long deletions are gathered.
@@ -213,8 +213,8 @@ impl Controller for ResourceQuotas {
         if *resource == quotas() { Interest::Whole } else { Interest::Metadata }
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::ResourceQuota)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::ResourceQuota)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

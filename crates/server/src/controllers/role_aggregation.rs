@@ -7,7 +7,7 @@ use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Map, Value};
 
-use super::{Action, Controller, Edit, Event, Optional, Target};
+use super::{Action, Controller, Edit, Event, OptionalController, Target};
 use crate::authz::bootstrap::{GROUP, aggregate};
 use crate::ports::{Change, GroupResource, ServedResource};
 
@@ -61,8 +61,8 @@ impl Controller for RoleAggregation {
         vec![cluster_roles()]
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::RoleAggregation)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::RoleAggregation)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -6,7 +6,7 @@ use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::service_accounts::live;
-use super::{Action, Controller, Edit, Event, Mirror, Optional, Target, core};
+use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
 use crate::authn::trust::certificates_only;
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
@@ -126,8 +126,8 @@ impl Controller for RootCa {
         if *resource == core("configmaps") { Interest::Field("metadata.name", NAME) } else { Interest::Whole }
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::RootCa)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::RootCa)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -7,7 +7,7 @@ use super::Controller;
 /// A loop that can be turned off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Optional {
+pub enum OptionalController {
     /// Fills aggregated ClusterRoles.
     RoleAggregation,
     /// Deletes objects whose owners are gone.
@@ -31,23 +31,23 @@ pub enum Optional {
 }
 
 /// kube-controller-manager's names of each loop, the current one first.
-const NAMES: [(Optional, &[&str]); 10] = [
-    (Optional::RoleAggregation, &["clusterrole-aggregation-controller", "clusterrole-aggregation"]),
-    (Optional::GarbageCollector, &["garbage-collector-controller", "garbagecollector"]),
+const NAMES: [(OptionalController, &[&str]); 10] = [
+    (OptionalController::RoleAggregation, &["clusterrole-aggregation-controller", "clusterrole-aggregation"]),
+    (OptionalController::GarbageCollector, &["garbage-collector-controller", "garbagecollector"]),
     (
-        Optional::LegacyTokenCleaner,
+        OptionalController::LegacyTokenCleaner,
         &["legacy-serviceaccount-token-cleaner-controller", "legacy-service-account-token-cleaner"],
     ),
-    (Optional::Namespace, &["namespace-controller", "namespace"]),
-    (Optional::NodeLifecycle, &["node-lifecycle-controller", "nodelifecycle"]),
-    (Optional::ResourceQuota, &["resourcequota-controller", "resourcequota"]),
-    (Optional::RootCa, &["root-ca-certificate-publisher-controller", "root-ca-cert-publisher"]),
-    (Optional::ServiceAccount, &["serviceaccount-controller", "serviceaccount"]),
-    (Optional::ServiceAccountToken, &["serviceaccount-token-controller", "serviceaccount-token"]),
-    (Optional::PolicyStatus, &["validatingadmissionpolicy-status-controller"]),
+    (OptionalController::Namespace, &["namespace-controller", "namespace"]),
+    (OptionalController::NodeLifecycle, &["node-lifecycle-controller", "nodelifecycle"]),
+    (OptionalController::ResourceQuota, &["resourcequota-controller", "resourcequota"]),
+    (OptionalController::RootCa, &["root-ca-certificate-publisher-controller", "root-ca-cert-publisher"]),
+    (OptionalController::ServiceAccount, &["serviceaccount-controller", "serviceaccount"]),
+    (OptionalController::ServiceAccountToken, &["serviceaccount-token-controller", "serviceaccount-token"]),
+    (OptionalController::PolicyStatus, &["validatingadmissionpolicy-status-controller"]),
 ];
 
-impl Optional {
+impl OptionalController {
     /// The ServiceAccount in `kube-system` under which upstream's loop deletes objects of every kind.
     pub fn deletes_as(self) -> Option<&'static str> {
         match self {
@@ -60,7 +60,7 @@ impl Optional {
 
 /// The optional loops that run. The default is all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Selection(Vec<Optional>);
+pub struct Selection(Vec<OptionalController>);
 
 impl Default for Selection {
     fn default() -> Self {
@@ -97,7 +97,7 @@ impl Selection {
     }
 
     /// Whether the loop runs.
-    pub fn contains(&self, optional: Optional) -> bool {
+    pub fn contains(&self, optional: OptionalController) -> bool {
         self.0.contains(&optional)
     }
 
@@ -112,7 +112,7 @@ impl Selection {
     }
 }
 
-fn find(name: &str) -> Result<Optional, String> {
+fn find(name: &str) -> Result<OptionalController, String> {
     let found = NAMES.iter().find(|(_, names)| names.contains(&name));
     found.map(|(optional, _)| *optional).ok_or_else(|| {
         let known = NAMES.map(|(_, names)| names[0]).join(", ");
@@ -143,7 +143,7 @@ mod tests {
         ] {
             let selection = parse(list).expect(list);
             assert_eq!(
-                (selection.0.len(), selection.contains(Optional::Namespace)),
+                (selection.0.len(), selection.contains(OptionalController::Namespace)),
                 (count, has_namespace),
                 "{list}"
             );

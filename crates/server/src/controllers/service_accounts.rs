@@ -3,7 +3,7 @@
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::{Action, Controller, Event, Mirror, Optional, core};
+use super::{Action, Controller, Event, Mirror, OptionalController, core};
 use crate::ports::{GroupResource, ServedResource};
 
 const NAME: &str = "default";
@@ -24,8 +24,8 @@ impl Controller for DefaultServiceAccounts {
         vec![core("namespaces"), core("serviceaccounts")]
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::ServiceAccount)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::ServiceAccount)
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {

@@ -34,6 +34,9 @@ const MAX_BATCH: usize = 32;
 /// How long content that has finalizers, or whose owner must let it go, is waited for.
 const FINALIZER_ESTIMATE: u64 = 15;
 
+/// A deletion that fails after this long has met a timeout. It is the shortest that a webhook can have.
+const TIMED_OUT: Duration = Duration::from_secs(1);
+
 /// What one watch said.
 enum Input {
     Changed(GroupResource, Change),
@@ -133,6 +136,8 @@ impl Shell {
             return;
         }
         while let Some(first) = actions.pop_front() {
+            let deleted = deleted_resource(&first).cloned();
+            let started = self.clock.monotonic();
             let mut batch = vec![first];
             // Creations do not depend on each other, and the store syncs many at once for the price of one.
             while matches!(batch[0], Action::Create(..))
@@ -155,6 +160,11 @@ impl Shell {
                         let error = crate::cause::for_log(&status);
                         tracing::warn!(controller = name, error, "an action failed and will be retried");
                         failed = true;
+                        // Other resources must not wait for one timeout per object. The retry brings these back.
+                        let timed_out = 500 <= status.code && started + TIMED_OUT <= self.clock.monotonic();
+                        if timed_out && deleted.is_some() {
+                            actions.retain(|action| deleted_resource(action) != deleted.as_ref());
+                        }
                     }
                 }
             }
@@ -183,6 +193,11 @@ impl Shell {
             event
         }));
     }
+}
+
+fn deleted_resource(action: &Action) -> Option<&GroupResource> {
+    let Action::Delete(target, _) = action else { return None };
+    Some(&target.resource)
 }
 
 /// Keeps the authorizer's policy up to date until the future is dropped; sets `ready` once all four kinds are there.

@@ -13,7 +13,7 @@ use coffer_types::{SecretBytes, Value};
 use serde_json::{Map, Value as Json};
 
 use super::root_ca::{self, ClusterCa};
-use super::{Action, Controller, Edit, Event, Mirror, Optional, Owner, Precondition, Target, core};
+use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Owner, Precondition, Target, core};
 use crate::authn::service_account_username;
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 use crate::tokens::LEGACY_ISSUER;
@@ -159,8 +159,8 @@ impl Controller for TokenSecrets {
         }
     }
 
-    fn optional(&self) -> Option<Optional> {
-        Some(Optional::ServiceAccountToken)
+    fn optional(&self) -> Option<OptionalController> {
+        Some(OptionalController::ServiceAccountToken)
     }
 
     /// A Secret that has changed may belong to another account now.

@@ -9,6 +9,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 
 use crate::bench::{binary, high_water};
@@ -16,24 +17,30 @@ use crate::cluster::built_coffer;
 use crate::control_plane::{program, target_directory};
 use crate::peers::{cache, install, module};
 
-/// The packages below `pkg`.
-const SUITES: [&str; 4] = ["client", "cache", "controller/controllerutil", "envtest"];
+/// The packages below `pkg`, and their specs that are not pending. A broken setup would shrink the comparison.
+const SUITES: [(&str, usize); 4] =
+    [("client", 311), ("cache", 276), ("controller/controllerutil", 60), ("envtest", 28)];
 /// Runs little more than the setup of the suite `client`, which starts the servers and installs a CRD.
 const ONLY_START: [&str; 2] = ["-test.run=^TestClient$", "-ginkgo.focus=should return a new Client$"];
 const STARTS: usize = 7;
 /// How many times faster and smaller Coffer has to start.
 const TARGET: f64 = 5.0;
-const MEMORY_POLL: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(20);
 
 /// Fails if a test passes on kube-apiserver and not on Coffer.
 pub(crate) fn conformance() -> anyhow::Result<()> {
-    let servers = Servers::new(&built_coffer()?, &SUITES)?;
+    let servers = Servers::new(&built_coffer()?, &SUITES.map(|(suite, _)| suite))?;
+    let logs = servers.directory.display();
     let mut failures = Vec::new();
-    for suite in SUITES {
+    for (suite, expected) in SUITES {
         let [theirs, mut ours] = servers.run_both(suite, &[])?;
         println!(
             "{suite}: of {} specs, {} pass on kube-apiserver and {} on Coffer",
             theirs.specs, theirs.passed_specs, ours.passed_specs
+        );
+        anyhow::ensure!(
+            theirs.passed_specs == expected,
+            "{expected} should pass on kube-apiserver; see {logs}"
         );
         // Names can repeat, so each of Coffer's results is used once.
         for test in theirs.passed {
@@ -43,7 +50,6 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
             }
         }
     }
-    let logs = servers.directory.display();
     anyhow::ensure!(
         failures.is_empty(),
         "these pass only on kube-apiserver (see {logs}):\n{}",
@@ -65,9 +71,12 @@ pub(crate) fn bench() -> anyhow::Result<()> {
 
     println!("| | kube-apiserver | Coffer | factor |\n|---|---:|---:|---:|");
     let faster = row("start until a CRD is served (s)", &starts, |run| run.setup.as_secs_f64());
-    let smaller = row("the server's peak memory by then (MiB)", &starts, |run| run.mebibytes);
+    let smaller = row("the server's peak memory by then (MiB)", &starts, |run| run.server.mebibytes);
+    row("that start without etcd's (s)", &starts, |run| run.setup_of_server.as_secs_f64());
+    row("the server's CPU time for it (s)", &starts, |run| run.server.cpu.as_secs_f64());
     row("the suite `client` (s)", &whole, |run| run.total.as_secs_f64());
-    row("the server's peak memory in it (MiB)", &whole, |run| run.mebibytes);
+    row("the server's peak memory in it (MiB)", &whole, |run| run.server.mebibytes);
+    row("the server's CPU time in it (s)", &whole, |run| run.server.cpu.as_secs_f64());
     anyhow::ensure!(TARGET <= faster.min(smaller), "the first two factors must be at least {TARGET}");
     Ok(())
 }
@@ -96,8 +105,17 @@ struct Run {
     specs: usize,
     passed_specs: usize,
     setup: Duration,
+    /// The part of `setup` after etcd's first election, which takes a random time of up to a second.
+    setup_of_server: SignedDuration,
     total: Duration,
-    /// The API server's peak resident memory.
+    server: Usage,
+}
+
+/// What the API server's process was last seen to have used.
+struct Usage {
+    first_seen: Timestamp,
+    cpu: Duration,
+    /// The peak of its resident memory.
     mebibytes: f64,
 }
 
@@ -146,7 +164,7 @@ fn run(command: &mut Command, log: &Path) -> anyhow::Result<Run> {
     fs::write(&report, "")?;
     let output = File::create(log)?;
     command.arg("-ginkgo.json-report").arg(&report).stdout(output.try_clone()?).stderr(output);
-    let kibibytes = peak_of_server(&mut command.spawn()?)?;
+    let server = observe_server(&mut command.spawn()?)?;
 
     let [report]: [Report; 1] =
         serde_json::from_slice(&fs::read(&report)?).context("the suite left no report")?;
@@ -157,6 +175,7 @@ fn run(command: &mut Command, log: &Path) -> anyhow::Result<Run> {
     let passed_specs = passed.len();
     anyhow::ensure!(0 < passed_specs, "no spec passed");
 
+    let server = server.context("the server's process was not found")?;
     let output = fs::read(log)?;
     let output = String::from_utf8_lossy(&output);
     let plain = output.lines().filter_map(|line| line.strip_prefix("--- PASS: ")?.split(' ').next());
@@ -167,15 +186,16 @@ fn run(command: &mut Command, log: &Path) -> anyhow::Result<Run> {
         passed_specs,
         setup: Duration::from_nanos(setup.run_time),
         total: Duration::from_nanos(report.run_time),
-        mebibytes: kibibytes.context("the server's memory could not be read")? as f64 / 1024.0,
+        setup_of_server: server.first_seen.duration_until(setup.end_time.parse()?),
+        server,
     })
 }
 
-/// Waits for a suite, and returns the highest memory of its children named `kube-apiserver`, in KiB.
-fn peak_of_server(suite: &mut Child) -> anyhow::Result<Option<u64>> {
+/// Waits for a suite, and meanwhile measures its children named `kube-apiserver`.
+fn observe_server(suite: &mut Child) -> anyhow::Result<Option<Usage>> {
     let parent = format!("\nPPid:\t{}\n", suite.id());
     let mut unrelated = HashSet::new();
-    let mut peak = None;
+    let mut usage = None;
     while suite.try_wait()?.is_none() {
         for process in fs::read_dir("/proc")?.flatten() {
             let path = process.path().join("status");
@@ -186,12 +206,25 @@ fn peak_of_server(suite: &mut Child) -> anyhow::Result<Option<u64>> {
             if !status.contains(&parent) {
                 unrelated.insert(path);
             } else if status.starts_with("Name:\tkube-apiserver\n") {
-                peak = peak.max(high_water(&path));
+                let usage = usage.get_or_insert(Usage {
+                    first_seen: Timestamp::now(),
+                    cpu: Duration::ZERO,
+                    mebibytes: 0.0,
+                });
+                usage.cpu = usage.cpu.max(cpu_time(&process.path()).unwrap_or_default());
+                usage.mebibytes = usage.mebibytes.max(high_water(&path).unwrap_or_default() as f64 / 1024.0);
             }
         }
-        std::thread::sleep(MEMORY_POLL);
+        std::thread::sleep(POLL);
     }
-    Ok(peak)
+    Ok(usage)
+}
+
+/// The fields `utime` and `stime`, which Linux reports in hundredths of a second.
+fn cpu_time(process: &Path) -> Option<Duration> {
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    let ticks: Option<u64> = stat.split(' ').skip(13).take(2).map(|field| field.parse::<u64>().ok()).sum();
+    Some(Duration::from_millis(ticks? * 10))
 }
 
 /// Ginkgo's report of a suite. Times are in nanoseconds.
@@ -209,6 +242,7 @@ struct Spec {
     leaf_node_type: String,
     leaf_node_text: String,
     state: String,
+    end_time: String,
     run_time: u64,
 }
 

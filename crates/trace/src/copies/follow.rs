@@ -10,11 +10,12 @@ use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
 
+use super::isolation::{self, Arrival};
 use super::remote::{self, Reader};
 use super::scan::Scan;
+use super::values;
 use super::views::Views;
 use super::{CopyKind, OtherCopy};
-use super::{isolation, values};
 use crate::cluster::Inventory;
 use crate::cluster::references::{Push, Usage};
 use crate::gather::Subject;
@@ -69,12 +70,15 @@ impl Followed {
         }
         let Some(subject) = &self.subject else { return };
         if links.iter().any(|link| link.is_blind) {
-            let written = subject.timeline.as_ref().and_then(Timeline::last_change);
-            let behind =
-                Vec::from_iter(links.iter().filter(|it| written < it.changed && !subject.is_absent()));
+            let is_behind =
+                |link: &&&Link| subject.timeline.as_ref().is_some_and(|it| !link.arrival.is_shown_by(it));
+            let behind = Vec::from_iter(links.iter().filter(is_behind));
             copy.keys.extend(BTreeSet::from_iter(behind.iter().flat_map(|it| &it.keys)).into_iter().cloned());
             if !behind.is_empty() {
-                copy.add(Verdict::Unknown, "it is older than the change, and isolation hides its values");
+                copy.add(
+                    Verdict::Unknown,
+                    "nothing shows that it has received the change, and isolation hides its values",
+                );
             }
             return;
         }
@@ -103,15 +107,15 @@ struct Link {
     support: Support,
     /// Whether isolation forbids a comparison of the values.
     is_blind: bool,
-    /// For such a link, the time since which the target has to have changed.
-    changed: Option<i64>,
+    /// For such a link, what shows that the target is current.
+    arrival: Arrival,
 }
 
 /// What speaks for a [`Link`] besides the target's own claim, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Support {
     Nothing,
-    /// Its ExternalSecret has synced, or its source allows mirrors, but perhaps not this one.
+    /// Its ExternalSecret has synced with an earlier spec, which may have named the source too.
     Unclear,
     /// The source allows it, or its ExternalSecret has read what it names.
     Confirmed,
@@ -138,7 +142,7 @@ impl Link {
             may_be_elsewhere: false,
             support: Support::Confirmed,
             is_blind: false,
-            changed: None,
+            arrival: Arrival::Reported(true),
         }
     }
 
@@ -191,11 +195,13 @@ impl Follower<'_> {
             let lag = if keys.is_empty() { "" } else { ", and was last refreshed before the change" };
             let support =
                 self.inventory.writers(&target).iter().map(Support::of).max().unwrap_or(Support::Nothing);
+            let follows_store = self.inventory.writers(&target).iter().all(isolation::follows_store);
+            let arrival = Arrival::Reported(keys.is_empty() && follows_store);
             let link = Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}{lag}"));
-            links.push(Link { keys, otherwise: Verdict::Unknown, support, ..link });
+            links.push(Link { keys, otherwise: Verdict::Unknown, support, arrival, ..link });
         }
         let mut links = self.weigh(root, index, links);
-        links.extend(self.known_links(&links));
+        links.extend(self.known_links(root, &links));
         let contained = || self.scan.contained.get(index).into_iter().flatten();
         let earlier = self.options.copies.recall(&root.key);
         let objects = contained().map(|(it, _)| it).chain(earlier.keys());
@@ -267,14 +273,13 @@ impl Follower<'_> {
         let mut found = Vec::from_iter(found.into_values());
         if let Some(secret) = root.secret.as_ref().filter(|_| self.options.rotation_start.is_some()) {
             let new = secret.lifetimes.new_values(&current);
-            let changed = root.timeline.as_ref().and_then(Timeline::last_change);
             for followed in &mut found {
                 if self.options.may_compare(&followed.copy.object) {
                     followed.look_for(&new);
                 } else {
-                    let written =
-                        followed.subject.as_ref().and_then(|it| it.timeline.as_ref()?.last_change());
-                    followed.copy.has_new_value = changed <= written;
+                    // A record alone must not have the pods of another namespace restarted.
+                    let copy = &mut followed.copy;
+                    copy.has_new_value = copy.kind.is_declared() && copy.verdict == Verdict::Current;
                 }
             }
         }
@@ -288,9 +293,6 @@ impl Follower<'_> {
     fn weigh(&self, source: &Subject, index: usize, mut links: Vec<Link>) -> Vec<Link> {
         links.retain_mut(|link| {
             link.is_blind = ![&source.key, &link.target].iter().all(|it| self.options.may_compare_secret(it));
-            if let Some(timeline) = source.timeline.as_ref().filter(|_| link.is_blind) {
-                link.changed = timeline.changes().filter(|it| link.keys.contains(it.0)).map(|it| it.1).max();
-            }
 
             let target = isolation::secret(&link.target);
             let has_value = self.scan.contained.get(index).is_some_and(|it| it.contains_key(&target));
@@ -305,16 +307,22 @@ impl Follower<'_> {
     }
 
     /// The copies that were seen earlier, that no longer have one of the `declared` links, and that isolation hides.
-    fn known_links(&self, declared: &[Link]) -> Vec<Link> {
+    fn known_links(&self, root: &Subject, declared: &[Link]) -> Vec<Link> {
         let known = self.options.isolation.iter().flat_map(|it| &it.known);
         let hidden = known.filter(|key| {
             !self.options.may_compare_secret(key) && declared.iter().all(|it| it.target != **key)
         });
-        let changed = self.options.rotation_start.map(jiff::Timestamp::as_second);
+        let arrival = match &root.timeline {
+            None => Arrival::Changed {
+                since: self.options.rotation_start.map(jiff::Timestamp::as_second),
+                keys: Vec::new(),
+            },
+            timeline => Arrival::of_change(timeline.as_ref()),
+        };
         hidden
             .map(|key| Link {
                 is_blind: true,
-                changed,
+                arrival: arrival.clone(),
                 ..Link::new(CopyKind::SameValue, key.clone(), String::new())
             })
             .collect()
@@ -366,6 +374,7 @@ impl Follower<'_> {
                 keys,
                 otherwise,
                 support: Support::of(reader.external),
+                arrival: Arrival::of_reader(reader.external, changed),
                 ..Link::new(kind, reader.target.clone(), through)
             }
         };
@@ -383,11 +392,11 @@ impl Follower<'_> {
             let through = format!("{controller} copies {} into it", source.key);
             let support = match table.allows_mirror(secret, controller, &target.namespace) {
                 true => Support::Confirmed,
-                false if unstated.is_some() => Support::Unclear,
                 false => Support::Nothing,
             };
             links.push(Link {
                 keys: keys(""),
+                arrival: Arrival::of_change(source.timeline.as_ref()),
                 support,
                 ..Link::new(CopyKind::Mirror, target.clone(), through)
             });
@@ -414,6 +423,10 @@ impl Follower<'_> {
             let copy = OtherCopy::new(CopyKind::Pushed, referrer.object.clone());
             // One that has left a copy may be pushing the traced Secret now.
             note(OtherCopy { verdict, message: message.to_owned(), ..copy }, is_root || !referrer.is_former);
+            let times = changed.zip(push.refreshed).filter(|_| verdict == Verdict::Current);
+            let first_push = times.map(|(changed, latest)| {
+                self.options.copies.first_push(&source.key, changed, referrer.object, latest)
+            });
             // Those of a former source may belong to another by now.
             for destination in push.destinations.iter().filter(|_| !referrer.is_former) {
                 let through = format!("{} pushes {}", referrer.object, source.key);
@@ -423,12 +436,13 @@ impl Follower<'_> {
                     } else {
                         &destination.source_key
                     };
-                    links.push(reading(
+                    let link = reading(
                         CopyKind::Pushed,
                         &reader,
                         key,
                         format!("{through}, and {} reads it", reader.external.object),
-                    ));
+                    );
+                    links.push(Link { arrival: Arrival::of_reader(reader.external, first_push), ..link });
                 }
                 if let Some(namespace) = remote::secrets_of(self.inventory, &destination.store) {
                     let link = Link::new(
@@ -440,6 +454,7 @@ impl Follower<'_> {
                         keys: keys(&destination.source_key),
                         otherwise: Verdict::Unknown,
                         may_be_elsewhere: true,
+                        arrival: Arrival::Reported(first_push.is_some()),
                         ..link
                     });
                 }

@@ -4,15 +4,18 @@
 //! look like its copy, with a PushSecret, a store or a record. So an object elsewhere is compared only if that object
 //! itself names its source. Any other copy is evaluated by the times of its changes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
+use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 
 use super::remote;
 use super::scan::Scan;
 use crate::Options;
 use crate::cluster::Inventory;
+use crate::secret::Timeline;
+use crate::source::External;
 
 /// The settings of a search for an isolated namespace.
 #[derive(Debug, Clone)]
@@ -28,6 +31,56 @@ impl Isolation {
     pub fn new(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), known: Vec::new() }
     }
+}
+
+/// What shows that a copy has received a change, if its values may not be compared. Times are Unix seconds.
+#[derive(Clone)]
+pub(super) enum Arrival {
+    /// The status of the object that writes it shows this.
+    Reported(bool),
+    /// It has changed since then: in these keys, or in any if it has none of them.
+    Changed { since: Option<i64>, keys: Vec<String> },
+    /// Its ExternalSecret has read the store after the push.
+    Read { pushed: i64, synced: i64 },
+}
+
+impl Arrival {
+    /// For a copy of the latest change of `source`.
+    pub(super) fn of_change(source: Option<&Timeline>) -> Self {
+        let since = source.and_then(Timeline::last_change);
+        let latest = source.into_iter().flat_map(Timeline::changes).filter(|it| Some(it.1) == since);
+        Self::Changed { since, keys: latest.map(|it| it.0.clone()).collect() }
+    }
+
+    /// For a `reader` of a store that has had the change since `pushed`.
+    pub(super) fn of_reader(reader: &External, pushed: Option<i64>) -> Self {
+        match pushed.zip(reader.refreshed()) {
+            Some((pushed, synced)) if follows_store(reader) => Self::Read { pushed, synced },
+            _ => Self::Reported(false),
+        }
+    }
+
+    pub(super) fn is_shown_by(&self, copy: &Timeline) -> bool {
+        match self {
+            Self::Reported(has_arrived) => *has_arrived,
+            Self::Changed { since, keys } => {
+                let times = BTreeMap::from_iter(copy.changes());
+                let common = keys.iter().filter(|key| copy.keys.contains(*key));
+                let oldest = common.map(|key| times.get(key).copied()).min();
+                since.is_some() && *since <= oldest.unwrap_or(copy.last_change())
+            }
+            // An earlier sync can have shared a read from before the push, and an immutable Secret ignores any.
+            Self::Read { pushed, synced } => {
+                pushed.saturating_add_unsigned(WINDOW.as_secs()) < *synced
+                    && (!copy.immutable || Some(*pushed) <= copy.last_change())
+            }
+        }
+    }
+}
+
+/// Whether its last sync has delivered what its store had then.
+pub(super) fn follows_store(reader: &External) -> bool {
+    reader.source.ready && reader.source.entries.iter().all(|it| !it.pinned)
 }
 
 impl Options {

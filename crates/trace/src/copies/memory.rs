@@ -107,6 +107,17 @@ impl Memory {
         }
     }
 
+    /// The first push of the change of `source` at `changed` that a search has seen. `latest` moves at every interval.
+    pub(super) fn first_push(
+        &self,
+        source: &ObjectKey,
+        changed: i64,
+        pusher: &ObjectRef,
+        latest: i64,
+    ) -> i64 {
+        *self.pushes.lock().entry((source.clone(), changed, pusher.clone(), String::new())).or_insert(latest)
+    }
+
     /// The nodes that may still serve an immutable predecessor.
     pub(crate) fn frozen_nodes(&self, kind: InputKind, key: &ObjectKey) -> BTreeSet<String> {
         self.caches.lock().get(&(kind, key.clone())).map(|it| it.nodes.clone()).unwrap_or_default()

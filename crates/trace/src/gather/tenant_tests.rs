@@ -142,10 +142,43 @@ async fn an_isolated_search_has_the_same_result_whatever_another_namespace_store
             result(&trace(objects(OLD, 1), None).await),
             result(&trace(objects(OTHER, 1), None).await)
         );
-        // The sibling's ExternalSecret is still not ready.
-        assert!(
-            claim == "sibling" || !is_held(&trace(objects(NEW, CHANGE + 1), Some(isolation)).await),
-            "{claim}"
+    }
+}
+
+#[tokio::test]
+async fn a_hidden_mirror_holds_until_the_rotated_key_has_changed() {
+    for (namespaces, written, holds) in [("far", 1, true), ("far", CHANGE, false), ("near", 1, false)] {
+        let source = secret("ns", NEW, CHANGE, json!({"replicator.v1.mittwald.de/replicate-to": namespaces}));
+        let mut copy =
+            secret("far", OTHER, written, json!({"replicator.v1.mittwald.de/replicated-from-version": "1"}));
+        copy.1["data"]["other"] = BASE64_STANDARD.encode(OTHER).into();
+        let later = json!({"manager": "other", "time": text::time(CHANGE + 9), "fieldsV1": {"f:data": {"f:other": {}}}});
+        copy.1["metadata"]["managedFields"].as_array_mut().unwrap().push(later);
+        assert_eq!(
+            is_held(&trace(vec![source, copy], Some(Isolation::new("ns"))).await),
+            holds,
+            "{namespaces} {written}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_hidden_reader_holds_until_it_has_synced_after_the_push() {
+    let ready = |(plural, mut object): Stored, time: i64| {
+        object["status"]["refreshTime"] = text::time(time).into();
+        object["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+        (plural, object)
+    };
+    for (synced, written, version, holds) in
+        [(CHANGE + 10, CHANGE + 10, "", true), (CHANGE + 30, 1, "", false), (CHANGE + 30, 1, "1", true)]
+    {
+        let mut reader = ready(reader("far", 2), synced);
+        reader.1["spec"]["dataFrom"][0]["extract"]["version"] = version.into();
+        let mut objects =
+            vec![secret("ns", NEW, CHANGE, json!({})), secret("far", OTHER, written, json!({}))];
+        objects.extend([store("ns", "vault"), store("far", "vault"), ready(pusher(), CHANGE + 20), reader]);
+        let copies = trace(objects, Some(Isolation::new("ns"))).await.copies;
+        let copy = copies.iter().find(|it| it.object.namespace.as_deref() == Some("far")).unwrap();
+        assert_eq!(copy.lacks_value, holds, "{synced} {version}");
     }
 }

@@ -120,6 +120,9 @@ struct Mirror {
     /// On a source, with regular expressions for the namespaces of its copies, and commas between them.
     #[serde(default)]
     namespaces_in: Vec<String>,
+    /// On a source, with a label selector for further namespaces. It counts as selecting all.
+    #[serde(default)]
+    selectors_in: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -261,15 +264,17 @@ impl ReferenceTable {
 
     /// Whether `source` lets `controller` copy it into `namespace`.
     pub(crate) fn allows_mirror(&self, source: &Secret, controller: &str, namespace: &str) -> bool {
-        let names =
-            self.mirrors.iter().filter(|it| it.controller == controller).flat_map(|it| &it.namespaces_in);
+        let rules = self.mirrors.iter().filter(|it| it.controller == controller);
+        let has_selector =
+            rules.clone().flat_map(|it| &it.selectors_in).any(|it| source.annotation(it).is_some());
+        let names = rules.flat_map(|it| &it.namespaces_in);
         let lists = names.filter_map(|name| source.annotation(name));
         let patterns =
             Vec::from_iter(lists.flat_map(|it| it.split(',')).map(str::trim).filter(|it| !it.is_empty()));
         let admits =
             |pattern: &&str| Pattern::new(&format!("^(?:{pattern})$")).is_ok_and(|it| it.is_match(namespace));
         self.mirrors_of(source).any(|it| it == controller)
-            && (patterns.is_empty() || patterns.iter().any(admits))
+            && (has_selector || patterns.is_empty() || patterns.iter().any(admits))
     }
 
     /// Whether the name of a key ends in the words of an entry of `publicKeys`, and has none of a credential.

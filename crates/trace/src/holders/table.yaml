@@ -57,6 +57,7 @@ mirrors:
   - replicator.v1.mittwald.de/replication-allowed
   - replicator.v1.mittwald.de/replicate-to
   - replicator.v1.mittwald.de/replicate-to-matching
+  selectorsIn: [replicator.v1.mittwald.de/replicate-to-matching]
   namespacesIn:
   - replicator.v1.mittwald.de/replication-allowed-namespaces
   - replicator.v1.mittwald.de/replicate-to

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_resolver::TrustedNamespaces;
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use coffer_runtime::outage::{Cause, Outages};
 use coffer_types::time::Clock;
@@ -43,6 +44,8 @@ pub(super) struct Engine {
     clock: Arc<dyn Clock>,
     pub(super) policy: Policy,
     pub(super) store: Store,
+    /// Only these know of each other's plans, because a common value would confirm a guess.
+    pub(super) trusted_namespaces: TrustedNamespaces,
     /// What the other namespaces need of each one's last plan.
     pub(super) plans: BTreeMap<String, Plan>,
     /// The failed checks and writes of each namespace's last round.
@@ -61,6 +64,7 @@ impl Engine {
             clock,
             policy,
             store,
+            trusted_namespaces: TrustedNamespaces::default(),
             plans: BTreeMap::new(),
             refusals: BTreeMap::new(),
             last_start: None,
@@ -120,8 +124,11 @@ impl Engine {
     pub(super) fn decide(&self, record: &Record, snapshot: &Snapshot<'_>, may_start: bool) -> Plan {
         let namespace = &snapshot.observed.namespace;
         let is_rested = |last| self.policy.interval <= self.clock.monotonic().saturating_sub(last);
+        let are_trusted = |other: &&Plan| {
+            [namespace, &other.namespace].iter().all(|it| self.trusted_namespaces.contains(it))
+        };
         let context = Context {
-            others: self.plans.values().filter(|it| it.namespace != *namespace).collect(),
+            others: self.plans.values().filter(|it| it.namespace != *namespace).filter(are_trusted).collect(),
             refusals: self.refusals.get(namespace).cloned().unwrap_or_default(),
             has_turn: may_start && self.last_start.is_none_or(is_rested),
         };

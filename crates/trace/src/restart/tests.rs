@@ -570,3 +570,31 @@ fn secrets_share_values_under_any_name_and_inside_urls_but_config_maps_do_not() 
         assert_eq!(shared.map(|it| it.is_distinctive), expected, "{kind} {other}");
     }
 }
+
+#[tokio::test]
+async fn an_isolated_namespace_shares_no_value() {
+    for (trusted, is_shared) in [("*", true), ("first", false), ("second", false)] {
+        let unused = tower::service_fn(|_| async { Ok::<_, Infallible>(http::Response::new(Body::empty())) });
+        let api = coffer_runtime::api::Api::new(kube::Client::new(unused, "n"));
+        let clock = std::sync::Arc::new(coffer_runtime::clock::SystemClock::new());
+        let mut engine = super::engine::Engine::new(api, clock, Policy::default());
+        engine.trusted_namespaces = [trusted.to_owned()].into_iter().collect();
+
+        let db = Input::new(InputKind::Secret, "db");
+        let new = content(&db, &[("pw", "a-guessed-password")], NOW - 2);
+        let working = new.entries[0].digests.iter().copied().collect();
+        engine.publish(super::decide::Plan { namespace: "first".to_owned(), working, ..Default::default() });
+
+        let mut observed = Observation::new("second", Stored::new("second", None).unwrap());
+        observed.record.note(&db, &content(&db, &[("pw", "old")], 0), NOW);
+        observed.record.note(&db, &new, NOW);
+        observed.contents.insert(db.clone(), new.into());
+        let pod = pod(&Value::Null);
+        let (controller, pod) = parse(&workload(&json!({}), &pod["spec"]), &pod);
+        let mut member = Member::new(&controller, vec![&pod], &observed.record, NOW);
+        member.stale.insert(db);
+        let snapshot = Snapshot { observed: &observed, members: vec![member], now: NOW };
+        let plan = engine.decide(&observed.record, &snapshot, true);
+        assert_eq!(plan.decisions[0].untried.is_empty(), is_shared, "{trusted}");
+    }
+}

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_lang::label_selector::LabelSelector;
+use coffer_resolver::TrustedNamespaces;
 use coffer_runtime::api::{Api, ApiError};
 use coffer_runtime::events;
 use coffer_runtime::metrics::Registry;
@@ -81,6 +82,8 @@ pub struct Controls {
     pub namespace_selector: Option<LabelSelector>,
     /// The namespaces in which nothing is restarted.
     pub ignored_namespaces: BTreeSet<String>,
+    /// The namespaces whose values are compared with each other's.
+    pub trusted_namespaces: TrustedNamespaces,
     /// Selects Secrets and ConfigMaps by their labels.
     pub input_selector: Option<LabelSelector>,
     /// Receives the metrics.
@@ -99,6 +102,7 @@ impl Default for Controls {
             probation: PROBATION,
             namespace_selector: None,
             ignored_namespaces: BTreeSet::new(),
+            trusted_namespaces: TrustedNamespaces::default(),
             input_selector: None,
             metrics: Arc::default(),
             listener: None,
@@ -138,6 +142,7 @@ pub fn run_with(
             ..Policy::default()
         };
         let mut engine = Engine::new(api.clone(), clock.clone(), policy);
+        engine.trusted_namespaces = controls.trusted_namespaces.clone();
         engine.outages = Some(Outages::new("restart", clock.clone()).exported(&controls.metrics));
         let restarter = Restarter {
             notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),

@@ -1,5 +1,6 @@
 //! What the operator keeps of the cluster's objects.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use coffer_model::annotations::credentials::Credentials;
@@ -10,9 +11,10 @@ use coffer_resolver::Lookup;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::{NAMESPACES, ObjectKey, SERVICE_ACCOUNTS};
-use coffer_runtime::informer::{Informer, Kept};
+use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_template::Engine;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use parking_lot::Mutex;
 
 use crate::generator_state::State;
 use crate::internal::Lifetime;
@@ -29,6 +31,8 @@ pub(crate) struct Caches {
     /// Stays empty while the CRD is not installed.
     pub(crate) generator_states: Arc<Informer<State>>,
     pub(crate) namespaces: Arc<Informer<NamespaceMeta>>,
+    /// The ExternalSecrets as they were before an edit that has not synced yet.
+    before_edits: Mutex<HashMap<ObjectKey, Arc<ExternalSecret>>>,
 }
 
 /// What the operator keeps of each namespace.
@@ -112,6 +116,19 @@ impl Lookup for Caches {
 }
 
 impl Caches {
+    /// `object` with the spec of its last sync, if it was edited since then and this process has seen that.
+    pub(crate) fn last_synced(&self, object: &ExternalSecret) -> Option<Arc<ExternalSecret>> {
+        self.before_edits.lock().get(&object.key).filter(|it| is_last_synced(it, object)).cloned()
+    }
+
+    /// Keeps [`Self::last_synced`] current.
+    pub(crate) fn note_edit(&self, Change { key, old, new }: &Change<'_, ExternalSecret>) {
+        let mut all = self.before_edits.lock();
+        let mut earlier = all.remove(*key).into_iter().chain(old.clone());
+        let synced = new.as_ref().and_then(|new| earlier.find(|it| is_last_synced(it, new)));
+        all.extend(synced.map(|it| (it.key.clone(), it)));
+    }
+
     /// Shares the parsed spec with the cached copy, if that has the same generation.
     pub(crate) fn keep_external_secret(
         &self,
@@ -124,6 +141,12 @@ impl Caches {
         let object = ExternalSecret::new(object, self.external_secrets.get(&key).as_deref(), Some(engine))?;
         Some(Kept { key, resource_version: object.resource_version.clone(), object })
     }
+}
+
+fn is_last_synced(earlier: &ExternalSecret, present: &ExternalSecret) -> bool {
+    earlier.uid == present.uid
+        && earlier.generation != present.generation
+        && present.status.synced_generation() == Some(earlier.generation)
 }
 
 pub(crate) fn keep_store(object: Object) -> Option<Kept<Store>> {

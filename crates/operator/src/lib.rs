@@ -124,7 +124,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let health = options.health.clone().unwrap_or_default();
     let mut view = options::view(&config, &options, api, metrics.clone());
     view.unknown_fields.recorder = Some(recorder.clone());
-    view.dependents.recorder = options.warn_about_trust.then(|| recorder.clone());
+    view.reliant_objects.recorder = options.warn_about_trust.then(|| recorder.clone());
     // An operator for one namespace could keep the key only where its tenant reads it.
     let key_namespace = config.namespace.is_empty().then_some(options.own_namespace.as_str());
     let shared = Arc::new(Shared {

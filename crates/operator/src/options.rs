@@ -21,7 +21,7 @@ use crate::holders::Rotations;
 use crate::kinds::Kinds;
 use crate::store;
 use crate::store_fields::StoreFields;
-use crate::tenancy::Dependents;
+use crate::tenancy::ReliantObjects;
 use crate::unknown_fields::UnknownFields;
 use crate::view::{Settings, View};
 
@@ -229,7 +229,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         resolver,
         settings,
         kinds: Kinds::default(),
-        dependents: Dependents::default(),
+        reliant_objects: ReliantObjects::default(),
         unknown_fields: UnknownFields::new(store_fields),
     }
 }

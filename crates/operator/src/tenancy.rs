@@ -22,7 +22,7 @@ const MAX_WARNED: usize = 50_000;
 /// An object that relies on the trust in its namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct Dependent {
+pub struct ReliantObject {
     /// Its namespace.
     pub namespace: String,
     /// Its kind.
@@ -35,16 +35,16 @@ pub struct Dependent {
     pub isolated: bool,
 }
 
-/// The [`Dependent`]s among the objects that have been read.
+/// The [`ReliantObject`]s among the objects that have been read.
 #[derive(Default)]
-pub(crate) struct Dependents {
+pub(crate) struct ReliantObjects {
     /// Gets the warnings, if they are wanted.
     pub(crate) recorder: Option<Recorder>,
-    found: Mutex<BTreeMap<ObjectRef, Dependent>>,
+    found: Mutex<BTreeMap<ObjectRef, ReliantObject>>,
 }
 
-impl Dependents {
-    pub(crate) fn all(&self) -> Vec<Dependent> {
+impl ReliantObjects {
+    pub(crate) fn all(&self) -> Vec<ReliantObject> {
         let mut all = Vec::from_iter(self.found.lock().values().cloned());
         all.sort_by(|one, other| one.namespace.cmp(&other.namespace));
         all
@@ -54,10 +54,6 @@ impl Dependents {
 impl View {
     pub(crate) fn is_isolated(&self, namespace: &str) -> bool {
         self.resolver.connections.author_in(namespace) == Author::Isolated
-    }
-
-    pub(crate) async fn reliance(&self, namespace: &str, kind: &str, spec: &Json) -> Option<Reliance> {
-        Reliance::of(kind, spec, &self.resolver.connections.generator_context(namespace).1).await
     }
 
     /// Returns whether `store` sends the identity of this process to an address that a namespace has chosen.
@@ -72,30 +68,31 @@ impl View {
 
     /// For the SecretStore or the generator `about`.
     pub(crate) async fn note_spec(&self, about: &Reference, kind: &str, spec: &Json) -> Option<Reliance> {
-        let reliance = self.reliance(&about.namespace, kind, spec).await?;
+        let (_, context) = self.resolver.connections.generator_context(&about.namespace);
+        let reliance = Reliance::of(kind, spec, &context).await?;
         let own = match reliance {
             Reliance::Identity(_) => "give it a login of the namespace",
             _ => "name another address",
         };
         let shared = if about.kind == SECRET_STORES.kind { "ClusterSecretStore" } else { "ClusterGenerator" };
-        self.note_dependent(about, format!("{reliance}; {own}, or use a {shared}"));
+        self.note_reliance(about, format!("{reliance}; {own}, or use a {shared}"));
         Some(reliance)
     }
 
-    pub(crate) fn note_dependent(&self, about: &Reference, detail: String) {
+    pub(crate) fn note_reliance(&self, about: &Reference, detail: String) {
         let Reference { kind, namespace, name, .. } = about.clone();
         let key = ObjectRef::new(&kind, &namespace, &name);
-        let dependent = Dependent { isolated: self.is_isolated(&namespace), namespace, kind, name, detail };
+        let object = ReliantObject { isolated: self.is_isolated(&namespace), namespace, kind, name, detail };
 
-        let mut found = self.dependents.found.lock();
-        let is_new = found.insert(key, dependent.clone()).as_ref() != Some(&dependent);
-        let Some(recorder) = &self.dependents.recorder else { return };
+        let mut found = self.reliant_objects.found.lock();
+        let is_new = found.insert(key, object.clone()).as_ref() != Some(&object);
+        let Some(recorder) = &self.reliant_objects.recorder else { return };
         if MAX_WARNED < found.len() {
             found.clear();
         }
         // In an isolated namespace, the refusal says the same.
-        if is_new && !dependent.isolated {
-            let message = format!("it works only while its namespace is trusted: {}", dependent.detail);
+        if is_new && !object.isolated {
+            let message = format!("it works only while its namespace is trusted: {}", object.detail);
             recorder.record(about, Severity::Warning, "ReliesOnTrust", message);
         }
     }

@@ -14,7 +14,7 @@ use coffer_types::time::Clock;
 use crate::caches::Caches;
 use crate::holders::Rotations;
 use crate::kinds::Kinds;
-use crate::tenancy::Dependents;
+use crate::tenancy::ReliantObjects;
 use crate::unknown_fields::UnknownFields;
 
 /// The cluster, the stores and the settings.
@@ -25,7 +25,7 @@ pub(crate) struct View {
     pub(crate) resolver: Resolver,
     pub(crate) settings: Settings,
     pub(crate) kinds: Kinds,
-    pub(crate) dependents: Dependents,
+    pub(crate) reliant_objects: ReliantObjects,
     pub(crate) unknown_fields: UnknownFields,
 }
 

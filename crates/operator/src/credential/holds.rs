@@ -174,9 +174,8 @@ async fn search(case: &Case<'_>, name: &str, saved: Option<&Saved>, known: &mut 
 async fn of_readers(case: &Case<'_>, secret: Option<&str>) -> Result<Look, ApiError> {
     let Case { shared, key, state, .. } = case;
     let copies = Copies::read(shared, &key.namespace).await?;
-    let mut readers =
+    let readers =
         Readers::find(shared, &copies, (&key.namespace, state.issuer()), secret, &[], &state.readers);
-    readers.verify_claims(shared, key).await?;
     let ids = readers.ids(Some(state));
     let patch = match readers.lag(state) {
         Lag::None => return Ok(Look::Done(None)),

@@ -4,6 +4,8 @@
 //! only as a real generator does, and has that generator's author. A policy on generators then covers their states.
 //! A generator is often deleted or edited before its states end, so the operator signs each state that matches one.
 
+use std::time::Duration;
+
 use coffer_model::Object;
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -19,6 +21,8 @@ use crate::shared::Shared;
 const SIGNATURES: &str = "coffer.dev/generator-signatures";
 /// Operators with different keys must not keep replacing each other's.
 const MAX_SIGNATURES: usize = 8;
+/// The pause after a failure to sign.
+pub(super) const RETRY: Duration = Duration::from_secs(30);
 
 /// Why the recorded generator may not log in.
 #[derive(Debug, thiserror::Error)]
@@ -74,19 +78,21 @@ async fn authority(case: &Case<'_>, issuer: Resolved) -> Result<Authority, ApiEr
     let recipient = |it: &Resolved| it.generator().identity_recipient(it.spec(), &case.spec.state);
     let server = recipient(&issuer);
     let is_isolated = case.shared.is_isolated(namespace);
-    let needs_administrator =
-        is_isolated && case.shared.reliance(namespace, issuer.kind(), issuer.spec()).await.is_some();
+    let noted = Note::of(case.object).and_then(|it| it.generator).map(GeneratorRef::from);
+    let may_be_shared = noted.as_ref().is_none_or(|it| it.kind == CLUSTER_GENERATORS.kind);
+    let needs_administrator = is_isolated && may_be_shared && !generator::is_local(issuer.kind());
     if server.is_none() && !needs_administrator {
         return Ok(Authority::Granted(issuer));
     }
-    if is_signed(case, true).await? {
+    // While the key cannot be read, a generator that exists still decides.
+    let is_shared = is_signed(case, true).await;
+    if matches!(is_shared, Ok(true)) {
         return Ok(Authority::Granted(issuer.cluster_wide()));
     }
-    if !is_isolated && is_signed(case, false).await? {
+    if !is_isolated && is_shared.is_ok() && is_signed(case, false).await? {
         return Ok(Authority::Granted(issuer));
     }
 
-    let noted = Note::of(case.object).and_then(|it| it.generator).map(GeneratorRef::from);
     let mut substitute = None;
     for reference in noted.iter().chain(&candidates(case).await) {
         let present = match generator::resolve(case.shared, namespace, reference).await {
@@ -107,13 +113,15 @@ async fn authority(case: &Case<'_>, issuer: Resolved) -> Result<Authority, ApiEr
         substitute = substitute.or(can_substitute.then_some(present));
     }
 
+    is_shared?;
+
     // The namespace's own context rejects whatever it may not do.
     let Some(server) = server else { return Ok(Authority::Granted(issuer)) };
     let generator = match noted {
         Some(it) => format!("{} {}", it.kind, it.name),
         None => format!("its ExternalSecret and its {}", issuer.kind()),
     };
-    let needs_login = is_isolated && !generator.starts_with(CLUSTER_GENERATORS.kind);
+    let needs_login = is_isolated && !may_be_shared;
     let condition = if needs_login { " and a login of the namespace" } else { "" };
     let unknown = UnknownServer { server: coffer_http::redact_url(&server), generator, condition };
     Ok(substitute.map_or(Authority::Denied(unknown), Authority::Granted))

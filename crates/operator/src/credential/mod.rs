@@ -90,8 +90,14 @@ impl Controller {
     }
 
     async fn maintain(&self, case: &Case<'_>) -> Result<Outcome, ApiError> {
-        if Box::pin(identity::sign(case)).await? {
-            return Ok(Outcome::Done);
+        // A lease is renewed without its signature too, for as long as its generator exists.
+        let signed = Box::pin(identity::sign(case)).await;
+        match &signed {
+            Ok(true) => return Ok(Outcome::Done),
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(state = %case.key, code = error.code, "cannot sign a GeneratorState")
+            }
         }
         let left = case.time_left();
         if left == Some(Duration::ZERO) {
@@ -115,7 +121,13 @@ impl Controller {
         let Renewal::Wait(renewal) = lease::renew(case).await? else { return Ok(Outcome::Done) };
         let saved = upkeep::save(case).await?;
         let survey = self.surveys.run(case).await?;
-        let waits = [left, renewal, upkeep::next(case, &note, saved.is_some()), survey];
+        let waits = [
+            left,
+            renewal,
+            upkeep::next(case, &note, saved.is_some()),
+            survey,
+            signed.err().map(|_| identity::RETRY),
+        ];
         Ok(waits.into_iter().flatten().min().map_or(Outcome::Done, Outcome::After))
     }
 }

@@ -25,6 +25,7 @@ use crate::{saved, wire};
 impl Controller {
     /// An ExternalSecret changed. Its own status does not count.
     pub(crate) fn changed(&self, change: &Change<'_, ExternalSecret>) {
+        self.shared.caches.note_edit(change);
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && !counts(old, new)
         {

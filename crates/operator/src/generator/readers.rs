@@ -1,24 +1,21 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
-//! Where two places cannot be told apart, they count as one.
+//! It sends no request, and where two places cannot be told apart, they count as one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use coffer_model::eso::template::SourceKind;
-use coffer_model::secret::Secret;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::{Store, WINDOW};
-use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use crate::external_secret::machine::Received;
-use crate::generated::writer;
 use crate::generator_state::State;
 use crate::push_secret::{Copies, guards};
-use crate::saved::{self, Saved};
 use crate::view::View;
 
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
@@ -145,8 +142,6 @@ pub(crate) struct Reader {
     is_current: bool,
     /// If its ExternalSecret reads one of the places, the latest issue of a credential that it can get from there.
     declared_until: Option<i64>,
-    /// Whether it is in another namespace and has not synced with its present spec, which can name any place.
-    is_claim: bool,
 }
 
 fn id(uid: &str) -> &str {
@@ -170,16 +165,24 @@ impl Reader {
         let keeps_target =
             object.status.conditions.iter().any(|it| Received::decode(&it.message) == Received::Nothing);
         let is_current = object.status.ready() == "True" && !keeps_target;
-        let is_declared = places.iter().any(|place| place.is_template_of(object))
-            || object.reads().any(|(store, read)| {
-                view.store(&store).is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
-            });
+        let names_place = |object: &ExternalSecret| {
+            places.iter().any(|place| place.is_template_of(object))
+                || object.reads().any(|(store, read)| {
+                    view.store(&store)
+                        .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
+                })
+        };
+        // An edit that has not synced can name any place. Without the earlier spec or its store, it may be true.
+        let may_have_read = |synced: Arc<ExternalSecret>| {
+            names_place(&synced) || synced.stores().iter().any(|it| view.store(it).is_none())
+        };
+        let is_declared = names_place(object)
+            && (target.namespace == home || view.caches.last_synced(object).is_none_or(may_have_read));
         // While it keeps its target, only its first sync is certain to have read anything.
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
         let succeeds = !secret.is_empty() && creation.is_some() && !merges;
-        let is_claim = is_declared && target.namespace != home && !writer::is_unedited(object);
-        Some(Self { id, succeeds, target, read, is_current, declared_until, is_claim })
+        Some(Self { id, succeeds, target, read, is_current, declared_until })
     }
 
     /// A PushSecret whose template reads the credential. `first` is its creation, if it replaces no value.
@@ -198,22 +201,13 @@ impl Reader {
             read: read.as_second(),
             is_current,
             declared_until,
-            is_claim: false,
         }
     }
 
     /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
     fn departed(id: &str, target: &ObjectKey) -> Self {
         let (id, target) = (id.to_owned(), target.clone());
-        Self {
-            id,
-            succeeds: false,
-            target,
-            read: i64::MAX,
-            is_current: false,
-            declared_until: None,
-            is_claim: false,
-        }
+        Self { id, succeeds: false, target, read: i64::MAX, is_current: false, declared_until: None }
     }
 
     /// Those of the `recorded` readers that it is, or has taken the place of.
@@ -276,21 +270,6 @@ impl Readers {
         Self(readers)
     }
 
-    /// Accepts the claims of the targets that have the credential of the GeneratorState `state`. They have read it
-    /// before their edit.
-    pub(crate) async fn verify_claims(&mut self, view: &View, state: &ObjectKey) -> Result<(), ApiError> {
-        if !self.0.iter().any(|it| it.is_claim) {
-            return Ok(());
-        }
-        let Some((saved, _)) = Saved::read(&view.api, state).await? else { return Ok(()) };
-        for reader in self.0.iter_mut().filter(|it| it.is_claim) {
-            let data =
-                view.api.get::<Secret>(&SECRETS, &reader.target).await?.map(|it| it.data).unwrap_or_default();
-            reader.is_claim = !saved.secrets().into_iter().any(|value| saved::contains(&data, value));
-        }
-        Ok(())
-    }
-
     /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
     /// moved push hides a reader and leaves its Secret as it is.
     pub(crate) fn ids(&self, state: Option<&State>) -> BTreeSet<String> {
@@ -306,7 +285,7 @@ impl Readers {
 
     fn of_credential<'a>(&'a self, state: Option<&State>) -> impl Iterator<Item = &'a Reader> {
         self.0.iter().filter(move |reader| {
-            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until.filter(|_| !reader.is_claim)
+            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
                 || state.is_some_and(|state| reader.among(&state.readers).next().is_some())
         })
     }

@@ -32,7 +32,7 @@ pub use self::fields::UnknownField;
 use self::own_secrets::Demands;
 pub use self::own_secrets::OwnSecrets;
 pub use self::push::{Action, Effect, PushEntry};
-pub use crate::tenancy::Dependent;
+pub use crate::tenancy::ReliantObject;
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -111,7 +111,7 @@ pub struct Report {
     pub own_secrets_not_checked: Vec<OwnSecrets>,
     /// The objects that work only in a trusted namespace, sorted by namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub relies_on_trust: Vec<Dependent>,
+    pub relies_on_trust: Vec<ReliantObject>,
 }
 
 /// A SecretStore that would send a proof of the caller's identity to an address that its author has chosen.
@@ -200,7 +200,7 @@ pub fn run_with_consent(
             unknown_fields: fields::all(&view),
             own_secrets,
             own_secrets_not_checked,
-            relies_on_trust: view.dependents.all(),
+            relies_on_trust: view.reliant_objects.all(),
         })
     }
     .boxed()

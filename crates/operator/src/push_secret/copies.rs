@@ -164,8 +164,7 @@ pub(super) async fn note_readers(
             continue;
         }
         let key = ObjectKey::new(namespace, name);
-        let mut readers = Readers::of(view, &places, (namespace, state.issuer()), &state.readers);
-        readers.verify_claims(view, &key).await?;
+        let readers = Readers::of(view, &places, (namespace, state.issuer()), &state.readers);
         let ids = &readers.ids(Some(&state)) | &state.readers;
         if ids != state.readers {
             let patch =

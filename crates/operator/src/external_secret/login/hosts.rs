@@ -13,7 +13,7 @@ use crate::view::View;
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 
 /// Why isolation forbids a check on `host`. The host can come from a Secret, so it is not quoted.
-/// An operator that isolates nobody lacks the permission for `reads_service`.
+/// Without `reads_service`, the name of a Service is enough. An operator that isolates nobody may not get Services.
 pub(super) async fn objection(
     view: &View,
     namespace: &str,

@@ -43,7 +43,7 @@ impl<'a> LoginContext<'a> {
             Some(why) if is_isolated => {
                 return Err(ProviderError::Config(format!("the namespace is isolated, and {why}")));
             }
-            Some(why) => self.view.note_dependent(&self.object.reference(), why),
+            Some(why) => self.view.note_reliance(&self.object.reference(), why),
             None => {}
         }
         Ok(())
@@ -57,7 +57,7 @@ pub(crate) async fn rehearse(view: &View, object: &ExternalSecret) {
     let secret = view.api.get::<Secret>(&SECRETS, &object.target()).await.ok().flatten();
     let Ok((target, _)) = setting.server(&secret.map(|it| it.data).unwrap_or_default()) else { return };
     if let Some(why) = hosts::objection(view, &object.key.namespace, &target.host(), true).await {
-        view.note_dependent(&object.reference(), why);
+        view.note_reliance(&object.reference(), why);
     }
 }
 

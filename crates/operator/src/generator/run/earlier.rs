@@ -86,9 +86,6 @@ impl Run {
             let readers = readers
                 .entry(secret.map(str::to_owned))
                 .or_insert_with(|| self.readers(copies, secret, &recorded));
-            readers
-                .verify_claims(&self.shared, &ObjectKey::new(&self.owner.namespace, &earlier.name))
-                .await?;
             let (hold, patch) = self.hold((&earlier.name, &earlier.state), earlier.is_due, copies, readers);
             let hold = hold.or(caches.err().map(Hold::Stale));
             if let Some(Hold::Stale(stale)) = hold {

@@ -142,8 +142,7 @@ impl Run {
         }
         let key = ObjectKey::new(namespace, &name);
         let copies = Copies::read(&self.shared, namespace).await?;
-        let mut readers = self.readers(&copies, state.holder.as_ref().and_then(secret_of), &state.readers);
-        readers.verify_claims(&self.shared, &key).await?;
+        let readers = self.readers(&copies, state.holder.as_ref().and_then(secret_of), &state.readers);
         let (hold, note) = self.hold((&name, &state), !is_early && !is_current, &copies, &readers);
         if let Some(note) = note {
             self.patch(&name, &note).await?;

@@ -32,9 +32,9 @@ const SETTINGS: [&str; 26] = [
     METADATA_DISABLED,
 ];
 
-/// Follows the error for an address that an isolated author may not reach.
-pub(crate) const LOCAL_ADDRESS_ADVICE: &str = "an isolated namespace may not connect to it. Name another address, \
-    or use a ClusterSecretStore or ClusterGenerator";
+/// Follows the error for an address that the author may not reach.
+pub(crate) const LOCAL_ADDRESS_ADVICE: &str = "an isolated namespace may not connect to it, nor may a SecretStore \
+    under --ambient-credentials=cluster-stores. Name another address, or use a ClusterSecretStore or ClusterGenerator";
 
 /// Who wrote the spec that a provider acts on. It acts with that author's authority.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum Author {
     Trusted,
     /// A namespace that may use neither.
     Isolated,
-    /// A namespace that the operator trusts, but to which a command does not lend its caller's identity.
+    /// A namespace that the operator trusts, but to which a command lends neither.
     Stranger,
 }
 

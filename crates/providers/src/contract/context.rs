@@ -201,7 +201,7 @@ impl ProviderContext {
     /// The part of the network that the author may reach.
     pub(crate) fn network(&self) -> Arc<dyn Network> {
         let network = self.0.ambient.network.clone();
-        if self.0.authority.author == Author::Isolated { coffer_http::remote_only(network) } else { network }
+        if self.0.authority.author.may_use_identity() { network } else { coffer_http::remote_only(network) }
     }
 
     /// Whether a server has responded to one of this context's clients with 401 or 403.

@@ -290,6 +290,7 @@ async fn an_isolated_author_reaches_no_name_that_resolves_to_loopback() {
             "{outcome:?}"
         );
     }
+    let context = context.with_author(Author::Stranger);
     let spec = json!({"url": format!("http://store.test:{port}/"), "result": {}});
     assert!(format!("{:?}", use_store("webhook", &spec, &context).await).contains("an isolated namespace"));
     assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);

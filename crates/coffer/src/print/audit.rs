@@ -145,7 +145,10 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
     let wrong = report.findings.len() as u64;
     let _ = match (report.clean, report.opened) {
         _ if configuration == Some(Health::Unknown) => {
-            writeln!(out, "Unknown: the loaded keys decrypt all {live} copies, but the file was not checked.")
+            writeln!(
+                out,
+                "Unknown: the loaded keys decrypt all {live} live objects, but the file was not checked."
+            )
         }
         _ if configuration.is_some() && wrong + old == 0 => {
             writeln!(out, "{}: the server's keys differ from its configuration file.", paint.red("Not clean"))
@@ -159,7 +162,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
         }
         (true, true) => writeln!(
             out,
-            "{}: all {live} copies are readable and stored as configured (revision {}).",
+            "{}: all {live} live objects are readable and stored as configured (revision {}).",
             paint.green("Clean"),
             report.revision
         ),

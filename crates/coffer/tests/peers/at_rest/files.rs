@@ -211,8 +211,8 @@ fn openshifts_prefixes_and_resources_are_recognised() {
     check(
         at,
         &[
-            (&own, 0, "Clean: all 2 copies"),
-            (&coffer("audit --config kube --config own --config oauth"), 0, "Clean: all 3 copies"),
+            (&own, 0, "Clean: all 2 live objects"),
+            (&coffer("audit --config kube --config own --config oauth"), 0, "Clean: all 3 live objects"),
             (&coffer("audit --config kube -o json"), 1, "has no rule for its resource"),
             (&coffer("inspect /openshift.io/routes/app/r --config own"), 0, "decrypts with the write key"),
         ],

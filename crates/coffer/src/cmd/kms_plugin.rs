@@ -31,6 +31,13 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
         return Err(Failure::usage(format!("--listen {:?} has no path", flags.listen))
             .next("write it as: --listen unix:///run/coffer/kms.sock"));
     }
+    // kube-apiserver drops the host too, so a cluster may depend on the same mistake in both places.
+    if flags.listen.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/')) {
+        say(&format!(
+            "coffer: warning: --listen {} means {path}; a whole path follows three slashes",
+            flags.listen
+        ));
+    }
     let metrics = Arc::new(Registry::default());
     let plugin = Plugin::new(backend(flags, &random).await?, Arc::new(SystemClock::new()), &metrics);
     let state = match plugin.check().await {
@@ -144,7 +151,9 @@ fn invalid_transit(error: TransitError, file_flags: &str) -> Failure {
         TransitError::Token(_) => {
             Failure::unreachable(error).next(format!("set {file_flags} to a readable file"))
         }
-        TransitError::Tls(_) => Failure::problem(error),
+        TransitError::Tls(_) => {
+            Failure::problem(error).next("set --transit-ca-file to the CA's certificate in PEM")
+        }
     }
 }
 
@@ -179,7 +188,7 @@ fn refused(error: &BackendError) -> Failure {
             "the credentials must be valid, and allowed to read MOUNT/keys/KEY and to update MOUNT/encrypt/KEY and MOUNT/decrypt/KEY",
         ),
         BackendError::Unavailable(_) => {
-            Failure::unreachable(error).next("start or unseal it, or specify another with --transit-address")
+            Failure::unreachable(error).next("start or unseal it, or check --transit-address; a private CA needs --transit-ca-file")
         }
         BackendError::NoSuchKey(_) => {
             Failure::problem(error).next("specify an existing key, or create one with: bao write -f MOUNT/keys/KEY")

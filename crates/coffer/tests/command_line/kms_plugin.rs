@@ -105,6 +105,8 @@ fn what_keeps_it_from_starting() {
         "coffer: another plugin serves DIR/kms.sock\n  stop it, or specify another path with --listen\n";
     let other = UnixListener::bind(&socket).expect("can be bound");
     check(&["--key-file=keys", &listen], 1, in_use);
+    let warning = "coffer: warning: --listen unix://runDIR/kms.sock means DIR/kms.sock; a whole path follows three slashes";
+    check(&["--key-file=keys", &listen.replace("://", "://run")], 1, &format!("{warning}\n{in_use}"));
     drop(other);
     check(
         &["--key-file=keys", &format!("--listen=unix://{}/keys", at.display())],

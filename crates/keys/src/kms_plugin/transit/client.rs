@@ -62,6 +62,11 @@ impl Client {
             300..400 => {
                 Err(BackendError::Unavailable(format!("{url} returned a redirect, which is not followed")))
             }
+            400 if String::from_utf8_lossy(response.body.expose()).contains("to an HTTPS server") => {
+                Err(BackendError::Unavailable(format!(
+                    "{url} expects TLS, so its address must start with https://"
+                )))
+            }
             400 => {
                 Err(BackendError::Invalid(format!("{url} rejected the request (400){}", cause(&response))))
             }

@@ -106,7 +106,11 @@ impl Source {
             count += 1;
             format!("check the IDs in {} and {}", role.role_id_file.display(), role.secret_id_file.display())
         } else {
-            "the role is locked out, or AppRole is not enabled at that path".to_owned()
+            let namespace = client.namespace.as_ref().map(|name| format!(" in the namespace {name:?}"));
+            format!(
+                "the role is locked out, or that URL is no AppRole login{}",
+                namespace.unwrap_or_default()
+            )
         };
         let error = BackendError::Denied(format!("the AppRole login failed: {failure}; {advice}"));
         *rejection =

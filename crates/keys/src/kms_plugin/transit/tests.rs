@@ -173,6 +173,7 @@ fn each_fault_fails_the_check_with_its_cause_and_ends_by_itself() {
     for (fault, cause) in [
         (("/", 503, "Vault is sealed"), Some("the server is sealed")),
         (("crypt/", 400, "refusing to use soft-deleted key"), Some("the key is soft-deleted")),
+        (("/", 400, "Client sent an HTTP request to an HTTPS server."), Some("must start with https://")),
         (("/keys/", 404, ""), Some("keys/k does not exist")),
         (("/decrypt/", 403, ""), Some("decrypt/k rejected the token of the AppRole")),
         (("/encrypt/", 500, "CANARY"), Some("returned status 500")),

@@ -112,8 +112,9 @@ def upgrade(site: Site, team: Client) -> None:
 def plan(_: Site, team: Client) -> None:
     sync(team, vault(team.host, AWS_LOGIN))
     team.delivered()
-    print(team.coffer("operator", "plan", "--ambient-credentials=cluster-stores", code=1))
-    assert REFUSAL in team.coffer("operator", "--trusted-namespaces=", "plan", code=1)
+    assert "RELIES ON TRUST" in team.coffer("operator", "plan", "--ambient-credentials=cluster-stores", code=1)
+    rehearsal = team.coffer("operator", "--trusted-namespaces=typo", "plan", code=1)
+    assert REFUSAL in rehearsal and '"typo" does not exist' in rehearsal
     keyboard, terminal = os.openpty()
     os.write(keyboard, b"\n")
     assert "1 unknown" in team.coffer("operator", "plan", code=1, stdin=terminal)
@@ -163,22 +164,18 @@ def false_mirror(site: Site, team: Client) -> None:
 
 
 def false_reader(site: Site, team: Client) -> None:
-    """Two ExternalSecrets name the Secret in an edit that fails. Only the one that has the token keeps it valid."""
-    token = issue_token(team, None)["token"]
+    """An ExternalSecret names the Secret in an edit that fails."""
+    issue_token(team, None)
     rival = site.tenant(f"{team.name}-rival")
     server = {"url": "https://denied.test", "caBundle": base64.b64encode(site.database.authority.encode()).decode()}
     denied = {"remoteNamespace": team.name, "server": server, "auth": {"serviceAccount": {"name": "default"}}}
     rival.create("SecretStore", "denied", spec={"provider": {"kubernetes": denied}})
-    for name, value in {"claim": "other", "holder": token}.items():
-        sync(rival, fake(value), name)
-        rival.delivered(name)
-        rival.send("PATCH", "ExternalSecret", name, {"spec": reads("denied")})
-        rival.reports(name, "denied")
+    sync(rival, fake("other"))
+    until("the first sync", lambda: "refreshTime" in rival.send("GET", "ExternalSecret", "app").get("status", {}))
+    rival.send("PATCH", "ExternalSecret", "app", {"spec": reads("denied")})
+    rival.reports("app", "denied")
 
     team.send("DELETE", "ExternalSecret", "app")
-    until("the hold", lambda: "another namespace" in str(team.send("GET", "GeneratorState")))
-    assert TOKENS[team.host]
-    rival.send("DELETE", "ExternalSecret", "holder")
     until("the revocation", lambda: not TOKENS[team.host])
 
 
@@ -191,7 +188,9 @@ def pod_token(_: Site, team: Client) -> None:
 def network(_: Site, team: Client) -> None:
     sync(team, {"webhook": {"url": f"http://localhost:{PROXY_PORT}/{team.name}", "result": {}}})
     team.reports("app", REFUSAL)
-    assert not received("localhost", team.name)
+    sync(team, {"webhook": {"url": f"http://{team.host}/redirect/{team.name}", "result": {}}}, "redirected")
+    team.reports("redirected", REFUSAL)
+    assert received(team.host) and not received("localhost", team.name)
 
 
 def login_check(_: Site, team: Client) -> None:
@@ -257,6 +256,8 @@ def allowed_mirror(site: Site, team: Client) -> None:
     first = issue_token(team, RETIRE | {REFLECTOR + "reflection-allowed": "true"})
     user = site.tenant(f"{team.name}-user")
     user.create("Secret", "app", {REFLECTOR + "reflects": f"{team.name}/app"}, stringData=first)
+    user.create("Secret", "by-hand", stringData=first)
+    assert f"is isolated: {user.name}:Secret/by-hand\n" in team.coffer("rotate", "es/app", "--dry-run")
     team.coffer("rotate", "es/app")
     until("the hold", lambda: f"{user.name}:Secret/app" in str(team.send("GET", "Secret", "app.previous")))
     assert len(TOKENS[team.host]) == 2

@@ -28,6 +28,7 @@ PROXY_PORT = 3128
 BAO = "127.0.0.1:8200"
 VARIABLES = {
     **dict.fromkeys(["HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"], f"http://127.0.0.1:{PROXY_PORT}"),
+    **dict.fromkeys(["NO_PROXY", "no_proxy"], ""),
     "COFFER_METADATA_DISABLED": "true",
     "AWS_ENDPOINT_URL": "http://aws.test",
     "AWS_ACCESS_KEY_ID": "OPERATORKEY",
@@ -72,6 +73,8 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         text = (response if isinstance(response, str) else json.dumps(response)).encode()
         self.send_response(code)
         self.send_header("content-length", str(len(text)))
+        if code == 307:
+            self.send_header("location", response)
         self.end_headers()
         self.wfile.write(text)
 
@@ -88,6 +91,8 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         match path.split("/")[1:]:
             case ["issue"]:
                 return 200, {"id": name, "token": tokens.setdefault(name, "Tk" + secrets.token_hex(12))}
+            case ["redirect", name]:
+                return 307, f"http://localhost:{PROXY_PORT}/{name}"
             case ["check"]:
                 return 200 if self.headers["token"] in tokens.values() else 401, {}
             case ["revoke", name]:

@@ -27,6 +27,10 @@ pub(crate) fn plan(plan: &Plan) -> String {
     let revoked = count(plan.revokes.len(), "credential");
     steps.extend(plan.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
     steps.push(format!("restart the stale workloads, and wait for every holder: {}", holders(plan)));
+    steps.extend((!plan.not_awaited.is_empty()).then(|| {
+        let names = plan.not_awaited.join(", ");
+        format!("not wait for these, which lose their credential because the namespace is isolated: {names}")
+    }));
     steps.extend(match plan.revokes.is_empty() {
         true => Some(
             "revoke nothing, because the ExternalSecret has no credential that Coffer can revoke".to_owned(),
@@ -55,7 +59,8 @@ fn untested(verb: &str, untested: &Untested) -> String {
 }
 
 fn holders(plan: &Plan) -> String {
-    let found = if plan.holders.is_empty() { "none was found".to_owned() } else { plan.holders.join(", ") };
+    let awaited = Vec::from_iter(plan.holders.iter().filter(|it| !plan.not_awaited.contains(it)).cloned());
+    let found = if awaited.is_empty() { "none was found".to_owned() } else { awaited.join(", ") };
     match plan.not_checked.as_slice() {
         [] => found,
         gaps => format!("{found} (not checked: {})", gaps.join(", ")),

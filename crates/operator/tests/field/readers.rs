@@ -132,6 +132,16 @@ async fn an_external_secret_that_names_a_secret_without_reading_it_keeps_no_toke
 }
 
 #[tokio::test]
+async fn a_reader_that_is_broken_before_any_record_keeps_its_token() {
+    let (test, tokens) = world(Route::Api, external_secret("r", "10m", &["token=es#token"])).await;
+    test.world
+        .api
+        .edit(ES, "app", "reader", |it| it["spec"]["data"][0]["remoteRef"]["property"] = "typo".into());
+    test.world.pass(seconds(5 * HOUR + 600)).await;
+    assert_eq!((held(&test).as_str(), live(&tokens)), ("token=1", vec![1, 5, 6]));
+}
+
+#[tokio::test]
 async fn an_immutable_target_keeps_the_token_of_its_creation() {
     let reader = with(external_secret("r", "10m", &["token=es#token"]), "target", json!({"immutable": true}));
     let (test, tokens) = world(Route::Pushed, reader).await;

@@ -57,7 +57,8 @@ some sections reach a manifest whole.
 {{- if kindIs "map" $value }}{{ include "coffer.removeIgnored" (list $value $field (print $path ".") $definitions $ignored) }}{{ end -}}
 {{- else if and (hasKey $schema "x-others") (not (regexMatch $pattern $name)) -}}
 {{- $_ := unset $values $name -}}
-{{- if not (has (toJson $value) (list "null" `""` "{}" "[]")) }}{{ $_ := set $ignored "paths" (append $ignored.paths $path) }}{{ end -}}
+{{- /* An empty value means nothing, unless it is a misspelt or misplaced trustedNamespaces. */ -}}
+{{- if or (contains "trust" (lower $name)) (not (has (toJson $value) (list "null" `""` "{}" "[]"))) }}{{ $_ := set $ignored "paths" (append $ignored.paths $path) }}{{ end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -59,7 +59,8 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
     config.metrics = process.metrics.clone();
-    options.leader_task = restarts.map(|it| it.task(client.clone(), config.metrics.clone()));
+    options.leader_task = restarts
+        .map(|it| it.trusting(&options.trusted_namespaces).task(client.clone(), config.metrics.clone()));
     options.rotations = holders::rotations(
         &client,
         &config.clock,
@@ -70,7 +71,13 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     options.warn_about_trust = true;
     options.own_namespace.clone_from(&configuration.namespace);
     options.health = Some(process.health.clone());
-    presence::announce(&config, &mut options, client.clone(), &configuration.namespace);
+    presence::announce(
+        &config,
+        &mut options,
+        client.clone(),
+        &configuration.namespace,
+        Some(flags.trusted_namespaces.clone()),
+    );
     let (clock, synced) = (config.clock.clone(), config.synced.clone());
     process.health.add("caches", move || synced.is_cancelled());
     let mut endpoints = process.listen(flags.live_addr, "--live-addr").await?;
@@ -168,7 +175,7 @@ pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), F
         }
         None => Some(holders::of_demo(parts.admin.clone(), config.clock.clone())),
     };
-    presence::announce(&config, &mut options, parts.admin, "kube-system");
+    presence::announce(&config, &mut options, parts.admin, "kube-system", None);
     done(coffer_operator::run_with(config, options, stop).await)
 }
 

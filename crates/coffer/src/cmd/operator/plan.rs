@@ -66,6 +66,11 @@ pub(super) async fn run(
     {
         say(&format!("Warning: the namespace {:?} does not exist.", namespace.name));
     }
+    for name in flags.trusted_namespaces.iter().filter(|it| !matches!(it.as_str(), "" | "*")) {
+        if matches!(api.get::<IgnoredAny>(&NAMESPACES, &ObjectKey::new("", name)).await, Ok(None)) {
+            say(&format!("Warning: the trusted namespace {name:?} does not exist."));
+        }
+    }
     let (unsupported_kinds, kinds_unknown) = match unsupported_kinds(api.client(), &namespace.name).await {
         Ok(kinds) => (kinds, None),
         Err(why) => (Vec::new(), Some(why)),

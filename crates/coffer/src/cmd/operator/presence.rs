@@ -37,16 +37,31 @@ struct Scope {
     /// A label selector for more namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     selector: Option<String>,
+    /// `--trusted-namespaces`. An operator without that flag trusts all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    trusted: Option<Vec<String>>,
 }
 
-/// Whether a running operator carries out the rotations of `namespace`.
-pub(crate) async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> Result<bool, ApiError> {
+async fn live_scopes(api: &Api, clock: &dyn Clock) -> Result<Vec<Scope>, ApiError> {
     let request = http::Request::get(format!("{}?labelSelector={ROTATES}", LEASES.path("", "", "")));
     let request = request.body(Vec::new()).map_err(|error| ApiError::unreachable(error.to_string()))?;
     let now = clock.now();
     let list: Json = api.request(request).await?;
     let leases = list["items"].as_array().into_iter().flatten();
-    let scopes = Vec::from_iter(leases.filter_map(|it| live_scope(it, now)));
+    Ok(leases.filter_map(|it| live_scope(it, now)).collect())
+}
+
+/// Whether a running operator that may rotate in `namespace` isolates it.
+pub(crate) async fn is_isolated(api: &Api, namespace: &str, clock: &dyn Clock) -> Result<bool, ApiError> {
+    let is_in = |names: &[String]| names.iter().any(|it| it == "*" || it == namespace);
+    let scopes = live_scopes(api, clock).await?;
+    let mut serving = scopes.iter().filter(|it| is_in(&it.namespaces) || it.selector.is_some());
+    Ok(serving.any(|it| !it.trusted.as_deref().is_none_or(is_in)))
+}
+
+/// Whether a running operator carries out the rotations of `namespace`.
+pub(crate) async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> Result<bool, ApiError> {
+    let scopes = live_scopes(api, clock).await?;
     if scopes.iter().flat_map(|it| &it.namespaces).any(|it| it == "*" || it == namespace) {
         return Ok(true);
     }
@@ -72,7 +87,13 @@ fn live_scope(lease: &Json, now: Timestamp) -> Option<Scope> {
 
 /// Has an operator with rotations announce them while it leads. It uses the Lease of its election, which it may
 /// write already, or else one of its own in the namespace `home`.
-pub(super) fn announce(config: &OperatorConfig, options: &mut Options, client: Client, home: &str) {
+pub(super) fn announce(
+    config: &OperatorConfig,
+    options: &mut Options,
+    client: Client,
+    home: &str,
+    trusted: Option<Vec<String>>,
+) {
     let Some(rotations) = &options.rotations else { return };
     let mut namespaces = rotations.namespaces.clone();
     if !config.namespace.is_empty() {
@@ -93,7 +114,7 @@ pub(super) fn announce(config: &OperatorConfig, options: &mut Options, client: C
         clock: config.clock.clone(),
         lease,
         owns_lease: config.leader_election.is_none(),
-        scope: Scope { holder, namespaces, selector },
+        scope: Scope { holder, namespaces, selector, trusted },
     });
     let other = options.leader_task.take();
     let task: LeaderTask = Arc::new(move |stop: CancellationToken| {

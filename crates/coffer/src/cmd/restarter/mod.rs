@@ -5,7 +5,7 @@ mod alerts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use coffer_operator::LeaderTask;
+use coffer_operator::{LeaderTask, TrustedNamespaces};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::lease::Election;
@@ -99,6 +99,11 @@ impl Restarts {
         let webhook = flags.restart_alert_url_file.clone();
         let webhook = webhook.map(|file| Webhook::new(file, flags.restart_alert_format, clock.clone()));
         Ok(Self { webhook: webhook.transpose()?.map(Arc::new), clock, settings, controls })
+    }
+
+    pub(super) fn trusting(mut self, namespaces: &TrustedNamespaces) -> Self {
+        self.controls.trusted_namespaces = namespaces.clone();
+        self
     }
 
     /// The controller, for the time in which this process leads.

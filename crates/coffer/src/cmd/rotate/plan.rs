@@ -18,6 +18,7 @@ use super::remainder;
 use super::subject::Subject;
 use super::untested::{self, Untested};
 use crate::cli::Global;
+use crate::cmd::operator::presence;
 use crate::cmd::trace;
 use crate::exit::Failure;
 
@@ -54,6 +55,9 @@ pub(crate) struct Plan {
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
     pub(crate) not_checked: Vec<String>,
+    /// In a dry run, those of the holders that isolation hides from the operator.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_awaited: Vec<String>,
     /// Present if no login check covers the new values.
     pub(crate) untested: Option<Untested>,
 }
@@ -223,6 +227,35 @@ impl Plan {
             let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }
+        if subject.is_dry_run {
+            self.find_hidden_holders(global, subject, rereads_files).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats the search as the operator would make it, if that isolates the namespace.
+    async fn find_hidden_holders(
+        &mut self,
+        global: &Global,
+        subject: &Subject,
+        rereads_files: bool,
+    ) -> Result<(), Failure> {
+        let namespace = &subject.object.key.namespace;
+        match presence::is_isolated(&subject.api, namespace, &subject.clock).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(()),
+            Err(_) => {
+                self.not_checked.push("whether the namespace is isolated".to_owned());
+                return Ok(());
+            }
+        }
+        let mut options = coffer_holders::searching(trace::defaults(global), &self.target, rereads_files);
+        options.isolation = Some(coffer_trace::Isolation::new(namespace));
+        let names = std::slice::from_ref(&self.target);
+        let traces = gather::report(&subject.server.client, namespace, names, &options).await;
+        let traces = traces.map_err(|error| trace::failed(&subject.server, &error))?.items;
+        let seen = BTreeSet::from_iter(traces.iter().flat_map(|it| coffer_holders::holders(it, |_| true)));
+        self.not_awaited = self.holders.iter().filter(|it| !seen.contains(*it)).cloned().collect();
         Ok(())
     }
 }

@@ -112,3 +112,18 @@ async fn an_isolated_state_has_the_authority_of_a_cluster_generator_only_if_that
     site.pass(300).await;
     assert_eq!(site.live(), [0; 0]);
 }
+
+#[tokio::test]
+async fn a_lease_is_renewed_while_the_signing_key_cannot_be_stored() {
+    let mut site = site((600, 360_000)).await;
+    site.operator.take().unwrap().kill().await;
+    site.world.api.delete_object("secrets", "kube-system", "coffer-signing-key");
+    let fault: crate::api::Interceptor = std::sync::Arc::new(|_, place, _| match place.1.as_str() {
+        "kube-system" => crate::api::Fault::Reject(500),
+        _ => crate::api::Fault::None,
+    });
+    let client = site.world.api.intercepted_client("operator", fault);
+    let _operator = site.world.start("operator", |config| config.client = client).await;
+    site.world.pass(crate::world::seconds(900)).await;
+    assert_eq!(site.live(), [1]);
+}

@@ -107,15 +107,12 @@ impl Engine {
     }
 
     fn after_failed_write(&self, member: &Member<'_>, action: &Status, error: ApiError) -> Status {
-        if is_refusal(&error) {
-            return Status::Stuck(Hindrance::Rejected, error.message);
-        }
         if error.is_conflict() {
             return Status::Waiting(Wait::Delay(member.now + 1));
         }
         let is_budget = error.code == 429 && matches!(action, Status::Evict { .. });
         let has_lasted = !is_budget && self.note_failure(member, Cause::of(&error), &error.message);
-        match has_lasted && is_dead_webhook(&error) {
+        match is_refusal(&error) || (has_lasted && is_dead_webhook(&error)) {
             true => Status::Stuck(Hindrance::Rejected, error.message),
             false => Status::Waiting(Wait::Retry(error.message)),
         }

@@ -210,11 +210,13 @@ async fn a_stale_cache_of_namespaces_removes_no_child() {
     family.test.world.settle().await;
     family.edit("namespaceSelectors", json!([team("b")])).await;
     assert_eq!(family.state(), before);
+    assert!(family.status().to_string().contains("watch of namespaces"));
 
     family.test.world.api.break_watches(None);
     family.test.world.pass(seconds(120)).await;
     assert_eq!(family.state(), before);
-    family.expect_ready(&["ns", "other"]);
+    assert_eq!(family.status()["provisionedNamespaces"], json!(["ns", "other"]));
+    assert!(!family.status().to_string().contains("watch of namespaces"));
 }
 
 #[tokio::test]

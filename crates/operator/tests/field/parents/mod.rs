@@ -201,14 +201,17 @@ async fn a_new_selector_that_matches_nothing_removes_no_child() {
 
 #[tokio::test]
 async fn a_stale_cache_of_namespaces_removes_no_child() {
-    let mut family = Family::running(PULL, &json!({})).await;
+    let family = Family::running(PULL, &json!({})).await;
     family.test.world.namespace("other", json!({"team": "b"}));
     family.test.world.pass(seconds(5)).await;
     let before = family.state();
     family.test.world.api.break_watches(Some("namespaces"));
-    family.test.world.namespace("ns", json!({"team": "b"}));
+    family.test.world.api.edit("namespaces", "", "ns", |it| it["metadata"]["labels"]["team"] = "b".into());
     family.test.world.settle().await;
-    family.edit("namespaceSelectors", json!([team("b")])).await;
+    // `Family::edit` would restart the operator, which then has no cache.
+    let api = &family.test.world.api;
+    api.edit(PULL.parents, "", "app", |it| it["spec"]["namespaceSelectors"] = json!([team("b")]));
+    family.test.world.pass(seconds(5)).await;
     assert_eq!(family.state(), before);
     assert!(family.status().to_string().contains("watch of namespaces"));
 

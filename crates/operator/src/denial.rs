@@ -4,9 +4,7 @@
 //! at the object, not at the operator's log.
 
 use coffer_runtime::api::ApiError;
-use coffer_runtime::events::{Reference, Severity};
-
-use crate::shared::Shared;
+use coffer_runtime::events::{Recorder, Reference, Severity};
 
 /// The reason of the event.
 const REQUEST_DENIED: &str = "RequestDenied";
@@ -18,14 +16,9 @@ pub(crate) fn is_denial(error: &ApiError) -> bool {
 }
 
 /// Records a warning event on `about` if `error` is a denial.
-pub(crate) fn report(shared: &Shared, about: &Reference, error: &ApiError) {
+pub(crate) fn report(recorder: &Recorder, about: &Reference, error: &ApiError) {
     if is_denial(error) {
-        shared.recorder.record(
-            about,
-            Severity::Warning,
-            REQUEST_DENIED,
-            without_rendered_text(&error.message),
-        );
+        recorder.record(about, Severity::Warning, REQUEST_DENIED, without_rendered_text(&error.message));
     }
 }
 

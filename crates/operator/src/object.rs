@@ -218,7 +218,7 @@ pub(crate) fn retry(shared: &Shared, about: &Reference, error: &ApiError) -> Out
     }
     let Reference { kind, namespace, name, .. } = about;
     shared.probes.updates.failed(&subject(kind, &ObjectKey::new(namespace, name)), error);
-    denial::report(shared, about, error);
+    denial::report(&shared.recorder, about, error);
     Outcome::Retry
 }
 

@@ -243,7 +243,7 @@ impl Controller {
             let kind = self.kind.parent.kind;
             tracing::warn!(name = parent.name, errors = ?report.failed, "could not clean up a {kind}");
             if let Some(error) = &report.denial {
-                denial::report(&self.shared, &parent.reference(&self.kind.parent), error);
+                denial::report(&self.shared.recorder, &parent.reference(&self.kind.parent), error);
             }
             return Ok(Outcome::Retry);
         }

@@ -82,7 +82,7 @@ impl Controller {
                     .probes
                     .updates
                     .failed(&crate::probes::subject(EXTERNAL_SECRETS.kind, key), &error);
-                denial::report(&self.shared, &object.reference(), &error);
+                denial::report(&self.shared.recorder, &object.reference(), &error);
                 Outcome::Retry
             }
         }

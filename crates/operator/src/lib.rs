@@ -39,6 +39,7 @@ pub mod plan;
 mod probes;
 pub mod push_secret;
 mod released;
+mod reliant;
 mod replaced;
 mod rotation_metrics;
 pub mod rotation_status;

@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use crate::caches::Caches;
 use crate::holders::Rotations;
 use crate::kinds::Kinds;
+use crate::reliant::ReliantObjects;
 use crate::store;
 use crate::store_fields::StoreFields;
-use crate::tenancy::ReliantObjects;
 use crate::unknown_fields::UnknownFields;
 use crate::view::{Settings, View};
 

@@ -1,55 +1,16 @@
-//! The objects that work only in a trusted namespace. The operator warns about each once, and the plan lists them.
+//! Finds out which objects rely on the trust in their namespace.
 
-use std::collections::BTreeMap;
-
-use coffer_model::ObjectRef;
 use coffer_providers::contract::Author;
 use coffer_providers::reliance::Reliance;
 use coffer_resolver::SECRET_STORES;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ObjectKey;
-use coffer_runtime::events::{Recorder, Reference, Severity};
-use parking_lot::Mutex;
-use serde::Serialize;
+use coffer_runtime::events::Reference;
 use serde_json::Value as Json;
 
 use crate::object;
+use crate::reliant::ReliantObject;
 use crate::view::View;
-
-/// No watch reports the deletion of a generator. With more objects than this, the operator starts to warn again.
-const MAX_WARNED: usize = 50_000;
-
-/// An object that relies on the trust in its namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct ReliantObject {
-    /// Its namespace.
-    pub namespace: String,
-    /// Its kind.
-    pub kind: String,
-    /// Its name.
-    pub name: String,
-    /// The field and the remedy.
-    pub detail: String,
-    /// Whether its namespace is isolated, so that it does not work.
-    pub isolated: bool,
-}
-
-/// The [`ReliantObject`]s among the objects that have been read.
-#[derive(Default)]
-pub(crate) struct ReliantObjects {
-    /// Gets the warnings, if they are wanted.
-    pub(crate) recorder: Option<Recorder>,
-    found: Mutex<BTreeMap<ObjectRef, ReliantObject>>,
-}
-
-impl ReliantObjects {
-    pub(crate) fn all(&self) -> Vec<ReliantObject> {
-        let mut all = Vec::from_iter(self.found.lock().values().cloned());
-        all.sort_by(|one, other| one.namespace.cmp(&other.namespace));
-        all
-    }
-}
 
 impl View {
     pub(crate) fn is_isolated(&self, namespace: &str) -> bool {
@@ -81,19 +42,8 @@ impl View {
 
     pub(crate) fn note_reliance(&self, about: &Reference, detail: String) {
         let Reference { kind, namespace, name, .. } = about.clone();
-        let key = ObjectRef::new(&kind, &namespace, &name);
         let object = ReliantObject { isolated: self.is_isolated(&namespace), namespace, kind, name, detail };
 
-        let mut found = self.reliant_objects.found.lock();
-        let is_new = found.insert(key, object.clone()).as_ref() != Some(&object);
-        let Some(recorder) = &self.reliant_objects.recorder else { return };
-        if MAX_WARNED < found.len() {
-            found.clear();
-        }
-        // In an isolated namespace, the refusal says the same.
-        if is_new && !object.isolated {
-            let message = format!("it works only while its namespace is trusted: {}", object.detail);
-            recorder.record(about, Severity::Warning, "ReliesOnTrust", message);
-        }
+        self.reliant_objects.insert(about, object);
     }
 }

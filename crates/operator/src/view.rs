@@ -14,7 +14,7 @@ use coffer_types::time::Clock;
 use crate::caches::Caches;
 use crate::holders::Rotations;
 use crate::kinds::Kinds;
-use crate::tenancy::ReliantObjects;
+use crate::reliant::ReliantObjects;
 use crate::unknown_fields::UnknownFields;
 
 /// The cluster, the stores and the settings.

@@ -32,7 +32,7 @@ pub use self::fields::UnknownField;
 use self::own_secrets::Demands;
 pub use self::own_secrets::OwnSecrets;
 pub use self::push::{Action, Effect, PushEntry};
-pub use crate::tenancy::ReliantObject;
+pub use crate::reliant::ReliantObject;
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

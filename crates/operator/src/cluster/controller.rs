@@ -479,6 +479,7 @@ impl Controller {
     async fn delete_child(&self, removal: Removal, report: &mut Report) {
         let (api, resource, key) = (&self.shared.api, &self.kind.child, removal.key());
         let result = if let Err(stale) = self.require_current() {
+            report.provisioned.insert(key.namespace.clone());
             Err(stale.into())
         } else if removal.orphans() {
             api.delete_orphaning(resource, key, removal.preconditions()).await

@@ -213,7 +213,7 @@ async fn a_stale_cache_of_namespaces_removes_no_child() {
     api.edit(PULL.parents, "", "app", |it| it["spec"]["namespaceSelectors"] = json!([team("b")]));
     family.test.world.pass(seconds(5)).await;
     assert_eq!(family.state(), before);
-    assert!(family.status().to_string().contains("watch of namespaces"));
+    assert!(family.status().to_string().contains("watch of namespaces"), "{}", family.status());
 
     family.test.world.api.break_watches(None);
     family.test.world.pass(seconds(120)).await;

@@ -68,6 +68,8 @@ fn valid_objects_sync(release: &Release) {
         "SecretStore",
         &json!({"provider": {"fake": {"data": [{"key": "k", "value": "hunter2"}]}}}),
     ));
+    // As in ESO, a sync before the store's first validation counts as an error.
+    assert_eq!(release.wait_for("secretstore/db", "/status/conditions/0/status"), "True");
     let spec = json!({"secretStoreRef": {"name": "db"}, "data": [{"secretKey": "password", "remoteRef": {"key": "k"}}]});
     release.apply(&object("v1beta1", "ExternalSecret", &spec));
     assert_eq!(release.wait_for("secret/db", "/data/password"), BASE64_STANDARD.encode("hunter2"));

@@ -45,8 +45,8 @@ fn every_panel_has_data_and_errors_rise_only_with_a_failure() {
     let reconciles = |result: &str| {
         format!(r#"controller_runtime_reconcile_total{{controller="externalsecret", result="{result}"}}"#)
     };
-    let healthy = format!("{} > 0 and on () {} == 0", reconciles("requeue_after"), reconciles("error"));
-    until("a reconcile without an error", || prometheus.has(&healthy).then_some(()));
+    until("a reconcile", || prometheus.has(&format!("{} > 0", reconciles("requeue_after"))).then_some(()));
+    assert!(prometheus.has(&format!("{} == 0", reconciles("error"))), "{}", operator.process.log());
 
     let path = program("external-secrets-chart").join("files/monitoring/grafana-dashboard.json");
     let panels = queries(&std::fs::read_to_string(path).expect("a file").parse().expect("JSON"), "");

@@ -96,7 +96,11 @@ pub(crate) enum Task {
 #[derive(Subcommand)]
 pub(crate) enum Conformance {
     /// Check the libraries' API against the released commits with cargo-semver-checks
-    Api,
+    Api {
+        /// Compare only with these
+        #[arg(value_parser = crate::peers::RELEASED, default_values = crate::peers::RELEASED)]
+        commits: Vec<String>,
+    },
     /// Run the demo from the archives, the images (needs root) and cargo install; compile the clients and crates
     Packages {
         /// Defaults to all
@@ -342,7 +346,7 @@ impl Task {
 impl Conformance {
     fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::Api => api::conformance(),
+            Self::Api { commits } => api::conformance(&commits),
             Self::Packages { parts } => dist::conformance(&parts),
             Self::Install => chart::conformance(),
             Self::Kms(arguments) => kms::conformance(&arguments),

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use self::inline::Crates;
 use crate::control_plane::{program, target_directory};
-use crate::peers::{RELEASED, cargo, install, root, run, stdout};
+use crate::peers::{cargo, install, root, run, stdout};
 
 const TOOL: &str = "cargo-semver-checks";
 /// The tool's exit code when it has found a break.
@@ -30,15 +30,15 @@ const UNOPTIMIZED: [&str; 2] = [
     "--config=profile.dev.package.aws-lc-sys.opt-level=0",
 ];
 
-/// Fails if a change since one of [`RELEASED`] needs a new major version.
-pub(crate) fn conformance() -> anyhow::Result<()> {
+/// Fails if a change since one of the released `commits` needs a new major version.
+pub(crate) fn conformance(commits: &[String]) -> anyhow::Result<()> {
     install(&[TOOL])?;
     planted::check().context("the check itself is faulty")?;
     let directory = target_directory()?.join("tmp/api");
     let target = directory.join("target");
     let current = Api::build(&root(), "current", &target)?;
     let mut broken = Vec::new();
-    for commit in RELEASED {
+    for commit in commits.iter().map(String::as_str) {
         unpack(commit, &directory.join(commit))?;
         let released = Api::build(&directory.join(commit), commit, &target)?;
         for (name, report) in breaks(&released, &current)? {

@@ -1,6 +1,7 @@
 """Publishes Coffer to the cluster's registry, and installs it from there."""
 
 import json
+import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
@@ -29,10 +30,12 @@ def publish(stack: ExitStack, xtask: str, packages: str) -> None:
 def install(namespaces: Sequence[str], values: Mapping[str, object]) -> None:
     """Runs the command that the release prints, with no value for the image. An existing release is upgraded."""
     published = dict(line.split("=", 1) for line in OUTPUTS.read_text().splitlines())
-    command = published["install"].split()
+    command = shlex.split(published["install"])
     if get("/api/v1/namespaces/coffer"):
         command = ["upgrade" if word == "install" else word for word in command]
-    for name, value in {"rotations.namespaces": namespaces, **TIMES, **LEASE, **values}.items():
+    # In an isolated namespace, each rotation under Flux's valuesFrom would wait for an acknowledgement.
+    scope = {"rotations.namespaces": namespaces, "trustedNamespaces": namespaces}
+    for name, value in {**scope, **TIMES, **LEASE, **values}.items():
         command.append(f"--set-json={name}={json.dumps(value)}")
     run(*command, f"--timeout={TIMEOUT}s")
 

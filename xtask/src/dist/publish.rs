@@ -156,7 +156,8 @@ impl Publication {
 
     fn install_command(&self) -> String {
         format!(
-            "helm install coffer oci://{} --version {VERSION} --namespace coffer --create-namespace --wait{}",
+            "helm install coffer oci://{} --version {VERSION} --namespace coffer --create-namespace --wait \
+             --set-json 'trustedNamespaces=[]'{}",
             self.repository.chart(),
             if self.plain_http { " --plain-http" } else { "" }
         )

@@ -17,6 +17,8 @@ SEPARATOR = "--- the next command ---"
 def stable(output: str) -> list[str]:
     """The lines without durations, and without the progress, which depends on timing."""
     output = re.sub(r"^  (issuing|delivering|rolling|verifying|retiring) .*|^Found .*", "", output, flags=re.MULTILINE)
+    # kubectl logs a line if its watch breaks, and then goes on.
+    output = re.sub(r"^[IWE]\d{4} .*watch.* ended with.*", "", output, flags=re.MULTILINE)
     output = re.sub(r"\b\d+ (s|min|h)\b", "DURATION", output)
     return [" ".join(line.split()) for line in output.splitlines() if line.strip()]
 

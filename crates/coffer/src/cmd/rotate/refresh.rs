@@ -40,7 +40,10 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
         result = wait => result?,
         () = subject.clock.sleep(flags.timeout) => {
             return Err(Failure::timed_out(format!("ExternalSecret {key} has not synced after {:?}", flags.timeout))
-                .next("the request stays, and the operator keeps trying"));
+                .next(format!(
+                    "the request stays, and the operator keeps trying; the events in `kubectl describe -n {} externalsecret {}` have the cause",
+                    key.namespace, key.name
+                )));
         }
     };
     // Upstream is also Ready if it has deleted the target, or has none to merge into.

@@ -17,6 +17,7 @@ const JOBS: &[(&str, &[&str])] = &[
 /// The first row that matches applies. Unlike clap's `next_help_heading`, a row cannot catch the flags that follow.
 const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Restarts", "operator restarter", "enable-restarts restart-*"),
+    ("Restarts", "restarter", "trusted-namespaces"),
     ("Rotations", "operator up", "rotation-* login-check-interval"),
     ("Notifications", "operator", "notification-*"),
     ("Leader election", CONTROLLERS, "enable-leader-election leader-election-*"),

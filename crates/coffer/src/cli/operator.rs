@@ -195,7 +195,7 @@ pub(crate) enum AmbientStores {
     All,
 }
 
-fn trusted_namespace(text: &str) -> Result<String, &'static str> {
+pub(super) fn trusted_namespace(text: &str) -> Result<String, &'static str> {
     let is_name = text.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-');
     (is_name || text == "*").then(|| text.to_owned()).ok_or("expected the name of a namespace, or * alone")
 }

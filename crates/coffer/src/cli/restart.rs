@@ -7,7 +7,7 @@ use clap::{Arg, Args, ValueEnum};
 use coffer_lang::label_selector::LabelSelector;
 
 use super::go_flags::{GoBool, ListenAddress};
-use super::operator::{ElectionFlags, ProcessFlags};
+use super::operator::{ElectionFlags, ProcessFlags, trusted_namespace};
 use super::{ConsumerFlags, go_duration};
 
 /// `coffer restart`.
@@ -79,6 +79,10 @@ pub(crate) struct Restart {
 pub(crate) struct Restarter {
     #[command(flatten)]
     pub(crate) restarts: RestartFlags,
+
+    /// Namespaces whose values are compared with each other's. An empty value trusts none
+    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "*", value_parser = trusted_namespace)]
+    pub(crate) trusted_namespaces: Vec<String>,
 
     /// Address of /healthz and /readyz; 0 disables them
     #[arg(long, value_name = "ADDR", default_value = ":8081")]

@@ -241,6 +241,12 @@ fn values_reach_the_pod() {
         ("serviceAccount.automount=false", "coffer", "/automountServiceAccountToken", json!(false)),
         ("concurrent=1", "coffer-webhook", "/automountServiceAccountToken", json!(false)),
         ("extraArgs.enable-flood-gate=false", "coffer", ARGUMENTS, json!("--enable-flood-gate=false")),
+        (
+            "restarter.create=true,trustedNamespaces={a,b}",
+            "coffer-restarter",
+            ARGUMENTS,
+            json!("--trusted-namespaces=a,b"),
+        ),
         ("scopedRBAC=true,scopedNamespace=team", "coffer", ARGUMENTS, json!("--namespace=team")),
     ] {
         let objects = render(&format!("--set={values}"));

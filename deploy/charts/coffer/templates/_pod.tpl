@@ -180,6 +180,15 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- $_ := set . "restarts" true -}}
 {{- end -}}
 
+{{- define "coffer.addTrustedNamespaces" -}}
+{{- if include "coffer.isolates" .root -}}
+{{- $names := .root.Values.trustedNamespaces -}}
+{{- $_ := set .flags "trusted-namespaces" (join "," $names) -}}
+{{- /* A flag with an empty value is left out, which would trust all namespaces. */ -}}
+{{- if not (compact $names) }}{{ $_ := set .flags "trusted-namespaces=" true }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Gives the operator 1Password's core. A sidecar downloads it, so that no other store waits for it. */}}
 {{- define "coffer.addOnePassword" -}}
 {{- $v := .root.Values.onepasswordSDK -}}

@@ -53,11 +53,7 @@
   "leader-election-renew-deadline" $v.leaderElectionRenewDeadline
   "leader-election-retry-period" $v.leaderElectionRetryPeriod) -}}
 {{- end -}}
-{{- if include "coffer.isolates" . -}}
-{{- $_ := merge $flags (dict "trusted-namespaces" (join "," $v.trustedNamespaces)) -}}
-{{- /* A flag with an empty value is left out, which would trust all namespaces. */ -}}
-{{- if not (compact $v.trustedNamespaces) }}{{ $_ := set $flags "trusted-namespaces=" true }}{{ end -}}
-{{- end -}}
+{{- include "coffer.addTrustedNamespaces" $c -}}
 {{- $_ := set $flags "login-check-hosts" (join "," $v.loginCheckHosts) -}}
 {{- if $v.genericTargets.enabled }}{{ $_ := set $flags "unsafe-allow-generic-targets" true }}{{ end -}}
 {{- if $v.restarts.enabled -}}

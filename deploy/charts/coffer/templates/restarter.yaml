@@ -9,6 +9,7 @@
 {{- /* Even one replica needs the Lease, because an update starts its successor first. */ -}}
 {{- $_ := set $c "flags" (dict "namespace" $v.scopedNamespace "enable-leader-election" true "leader-election-id" $lease) -}}
 {{- include "coffer.addRestarts" $c -}}
+{{- include "coffer.addTrustedNamespaces" $c -}}
 {{- include "coffer.addHealthPort" $c -}}
 {{- include "coffer.workload" $c -}}
 

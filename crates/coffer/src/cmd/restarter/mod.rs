@@ -29,7 +29,8 @@ use crate::say;
 pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();
-    let restarts = Restarts::new(global, &flags.restarts)?;
+    let trusted = flags.trusted_namespaces.iter().cloned().collect();
+    let restarts = Restarts::new(global, &flags.restarts)?.trusting(&trusted);
     let configuration = process::configuration(global)?.with_metrics(&process.metrics);
     let election = process::election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &*restarts.clock).await?;

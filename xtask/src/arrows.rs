@@ -119,7 +119,6 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let document = root().join("ARCHITECTURE.md");
     wrong.extend(documented(&std::fs::read_to_string(&document).context("ARCHITECTURE.md")?));
     wrong.extend(habits()?);
-    wrong.extend(cycles::around(&root().join("crates/operator/src"), "shared")?);
     for folder in ["credential", "external_secret", "generated", "push_secret"] {
         wrong.extend(cycles::within(&root().join("crates/operator/src"), folder)?);
     }

@@ -7,6 +7,8 @@ use coffer_model::annotations::credentials::{Credential, Term};
 use coffer_model::annotations::rotation::REFRESH_AT;
 use coffer_types::time::Timestamp;
 
+use crate::context::schedule::span;
+
 /// The shortest and longest time between two renewals of a lease.
 const RENEWAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3600));
 /// A credential that ends early is replaced no sooner than this after its issue.
@@ -37,11 +39,6 @@ impl Share {
     pub(crate) fn between(self, start: Timestamp, end: Timestamp) -> Timestamp {
         start.checked_add(span(start, end) / 100 * self.0).unwrap_or(end)
     }
-}
-
-/// Zero if `end` is not after `start`.
-pub(crate) fn span(start: Timestamp, end: Timestamp) -> Duration {
-    Duration::try_from(end.duration_since(start)).unwrap_or_default()
 }
 
 /// The term of `credential`. `recorded` is that of its GeneratorState.

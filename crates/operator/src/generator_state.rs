@@ -15,7 +15,7 @@ use coffer_types::time::{Timestamp, rfc3339};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::wire;
+use crate::api::wire;
 
 pub(crate) const GENERATOR_STATES: Resource =
     Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");

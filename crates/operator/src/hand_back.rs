@@ -20,20 +20,19 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use crate::caches::keep_secret;
+use crate::api::lookup::list;
+use crate::api::object::{Meta, kept};
+use crate::context::caches::keep_secret;
+use crate::context::metrics::Metrics;
+use crate::context::shared::FIELD_MANAGER;
+use crate::context::view::View;
 use crate::external_secret::target;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator::CLUSTER_GENERATORS;
-use crate::internal::{self, GENERATED, Lifetime, REPLACED};
-use crate::metrics::Metrics;
-use crate::object::{Meta, kept};
-use crate::plan::list;
-use crate::push_secret::PUSH_SECRETS;
-use crate::replaced;
+use crate::internal::{self, GENERATED, Lifetime, REPLACED, replaced};
+use crate::push_record::object::PUSH_SECRETS;
 use crate::rotation_status::ROTATIONS;
-use crate::shared::FIELD_MANAGER;
-use crate::view::View;
 use crate::{OperatorConfig, Options, options, saved};
 
 const NOT_READY: &str = "it is not ready, and ESO would sync it without Coffer's checks";

@@ -13,51 +13,33 @@
 //! assert_eq!(error, "either data or dataFrom should be specified");
 //! ```
 
-mod caches;
-mod cascade;
+mod api;
 pub mod certs;
 mod cluster;
+mod context;
 pub mod crd;
 mod credential;
-mod denial;
 mod expiry;
 mod external_secret;
-mod field_warnings;
 mod generated;
 mod generator;
 mod generator_state;
 pub mod hand_back;
 pub mod holders;
 mod internal;
-mod kinds;
-mod lookup;
-mod metrics;
 pub mod notify;
-mod object;
 mod options;
 pub mod plan;
-mod probes;
+mod push_record;
 pub mod push_secret;
 mod released;
-mod reliant;
-mod replaced;
 mod rotation_metrics;
 pub mod rotation_status;
 mod saved;
-mod schedule;
-mod shared;
-mod shutdown;
-mod signer;
-mod standby;
 mod store;
-mod store_fields;
 mod sweeper;
-mod tenancy;
-mod unknown_fields;
-mod view;
-mod watches;
 pub mod webhook;
-mod wire;
+mod wiring;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,13 +62,14 @@ use futures::future::{BoxFuture, join};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use self::context::probes::Probes;
+use self::context::shared::Shared;
+use self::context::watches::Watches;
+use self::context::{metrics, shutdown, signer, standby};
 pub use self::options::{LeaderTask, OperatorConfig, Options};
-use self::probes::Probes;
 #[expect(deprecated, reason = "it stays at its released path")]
 pub use self::released::render_external_secret;
 pub use self::released::{compare, key_changes};
-use self::shared::Shared;
-use self::watches::Watches;
 
 /// How long after a stop the controllers may finish their calls and the Lease may be released. With
 /// [`CLEANUP_TIMEOUT`], this fits into a pod's default grace period of 30 seconds.

@@ -16,14 +16,14 @@ use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::caches::Caches;
+use crate::api::kinds::Kinds;
+use crate::context::caches::Caches;
+use crate::context::reliant::ReliantObjects;
+use crate::context::view::{Settings, View};
+use crate::crd::store_fields::StoreFields;
+use crate::crd::unknown_fields::UnknownFields;
 use crate::holders::Rotations;
-use crate::kinds::Kinds;
-use crate::reliant::ReliantObjects;
 use crate::store;
-use crate::store_fields::StoreFields;
-use crate::unknown_fields::UnknownFields;
-use crate::view::{Settings, View};
 
 /// What the operator is started with; the fields are named after upstream's flags.
 pub struct OperatorConfig {

@@ -36,7 +36,7 @@ pub mod compare {
     use serde_json::Value as Json;
 
     use crate::OperatorConfig;
-    use crate::metrics::Metrics;
+    use crate::context::metrics::Metrics;
 
     /// Reads the stores of the ExternalSecret `external` and compares the result with a Secret.
     ///

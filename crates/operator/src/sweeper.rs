@@ -9,11 +9,13 @@ use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::queue::{Outcome, Urgency, Work};
 use serde::de::IgnoredAny;
 
+use crate::api::object;
+use crate::context::schedule;
+use crate::context::shared::Shared;
 use crate::generated::writer;
 use crate::generator_state::GENERATOR_STATES;
 use crate::internal::{self, Lifetime};
-use crate::shared::Shared;
-use crate::{expiry, object, saved};
+use crate::saved;
 
 /// How often a record without a target is looked at.
 const POLL: Duration = Duration::from_secs(600);
@@ -37,7 +39,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
     let now = shared.clock.now();
     match meta.lifetime.as_deref() {
         None => return Ok(Outcome::Done),
-        Some(Lifetime::Until(end)) if now < *end => return Ok(Outcome::After(expiry::span(now, *end))),
+        Some(Lifetime::Until(end)) if now < *end => return Ok(Outcome::After(schedule::span(now, *end))),
         Some(Lifetime::Until(_)) => {}
         Some(Lifetime::OfState(name)) => {
             let state = ObjectKey::new(&key.namespace, name);
@@ -56,7 +58,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
                 return Ok(Outcome::Done);
             }
             // Only the deletion of its target or its writer makes the work fresh.
-            let may_await_restore = work.urgency != Urgency::Fresh && expiry::span(*created, now) < RESTORE;
+            let may_await_restore = work.urgency != Urgency::Fresh && schedule::span(*created, now) < RESTORE;
             if may_await_restore || is_needed(shared, &target).await? {
                 return Ok(Outcome::After(POLL));
             }

@@ -19,7 +19,7 @@ use serde_json::Value as Json;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::wire::{self, Detail};
+use crate::api::wire::{self, Detail};
 pub use material::{Error, check_directory, self_signed};
 
 const CRDS: Resource =

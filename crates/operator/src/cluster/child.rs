@@ -7,10 +7,10 @@ use serde_json::{Value as Json, json};
 
 use super::Kind;
 use super::spec::Spec;
+use crate::api::conditions::{Received, SYNCED};
+use crate::api::object::{FORCE_SYNC, Meta, PARENT_FORCE_SYNC, merge_diff};
 use crate::crd::fields::{ANY, Fields};
-use crate::external_secret::machine::{Received, SYNCED};
-use crate::object::{FORCE_SYNC, Meta, PARENT_FORCE_SYNC, merge_diff};
-use crate::push_secret::{generates_once, rarely_generates};
+use crate::push_record::object::{generates_once, rarely_generates};
 
 /// A cached object of the child kind that has a parent. Of its status, only the readiness is kept,
 /// so that no other change of the status queues the parent.

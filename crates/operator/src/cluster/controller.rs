@@ -19,21 +19,20 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::Kind;
 use super::child::{self, Child, Readiness};
-use super::only_copy;
 use super::removal::{self, Existing, Goal, Removal, SELECTORS};
 use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
 use super::status::Status;
-use crate::caches::Stale;
-use crate::denial;
+use super::{Kind, only_copy};
+use crate::api::denial;
+use crate::api::object::{Meta, kept, merge_diff, retry};
+use crate::context::caches::Stale;
+use crate::context::metrics::KindMetrics;
+use crate::context::schedule;
+use crate::context::shared::{FIELD_MANAGER, Shared};
+use crate::context::watches::Watches;
 use crate::generated::Stored;
-use crate::metrics::KindMetrics;
-use crate::object::{Meta, kept, merge_diff, retry};
-use crate::schedule;
-use crate::shared::{FIELD_MANAGER, Shared};
-use crate::watches::Watches;
 
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
@@ -208,8 +207,9 @@ impl Controller {
             Err(error) => self.reject(&parent, error).await,
         };
         self.metrics.took(name, "", self.shared.clock.monotonic().saturating_sub(started));
-        let result = result
-            .inspect(|_| crate::object::updated(&self.shared, self.kind.parent.kind, &parent.meta.key()));
+        let result = result.inspect(|_| {
+            crate::api::object::updated(&self.shared, self.kind.parent.kind, &parent.meta.key())
+        });
         result.unwrap_or_else(|error| retry(&self.shared, &parent.meta.reference(&self.kind.parent), &error))
     }
 
@@ -299,7 +299,7 @@ impl Controller {
 
         // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
         if self.parents.get(&meta.key()).is_none_or(|current| current.meta.generation != meta.generation) {
-            return Ok(crate::object::stale());
+            return Ok(crate::api::object::stale());
         }
         self.stop_waiting(meta, name, &targets, &mut report).await;
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
@@ -328,12 +328,12 @@ impl Controller {
             self.record_selectors(meta, &selectors, &mut report).await;
         }
         if report.conflict {
-            return Ok(crate::object::stale());
+            return Ok(crate::api::object::stale());
         }
         let provisioned = report.provisioned.clone();
         self.hold_namespaces(meta, |namespace| provisioned.contains(&namespace.name), &mut report).await;
         if report.conflict {
-            return Ok(crate::object::stale());
+            return Ok(crate::api::object::stale());
         }
 
         self.write_status(parent, report.status(name), "", report.message()).await?;
@@ -350,7 +350,7 @@ impl Controller {
     /// ESO never removes a finalizer from a ClusterPushSecret, so it has one only if a value could be lost.
     fn needs_finalizer(&self, parent: &Parent, spec: &Spec) -> bool {
         self.kind.is_external_secret()
-            || crate::push_secret::generates_once(&spec.child)
+            || crate::push_record::object::generates_once(&spec.child)
             || child::destroys(self.kind, &spec.child)
             || self.children_of(parent).iter().any(|child| child.has_only_copy || child.is_too_destructive)
     }

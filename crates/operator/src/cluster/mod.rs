@@ -4,6 +4,7 @@ mod child;
 mod controller;
 pub(crate) mod only_copy;
 pub(crate) mod pending;
+pub(crate) mod planned;
 mod promotion;
 mod removal;
 mod report;
@@ -21,8 +22,8 @@ use serde_json::Value as Json;
 
 use self::controller::Controller;
 use self::status::Status;
-use crate::push_secret::PUSH_SECRETS;
-use crate::watches::Watches;
+use crate::context::watches::Watches;
+use crate::push_record::object::PUSH_SECRETS;
 
 pub(crate) use promotion::make_way;
 

@@ -2,14 +2,10 @@
 //!
 //! A namespace can leave a selector by accident, and a deleted Secret leaves no copy.
 
-use std::time::Duration;
-
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 
+use crate::context::schedule::RARE_INTERVAL;
 use crate::generated::{Class, writer};
-
-/// The shortest interval that stands for "never".
-pub(crate) const RARE_INTERVAL: Duration = Duration::from_secs(720 * 3600);
 
 pub(crate) fn makes_passwords(kind: &str) -> bool {
     Class::of(kind, false) == Class::Password

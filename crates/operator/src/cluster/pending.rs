@@ -7,11 +7,12 @@ use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
 use coffer_runtime::informer::{Informer, Kept};
 
 use super::child::{self, Child};
+use super::planned::{ChildChange, ChildEntry};
 use super::succession::all_parents;
 use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET, Kind};
-use crate::object::{Meta, kept};
-use crate::plan::{ChildChange, ChildEntry, list};
-use crate::view::View;
+use crate::api::lookup::list;
+use crate::api::object::{Meta, kept};
+use crate::context::view::View;
 
 /// The changes of both kinds in `namespace`, or in all, sorted by kind, namespace and name.
 pub(crate) async fn changes(view: &View, namespace: &str) -> Result<Vec<ChildEntry>, ApiError> {

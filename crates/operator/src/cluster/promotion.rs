@@ -8,8 +8,8 @@ use super::child::{Child, destroys};
 use super::controller::Parent;
 use super::succession::all_parents;
 use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET};
-use crate::object::Meta;
-use crate::shared::Shared;
+use crate::api::object::Meta;
+use crate::context::shared::Shared;
 
 /// Attempts to remove the finalizer while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;

@@ -7,7 +7,7 @@ use coffer_runtime::api::{ObjectKey, Preconditions};
 
 use super::child::Readiness;
 use super::spec::{Spec, Term};
-use crate::object::Meta;
+use crate::api::object::Meta;
 
 /// The parent's annotation with the digests of the selector terms that are no longer new.
 pub(super) const SELECTORS: &str = "coffer.dev/selectors";

@@ -9,7 +9,7 @@ use super::Kind;
 use super::child::Readiness;
 use super::removal::Hold;
 use super::status::Status;
-use crate::denial::is_denial;
+use crate::api::denial::is_denial;
 
 pub(super) const NAMESPACES_FAILED: &str = "one or more namespaces failed";
 /// It has no counts, so that the status is not written again for each child that becomes ready.

@@ -8,7 +8,7 @@ use coffer_model::hash::text_hash;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::object::Meta;
+use crate::api::object::Meta;
 
 /// The spec of either kind.
 pub(super) struct Spec {

@@ -16,8 +16,8 @@ use super::child::{self, Child, owner_reference};
 use super::controller::{Controller, Parent};
 use super::removal::Existing;
 use super::report::Report;
-use crate::object::Meta;
-use crate::shared::FIELD_MANAGER;
+use crate::api::object::Meta;
+use crate::context::shared::FIELD_MANAGER;
 
 /// Parents per list response, which bounds its size.
 const PAGE_SIZE: u32 = 50;

@@ -150,7 +150,7 @@ mod tests {
         let store = json!({"provider": {"vault": {"headers": {"any": "x"}, "token:hunter2": null}}});
         assert_eq!(unknown(&SECRET_STORES, &store), ["spec.provider.vault.token"]);
         let push = json!({"data": [{"metadata": {"any": {"thing": [{"goes": 1}]}}}]});
-        assert!(unknown(&crate::push_secret::PUSH_SECRETS, &push).is_empty());
+        assert!(unknown(&crate::push_record::object::PUSH_SECRETS, &push).is_empty());
     }
 
     #[test]

@@ -3,9 +3,12 @@
 //! They are generated from the typed specs and embedded, so they are the same with any set of provider
 //! features. `deploy/crds` holds them as YAML.
 
+pub(crate) mod field_warnings;
 pub(crate) mod fields;
 #[cfg(all(test, feature = "peers"))]
 mod generate;
+pub(crate) mod store_fields;
+pub(crate) mod unknown_fields;
 mod widen;
 
 use serde_json::Value as Json;

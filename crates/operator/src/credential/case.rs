@@ -13,11 +13,12 @@ use coffer_runtime::queue::Outcome;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use crate::api::object;
+use crate::context::schedule;
+use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::generator::{self, Resolved, Unresolved};
 use crate::generator_state::{FINALIZER, GENERATOR_STATES, Holder, Note, State};
-use crate::push_secret::PUSH_SECRETS;
-use crate::shared::{FIELD_MANAGER, Shared};
-use crate::{expiry, object};
+use crate::push_record::object::PUSH_SECRETS;
 
 pub(super) struct Case<'a> {
     pub(super) shared: &'a Shared,
@@ -92,7 +93,7 @@ impl<'a> Case<'a> {
 
     /// The time until `garbageCollectionDeadline`.
     pub(super) fn time_left(&self) -> Option<Duration> {
-        Some(expiry::span(self.shared.clock.now(), self.state.deadline?))
+        Some(schedule::span(self.shared.clock.now(), self.state.deadline?))
     }
 
     pub(super) fn warn(&self, reason: &'static str, why: &str) {

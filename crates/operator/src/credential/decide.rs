@@ -48,7 +48,7 @@ pub(crate) enum Hold {
     #[error("the operator does not rotate in this namespace, so it does not search for copies")]
     NotSearched,
     #[error(transparent)]
-    Stale(crate::caches::Stale),
+    Stale(crate::context::caches::Stale),
 }
 
 impl Hold {

@@ -19,10 +19,11 @@ use super::holds::{self, Look};
 use super::lease::{self, Renewal};
 use super::leftovers::Surveys;
 use super::{revoke, rotations, upkeep};
-use crate::external_secret::status::set_condition;
+use crate::api::conditions::set_condition;
+use crate::api::object;
+use crate::context::schedule;
 use crate::generator_state::GENERATOR_STATES;
 use crate::saved::Saved;
-use crate::{expiry, object};
 
 /// Holds a [`Progress`].
 const PROGRESS: &str = "coffer.dev/ending";
@@ -123,7 +124,7 @@ impl Ending<'_> {
 
         let now = case.shared.clock.now();
         let waited =
-            expiry::span(case.object.metadata.deletion_timestamp.as_ref().map_or(now, |it| it.0), now);
+            schedule::span(case.object.metadata.deletion_timestamp.as_ref().map_or(now, |it| it.0), now);
         let longest = if matches!(hold, Hold::Found(_)) { MAX_SEARCH_PAUSE } else { MAX_PAUSE };
         let pause = (waited / 2).clamp(MIN_PAUSE, longest);
         Ok(self.after(case.time_left().into_iter().chain(renewal).fold(pause, Duration::min)))

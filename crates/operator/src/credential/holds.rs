@@ -10,12 +10,13 @@ use serde_json::json;
 
 use super::case::Case;
 use super::decide::Hold;
+use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::generator::readers::{self, Lag, Readers};
 use crate::generator_state::{self, GENERATOR_STATES, Holder};
 use crate::holders::{Inquiry, MAX_HOLDERS, Sighting};
-use crate::push_secret::{Copies, PUSH_SECRETS};
+use crate::push_record::copies::Copies;
+use crate::push_record::object::PUSH_SECRETS;
 use crate::saved::Saved;
-use crate::shared::{FIELD_MANAGER, Shared};
 
 /// The copies that the target had when its ExternalSecret was deleted, with commas between them.
 const COPIES: &str = "coffer.dev/copies";

@@ -13,9 +13,9 @@ use coffer_types::SecretBytes;
 use serde_json::json;
 
 use super::case::Case;
+use crate::context::shared::Shared;
 use crate::generator::{self, CLUSTER_GENERATORS, Resolved, Unresolved};
 use crate::generator_state::Note;
-use crate::shared::Shared;
 
 /// The signatures of a state, from the newest, with commas between them.
 const SIGNATURES: &str = "coffer.dev/generator-signatures";

@@ -13,10 +13,10 @@ use serde_json::json;
 
 use super::case::Case;
 use super::{identity, rotations};
+use crate::context::shared::Shared;
 use crate::expiry;
 use crate::generator::Resolved;
 use crate::generator_state::{self, GENERATOR_STATES};
-use crate::shared::Shared;
 
 pub(super) enum Renewal {
     /// The state was changed, and its event continues the work.
@@ -44,7 +44,7 @@ pub(super) async fn renew(case: &Case<'_>) -> Result<Renewal, ApiError> {
         return Ok(Renewal::Wait(Some(wait)));
     }
     let extended = extend(case, term, &issuer).await;
-    let subject = crate::probes::subject(GENERATOR_STATES.kind, case.key);
+    let subject = crate::context::probes::subject(GENERATOR_STATES.kind, case.key);
     match &extended {
         Ok(_) => case.shared.probes.renewals.succeeded(&subject),
         Err(error) => case.shared.probes.renewals.failed_with(&subject, Cause::Other, &error.to_string()),

@@ -30,9 +30,9 @@ pub(crate) use self::identity::generator_of;
 use self::lease::Renewal;
 pub(crate) use self::lease::is_lost;
 use self::leftovers::Surveys;
+use crate::api::object;
+use crate::context::shared::Shared;
 use crate::generator_state::{FINALIZER, GENERATOR_STATES, NOTE, Note, State};
-use crate::object;
-use crate::shared::Shared;
 
 pub(crate) struct Controller {
     shared: Arc<Shared>,

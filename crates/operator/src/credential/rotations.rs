@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::case::Case;
-use crate::shared::FIELD_MANAGER;
+use crate::context::shared::FIELD_MANAGER;
 
 const MAX_ATTEMPTS: usize = 5;
 

@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::Value as Json;
 
 use super::case::Case;
+use crate::context::schedule;
 use crate::generated::provenance::Provenance;
 use crate::generated::{Record, writer};
 use crate::generator_state::{Holder, Note};
+use crate::internal;
 use crate::saved::Saved;
-use crate::{expiry, internal};
 
 /// How often the copy of the administrator's login is brought up to date.
 const LOGIN_REFRESH: Duration = Duration::from_secs(300);
@@ -54,7 +55,7 @@ pub(super) fn next(case: &Case<'_>, note: &Note, is_saved: bool) -> Option<Durat
         // No event of the state tells when the companion has its values.
         let created = case.object.metadata.creation_timestamp.as_ref()?.0;
         return Some(
-            expiry::span(created, case.shared.clock.now()).clamp(Duration::from_secs(1), LOGIN_REFRESH),
+            schedule::span(created, case.shared.clock.now()).clamp(Duration::from_secs(1), LOGIN_REFRESH),
         );
     }
     (!note.logins.is_empty()).then_some(LOGIN_REFRESH)

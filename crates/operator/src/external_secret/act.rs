@@ -16,11 +16,11 @@ use super::machine::Ending;
 use super::observe::Target;
 use super::refusal::named;
 use super::target::{self, Wanted};
-use crate::denial::without_rendered_text;
+use crate::api::denial::without_rendered_text;
+use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Generation, Location, Stored};
 use crate::generator::Delivery;
-use crate::shared::FIELD_MANAGER;
-use crate::{internal, replaced};
+use crate::internal::{self, replaced};
 
 impl Controller {
     /// `fingerprint` is that of the content, which saves the next refresh a read.

@@ -21,11 +21,11 @@ use super::indexes::Indexes;
 use super::login::{Accepted, Checks, Pause};
 use super::status;
 use super::target::Own;
+use crate::context::shared::{FIELD_MANAGER, Shared};
+use crate::context::watches::Watches;
 use crate::generator::{Run, Undelivered};
 use crate::generator_state::Holder;
 use crate::rotation_status::Mirror;
-use crate::shared::{FIELD_MANAGER, Shared};
-use crate::watches::Watches;
 
 pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/externalsecret-cleanup";
 

@@ -9,9 +9,9 @@ use coffer_model::annotations::rotation::{self, RETIRE};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
 
+use crate::api::refresh;
+use crate::context::shared::Shared;
 use crate::holders::{Inquiry, StaleCopy};
-use crate::notify;
-use crate::shared::Shared;
 
 /// The shortest pause between two searches of [`Follower::hurry`].
 const PAUSE: Duration = Duration::from_secs(2);
@@ -55,10 +55,10 @@ impl Follower {
 
         let now = self.shared.clock.now();
         due.retain(|it| {
-            self.shared.manages(it) && it.spec.as_ref().is_ok_and(|it| notify::may_refresh(it, now))
+            self.shared.manages(it) && it.spec.as_ref().is_ok_and(|it| refresh::may_refresh(it, now))
         });
         for writer in &due {
-            if let Err(error) = notify::request_refresh(&self.shared, writer).await {
+            if let Err(error) = refresh::request_refresh(&self.shared, writer).await {
                 tracing::warn!(external_secret = %writer.key, %error, "cannot request the refresh of a copy");
             }
         }

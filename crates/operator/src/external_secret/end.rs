@@ -7,7 +7,7 @@ use coffer_types::time::Timestamp;
 
 use super::machine::{self, Ending, Next};
 use super::refusal::Refusal;
-use crate::denial::without_rendered_text;
+use crate::api::denial::without_rendered_text;
 use crate::generator::Delivery;
 use crate::internal;
 

@@ -15,7 +15,7 @@ use futures::StreamExt as _;
 
 use super::controller::Controller;
 use super::indexes::Link;
-use crate::wire::Watched;
+use crate::api::wire::Watched;
 
 /// With fewer ExternalSecrets, the lists could cost more than they save, because they include those of others.
 const WORTHWHILE: usize = 50;

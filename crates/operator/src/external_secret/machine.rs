@@ -12,17 +12,13 @@ use coffer_resolver::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec}
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
-use crate::schedule;
+use crate::api::conditions::{DELETED, RETAINED, SYNCED};
+use crate::context::schedule;
 
 /// Reasons of the Ready condition.
-pub(crate) const SYNCED: &str = "SecretSynced";
 pub(crate) const SYNC_ERROR: &str = "SecretSyncedError";
-pub(crate) const DELETED: &str = "SecretDeleted";
 pub(crate) const MISSING: &str = "SecretMissing";
 pub(crate) const UNVERIFIED: &str = "TokenUnverified";
-const RETAINED: &str = "secret retained due to DeletionPolicy=Retain";
-/// Ends the message of a refresh that succeeded without some entries.
-pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
 
 /// Whether the target did not exist when it was last needed.
 pub(crate) fn says_missing(status: &Status) -> bool {
@@ -31,30 +27,6 @@ pub(crate) fn says_missing(status: &Status) -> bool {
 
 pub(crate) fn has_reason(status: &Status, reason: &str) -> bool {
     status.conditions.iter().any(|ready| ready.reason == reason)
-}
-
-/// How much of its sources a target got at a successful refresh.
-#[derive(PartialEq, Eq)]
-pub(crate) enum Received {
-    All,
-    Part,
-    Nothing,
-}
-
-impl Received {
-    /// ESO's status has one reason for all three and no other field, so their fixed messages are their stored form.
-    pub(crate) fn decode(message: &str) -> Self {
-        if [RETAINED, coffer_model::eso::external_secret::IMMUTABLE_KEPT]
-            .iter()
-            .any(|it| message.starts_with(it))
-        {
-            Self::Nothing
-        } else if message.contains(LACKS_ENTRIES) {
-            Self::Part
-        } else {
-            Self::All
-        }
-    }
 }
 
 /// Everything that [`observe`] looks at.

@@ -12,9 +12,9 @@ use serde_json::Value as Json;
 
 use super::generic;
 use super::target::Own;
+use crate::context::view::View;
 use crate::generated::{Stored, writer};
 use crate::internal;
-use crate::view::View;
 
 #[derive(Default)]
 pub(crate) struct Target {

@@ -17,9 +17,9 @@ use serde_json::Value as Json;
 
 use super::generic::{self, Inputs};
 use super::refusal::Hold;
+use crate::context::view::View;
 use crate::generated::opaque::{self, Opaque};
 use crate::generated::{Entry, Generation, NextGeneration, Source, Trigger, writer};
-use crate::view::View;
 
 pub(crate) enum Content {
     Secret(Rendered),

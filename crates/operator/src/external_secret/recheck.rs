@@ -18,10 +18,10 @@ use super::controller::Controller;
 use super::end::End;
 use super::login::{Checks, Probe, Setting};
 use super::machine::{self, Ending};
+use crate::context::schedule;
 use crate::generated::{Entry, Stored};
-use crate::generator::Resolved;
+use crate::generator::{self, Resolved};
 use crate::generator_state::GENERATOR_STATES;
-use crate::{expiry, generator, schedule};
 
 /// One rejection can come from a replica that lags.
 const REJECTIONS: u32 = 2;
@@ -161,7 +161,7 @@ impl Controller {
     async fn request_replacement(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let now = self.shared.clock.now();
         let last = object.annotations.get(REPLACED_AT).and_then(|time| time.parse().ok());
-        if last.is_some_and(|last| expiry::span(last, now) < REPLACEMENT_INTERVAL) {
+        if last.is_some_and(|last| schedule::span(last, now) < REPLACEMENT_INTERVAL) {
             return Ok(());
         }
         let patch = json!({"metadata": {"uid": object.uid, "annotations": {REPLACED_AT: rfc3339(now)}}});

@@ -9,9 +9,10 @@ use coffer_runtime::queue::{Outcome, Remark, Urgency, Work};
 use serde_json::json;
 
 use super::controller::{Controller, FINALIZER};
-use crate::cascade::Propagation;
+use crate::api::cascade::Propagation;
+use crate::api::denial;
 use crate::generated::Stored;
-use crate::{cluster, credential, denial};
+use crate::{cluster, credential};
 
 /// The pause of a deletion that waits for a watch.
 const STALE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
@@ -25,7 +26,7 @@ impl Controller {
         let (name, namespace) = (&work.key.name, &work.key.namespace);
         let abandoned = async {
             work.cancelled.cancelled().await;
-            self.shared.clock.sleep(crate::shutdown::GRACE).await;
+            self.shared.clock.sleep(crate::context::shutdown::GRACE).await;
         };
         let outcome = tokio::select! {
             biased;
@@ -71,7 +72,7 @@ impl Controller {
                 outcome
             }
             Ok(outcome) => {
-                crate::object::updated(&self.shared, EXTERNAL_SECRETS.kind, key);
+                crate::api::object::updated(&self.shared, EXTERNAL_SECRETS.kind, key);
                 outcome
             }
             Err(error) if error.is_conflict() => Outcome::Retry,
@@ -81,7 +82,7 @@ impl Controller {
                 self.shared
                     .probes
                     .updates
-                    .failed(&crate::probes::subject(EXTERNAL_SECRETS.kind, key), &error);
+                    .failed(&crate::context::probes::subject(EXTERNAL_SECRETS.kind, key), &error);
                 denial::report(&self.shared.recorder, &object.reference(), &error);
                 Outcome::Retry
             }

@@ -28,7 +28,8 @@ use super::produce::{self, Product};
 use super::refusal::{Hold, named};
 use super::standing::CredentialStatus;
 use super::{generic, restored, rotation, target};
-use crate::denial::is_denial;
+use crate::api::conditions::LACKS_ENTRIES;
+use crate::api::denial::is_denial;
 use crate::generated::{Class, Entry, NextGeneration, Stored, Trigger, writer};
 use crate::generator::{self, Delivery, Issuer, Reserved, Resolved, Run};
 use crate::generator_state::Holder;
@@ -385,7 +386,7 @@ impl Refresh<'_> {
             }
         }
         if end.ending == Ending::Synced && !product.fetched.absent.is_empty() {
-            end.message = format!("; {} {}", product.fetched.absent.len(), machine::LACKS_ENTRIES);
+            end.message = format!("; {} {}", product.fetched.absent.len(), LACKS_ENTRIES);
         }
         let kept =
             Vec::from_iter(product.generation.iter().flat_map(|it| it.imported.values.keys().cloned()));

@@ -16,10 +16,10 @@ use super::controller::Controller;
 use super::decide::Controlled;
 use super::observe::Target;
 use super::target;
-use crate::caches::is_anchor;
-use crate::cascade::Propagation;
+use crate::api::cascade::Propagation;
+use crate::context::caches::is_anchor;
+use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Stored, writer};
-use crate::shared::FIELD_MANAGER;
 
 impl Controller {
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may

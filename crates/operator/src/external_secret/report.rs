@@ -18,7 +18,8 @@ use super::failing::Failing;
 use super::holder_search::shortened;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot};
 use super::status;
-use crate::denial::{is_denial, without_rendered_text};
+use crate::api::conditions::set_condition;
+use crate::api::denial::{is_denial, without_rendered_text};
 
 impl Controller {
     /// An earlier failure may say more, so it stays.
@@ -43,7 +44,7 @@ impl Controller {
             let message = format!("{message}: {}", without_rendered_text(&error.message));
             let now = self.shared.clock.now();
             let mut new = object.status.clone();
-            new.conditions = status::set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
+            new.conditions = set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
             // The caller logs the denial, records its event and retries, also if this write is denied too.
             drop(Box::pin(self.write_status(object, &new)).await);
         }
@@ -63,7 +64,7 @@ impl Controller {
                 false => (reason, message),
             };
             let now = self.shared.clock.now();
-            new.conditions = status::set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
+            new.conditions = set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
             if !ready && !matches!(end.ending, Ending::Delayed { .. }) {
                 let text = if end.detail.is_empty() { &message } else { &end.detail };
                 self.failed(object, text);
@@ -134,7 +135,10 @@ impl Controller {
         }
         self.write_status(object, &new).await?;
         if conclusion.refreshed && new.ready() == "True" {
-            self.shared.probes.syncs.succeeded(&crate::probes::subject("ExternalSecret", &object.key));
+            self.shared
+                .probes
+                .syncs
+                .succeeded(&crate::context::probes::subject("ExternalSecret", &object.key));
         }
         Ok(match (conclusion.next, spec) {
             (Next::BackOff, _) => pause.map_or(Outcome::Retry, Outcome::After),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use coffer_model::hash;
 
-use crate::object::FORCE_SYNC;
+use crate::api::object::FORCE_SYNC;
 
 /// The `digest` of the other annotations, followed by one for each `force-sync`, with spaces between them.
 pub(super) fn stamp(

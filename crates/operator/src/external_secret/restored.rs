@@ -9,11 +9,12 @@ use kube::api::{DynamicObject, ListParams};
 use super::controller::{Controller, FINALIZER};
 use super::machine;
 use super::refusal::Hold;
+use crate::api::object::{finalizer_patch, is_from_backup};
+use crate::context::schedule;
+use crate::context::shared::FIELD_MANAGER;
+use crate::context::view::View;
 use crate::generated::{Class, Stored, writer};
-use crate::object::{finalizer_patch, is_from_backup};
-use crate::shared::FIELD_MANAGER;
-use crate::view::View;
-use crate::{expiry, generator};
+use crate::generator;
 
 /// Why the missing Secret of `object` must not be created. Values with an interval wait only if one is a password, and
 /// only until it would be due.
@@ -34,7 +35,7 @@ pub(crate) async fn obstacle(
     }
     let generators = generator::resolve_all(view, object, spec).await.unwrap_or_default();
     let has_password = generators.values().flatten().any(|it| Class::of(it.kind(), false) == Class::Password);
-    let age = object.created.map(|created| expiry::span(created, view.clock.now()));
+    let age = object.created.map(|created| schedule::span(created, view.clock.now()));
     let waits = writer::interval(spec).is_none_or(|interval| has_password && age < Some(interval));
     Ok(waits.then(|| Hold::AwaitsRestore(object.target().name)))
 }

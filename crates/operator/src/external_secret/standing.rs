@@ -14,6 +14,7 @@ use coffer_types::time::Timestamp;
 use super::controller::Controller;
 use super::login::Setting;
 use super::rotation::{self, Step};
+use crate::context::schedule;
 use crate::expiry::{self, Share};
 use crate::generator::{Reserved, Run};
 
@@ -87,7 +88,7 @@ impl CredentialStatus {
             .chain(self.deadlines.iter().copied())
             .filter(|time| now < *time)
             .min();
-        next.map(|time| expiry::span(now, time))
+        next.map(|time| schedule::span(now, time))
             .into_iter()
             .chain(self.is_blocked.then_some(BLOCKED_RETRY))
             .min()

@@ -1,39 +1,9 @@
 //! The status that is written: pure.
 
 use coffer_model::annotations::SOURCE_VERSIONS;
-use coffer_model::eso::Condition;
 use coffer_model::eso::external_secret::Status;
-use coffer_types::time::{Timestamp, rfc3339};
+use coffer_types::time::rfc3339;
 use serde_json::{Value as Json, json};
-
-/// The conditions with `kind` replaced; unchanged when all of it is the same. The time of the last transition
-/// stays while the status does.
-pub(crate) fn set_condition(
-    conditions: &[Condition],
-    kind: &str,
-    ready: (bool, &str, &str),
-    now: Timestamp,
-) -> Vec<Condition> {
-    let status = if ready.0 { "True" } else { "False" };
-    let old = conditions.iter().find(|condition| condition.kind == kind);
-    if let Some(old) = old
-        && old.status == status
-        && old.reason == ready.1
-        && old.message == ready.2
-    {
-        return conditions.to_vec();
-    }
-    let time = match old {
-        Some(old) if old.status == status && !old.last_transition_time.is_empty() => {
-            old.last_transition_time.clone()
-        }
-        _ => rfc3339(now),
-    };
-    let mut out: Vec<Condition> =
-        conditions.iter().filter(|condition| condition.kind != kind).cloned().collect();
-    out.push(Condition::new(kind, ready, time));
-    out
-}
 
 /// The merge patch from `old` to `new`, or `None` when they are the same.
 pub(crate) fn patch(uid: &str, old: &Status, new: &Status) -> Option<Json> {
@@ -67,25 +37,12 @@ pub(crate) fn versions_patch(uid: &str, current: Option<&str>, wanted: Option<&s
 
 #[cfg(test)]
 mod tests {
+    use coffer_types::time::Timestamp;
+
     use super::*;
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
-    }
-
-    #[test]
-    fn conditions_are_set_as_upstream_does() {
-        let first = set_condition(&[], "Ready", (true, "A", "a"), at(0));
-        assert_eq!(first[0].last_transition_time, "1970-01-01T00:00:00Z");
-        let same = set_condition(&first, "Ready", (true, "A", "a"), at(9));
-        assert_eq!(same, first, "identical: untouched");
-        let other_text = set_condition(&first, "Ready", (true, "A", "b"), at(9));
-        assert_eq!(
-            other_text[0].last_transition_time, first[0].last_transition_time,
-            "same status: time stays"
-        );
-        let flipped = set_condition(&first, "Ready", (false, "B", "b"), at(9));
-        assert_eq!((flipped.len(), flipped[0].last_transition_time.as_str()), (1, "1970-01-01T00:00:09Z"));
     }
 
     #[test]

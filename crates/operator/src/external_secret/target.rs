@@ -14,7 +14,7 @@ use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::refusal::Refusal;
-use crate::caches::is_anchor;
+use crate::context::caches::is_anchor;
 use crate::generated::provenance::{self, Provenance};
 
 /// What an ExternalSecret wrote into a Secret that others may write too (O23).

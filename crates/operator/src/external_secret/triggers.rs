@@ -15,12 +15,13 @@ use coffer_runtime::queue::Urgency;
 use super::controller::{Controller, Writing, counts};
 use super::indexes::Link;
 use super::machine;
-use crate::caches::{NamespaceMeta, SecretMeta};
+use crate::api::object::requests_refresh;
+use crate::api::wire;
+use crate::context::caches::{NamespaceMeta, SecretMeta};
 use crate::generated::writer;
 use crate::generator_state::{Holder, State};
 use crate::internal::{self, GENERATED, Lifetime};
-use crate::object::requests_refresh;
-use crate::{saved, wire};
+use crate::saved;
 
 impl Controller {
     /// An ExternalSecret changed. Its own status does not count.

@@ -27,8 +27,8 @@ use super::evidence::Evidence;
 use super::generation::{Class, Entry, Generation, Source, digests};
 use super::provenance::Provenance;
 use super::{opaque, probe, triggers, writer};
-use crate::object::FORCE_SYNC;
-use crate::view::View;
+use crate::api::object::FORCE_SYNC;
+use crate::context::view::View;
 use crate::{generator, generator_state};
 
 /// A target with values to import, and the conclusions from its [`Evidence`].

@@ -9,9 +9,9 @@ use super::generation::{Class, Generation, Source, digests};
 use super::import::Import;
 use super::record::{Record, Section};
 use super::{triggers, writer};
+use crate::context::view::View;
 use crate::generator;
 use crate::internal::{self, Error, GENERATED, SUBJECT};
-use crate::view::View;
 
 /// Where the current generation is.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use super::generation::{Entry, Generation, Source};
-use crate::object::is_no_request;
-use crate::{expiry, schedule};
+use crate::api::object::is_no_request;
+use crate::context::schedule;
 
 /// A digest of each annotation that asks for new values. Only a new one counts, because a manifest that replaces an
 /// object removes the annotations that commands have left.
@@ -44,7 +44,7 @@ pub(crate) fn trigger(generation: &Generation, occasion: &Occasion<'_>) -> Optio
     let checks = [
         (Trigger::TargetDeleted, occasion.is_target_deleted),
         (Trigger::Requested, !occasion.requests.is_subset(&generation.requests)),
-        (Trigger::Due, period.is_some_and(|it| it <= expiry::span(generation.since, occasion.now))),
+        (Trigger::Due, period.is_some_and(|it| it <= schedule::span(generation.since, occasion.now))),
     ];
     checks.into_iter().find_map(|(trigger, applies)| applies.then_some(trigger))
 }

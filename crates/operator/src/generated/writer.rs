@@ -13,9 +13,9 @@ use coffer_runtime::informer::Informer;
 
 use super::generation::Source;
 use super::triggers::{self, Requests};
+use crate::api::object::ADOPT;
 use crate::generator::is_local;
 use crate::internal;
-use crate::object::ADOPT;
 
 /// Whether `spec` is known to generate values. A periodic template in a ConfigMap shows that only when it is rendered.
 pub(crate) fn generates(spec: &Spec) -> bool {

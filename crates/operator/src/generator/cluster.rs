@@ -11,8 +11,8 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use serde_json::Value as Json;
 
 use super::{CLUSTER_GENERATORS, Resolved, Unresolved, find, read_spec};
-use crate::shared::Shared;
-use crate::view::View;
+use crate::context::shared::Shared;
+use crate::context::view::View;
 
 /// The member of a recorded generator that names its ClusterGenerator, if that shares its administrator.
 const ORIGIN: &str = "clusterGenerator";

@@ -9,7 +9,7 @@ use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_resolver::{Error, ErrorKind};
 
 use super::{Resolved, Run, Unresolved, resolve};
-use crate::view::View;
+use crate::context::view::View;
 
 /// The generators of a spec, by the index of their entry.
 pub(crate) type Generators = BTreeMap<usize, Result<Resolved, Unresolved>>;

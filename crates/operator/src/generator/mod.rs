@@ -20,9 +20,9 @@ use coffer_runtime::events::Reference;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
+use crate::context::shared::Shared;
+use crate::context::view::View;
 use crate::generator_state::{self, GeneratorName, Holder, Note, State, UNCONFIRMED};
-use crate::shared::Shared;
-use crate::view::View;
 
 pub(crate) use self::entries::{Generators, Issuer, resolve_all};
 pub(crate) use self::run::{Delivery, Reserved, Run, Undelivered, observe};
@@ -232,7 +232,7 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
         Ok(Some(object)) if object.metadata.name.is_some() => {
             view.note_unknown_fields(resource, &object);
             if resource.namespaced && !is_local(resource.kind) {
-                let about = crate::object::reference(
+                let about = crate::api::object::reference(
                     resource,
                     key,
                     object.metadata.uid.as_deref().unwrap_or_default(),

@@ -13,10 +13,11 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use crate::external_secret::machine::Received;
+use crate::api::conditions::Received;
+use crate::context::view::View;
 use crate::generator_state::State;
-use crate::push_secret::{Copies, guards};
-use crate::view::View;
+use crate::push_record::copies::Copies;
+use crate::push_record::guards;
 
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
 pub(crate) const READ_DELAY: i64 = 60;

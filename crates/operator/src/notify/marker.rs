@@ -4,20 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_model::annotations::NOTIFIED;
-use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
-use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::{Outcome, QueueConfig, Work, WorkQueue};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use serde::de::IgnoredAny;
-use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::matching;
 use super::message::Change;
-use crate::shared::{FIELD_MANAGER, Shared};
+use crate::api::refresh::{may_refresh, request_refresh};
+use crate::context::shared::Shared;
 
 /// Requests to the API server at once.
 const CONCURRENT: usize = 8;
@@ -38,17 +35,6 @@ pub(super) struct Counts {
     pub(super) matched: usize,
     /// Those whose spec does not allow it.
     pub(super) skipped: usize,
-}
-
-/// Makes `object` refresh with a fresh read. The caller checks [`matching::may_refresh`].
-pub(crate) async fn request_refresh(shared: &Shared, object: &ExternalSecret) -> Result<(), ApiError> {
-    let now = shared.clock.now().to_string();
-    let patch = json!({"metadata": {"uid": object.uid, "annotations": {NOTIFIED: now}}});
-    shared
-        .api
-        .merge_patch::<IgnoredAny>(&EXTERNAL_SECRETS, &object.key, "", &patch, FIELD_MANAGER)
-        .await
-        .map(drop)
 }
 
 impl Marker {
@@ -135,7 +121,7 @@ impl Marker {
 
     fn may_refresh(&self, object: &ExternalSecret) -> bool {
         let now = self.shared.clock.now();
-        !object.deleting && object.spec.as_ref().is_ok_and(|spec| matching::may_refresh(spec, now))
+        !object.deleting && object.spec.as_ref().is_ok_and(|spec| may_refresh(spec, now))
     }
 
     fn count(&self, result: &str) {

@@ -7,19 +7,10 @@ use std::sync::Arc;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::Read;
 use coffer_providers::registry;
-use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
-use coffer_types::time::Timestamp;
 
 use super::message::{Change, Origin};
-
-/// Whether a notification may bring the next refresh forward. It never overrides a refresh policy or a sync
-/// window, and never regenerates a password.
-pub(crate) fn may_refresh(spec: &Spec, now: Timestamp) -> bool {
-    spec.is_periodic()
-        && !spec.has_generators()
-        && spec.windows.as_ref().is_none_or(|windows| windows.blocked_for(now).is_none())
-}
 
 /// Whether `object` reads one of the changed secrets.
 pub(super) fn reads(
@@ -63,6 +54,7 @@ mod tests {
     use serde_json::{Value as Json, json};
 
     use super::*;
+    use crate::api::refresh::may_refresh;
 
     const ARN: &str = "arn:aws:secretsmanager:eu-west-1:012345678901:secret:prod/db-a1b2c3";
 

@@ -28,12 +28,10 @@ use tokio_util::sync::CancellationToken;
 
 use self::limit::Bucket;
 use self::marker::Marker;
-pub(crate) use self::marker::request_refresh;
-pub(crate) use self::matching::may_refresh;
 use self::message::Message;
 use self::tokens::TokenFile;
-use crate::metrics::NotificationMetrics;
-use crate::shared::Shared;
+use crate::context::metrics::NotificationMetrics;
+use crate::context::shared::Shared;
 
 /// The endpoint's path.
 pub const PATH: &str = "/notify";

@@ -6,8 +6,8 @@ use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use serde::Serialize;
 
 use super::{Entry, Verdict};
+use crate::context::view::View;
 use crate::generator::CLUSTER_GENERATORS;
-use crate::view::View;
 
 /// A field that this operator would ignore.
 #[derive(Debug, Clone, Serialize)]

@@ -3,7 +3,6 @@
 //!
 //! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
 
-mod children;
 mod difference;
 mod fields;
 mod own_secrets;
@@ -12,27 +11,24 @@ mod rehearse;
 
 use std::sync::Arc;
 
-use coffer_model::Object;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
-use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS};
-use coffer_runtime::informer::{Informer, Kept};
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, SECRETS};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
 
-use crate::caches::{keep_namespace, keep_secret, keep_store};
-use crate::external_secret::login;
-use crate::metrics::Metrics;
-use crate::view::View;
-use crate::wire;
-use crate::{OperatorConfig, Options, cluster, options};
-
-pub use self::children::{ChildChange, ChildEntry};
 pub use self::fields::UnknownField;
 use self::own_secrets::Demands;
 pub use self::own_secrets::OwnSecrets;
-pub use self::push::{Action, Effect, PushEntry};
-pub use crate::reliant::ReliantObject;
+use crate::api::lookup::list;
+pub use crate::cluster::planned::{ChildChange, ChildEntry};
+use crate::context::caches::{keep_namespace, keep_secret, keep_store};
+use crate::context::metrics::Metrics;
+pub use crate::context::reliant::ReliantObject;
+use crate::context::view::View;
+use crate::external_secret::login;
+pub use crate::push_secret::planned::{Action, Effect, PushEntry};
+use crate::{OperatorConfig, Options, cluster, options};
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -239,28 +235,4 @@ async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
     list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
     list(view, &SECRETS, "", &caches.secrets, keep_secret).await
-}
-
-/// Fills `cache` once, without retrying or watching.
-pub(crate) async fn list<T>(
-    view: &View,
-    resource: &Resource,
-    namespace: &str,
-    cache: &Informer<T>,
-    keep: impl Fn(Object) -> Option<Kept<T>>,
-) -> Result<(), ApiError> {
-    let metadata_only = [SECRETS, NAMESPACES].contains(resource);
-    let mut pages = wire::source(view.api.client(), resource, namespace).pages().metadata_only(metadata_only);
-    let explain = |error: kube::Error| {
-        let error = ApiError::from(error);
-        ApiError { message: format!("cannot list {}: {error}", resource.plural), ..error }
-    };
-    let mut listed = Vec::new();
-    while let Some(object) = pages.next().await.map_err(explain)? {
-        view.note_unknown_fields(resource, &object);
-        listed.extend(keep(object));
-    }
-    cache.fill(listed);
-    view.unknown_fields.forget_defaults().await;
-    Ok(())
 }

@@ -9,11 +9,12 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use crate::denial::is_denial;
+use crate::api::denial::is_denial;
+use crate::context::view::View;
 use crate::generated::writer;
 use crate::internal::{self, GENERATED, REPLACED};
-use crate::push_secret::{self, PushSecret};
-use crate::view::View;
+use crate::push_record::object::PushSecret;
+use crate::push_secret;
 
 const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
 const PERMISSIONS: &str = "The plan needs create on Secrets, for dry runs, and list on ResourceQuotas";

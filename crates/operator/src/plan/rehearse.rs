@@ -19,6 +19,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::OnceCell;
 
 use super::{Entry, Verdict, difference};
+use crate::context::view::View;
 use crate::external_secret::decide::{Action, Decision, decide};
 use crate::external_secret::machine::{self, Ending, Snapshot, Why};
 use crate::external_secret::observe::{self, Observed, Target};
@@ -27,7 +28,6 @@ use crate::external_secret::refusal::{Hold, Refusal, named};
 use crate::external_secret::{generic, restored, rotation, target};
 use crate::generated::{NextGeneration, probe, writer};
 use crate::generator::{self, Generators, Unresolved};
-use crate::view::View;
 
 const NOT_MANAGED: &str = "this operator would ignore it; see --controller-class, --namespace and --enable-cluster-store-reconciler";
 

@@ -7,19 +7,19 @@ use coffer_providers::contract::{Leftover, SecretMap};
 use coffer_runtime::events::Severity;
 use serde_json::json;
 
-use super::address::grouped;
-use super::copies;
 use super::decide::{Decision, Step};
 use super::deletion::{Proof, Removal};
-use super::error::{Error, Refusal};
-use super::generation::GenerationStamp;
-use super::ledger::{Ownership, Receipt, Tokens};
 use super::observed::{Content, Marker, Target, WayBack};
 use super::remote::Remote;
 use super::status::StatusWriter;
 use super::stores::Stores;
 use super::values::{GENERATOR_STATE_KEY, subject};
 use crate::generator::Run;
+use crate::push_record::address::grouped;
+use crate::push_record::copies;
+use crate::push_record::error::{Error, Refusal};
+use crate::push_record::generation::GenerationStamp;
+use crate::push_record::ledger::{Ownership, Receipt, Tokens};
 
 const LEFT: &str = "LeftInStore";
 const REPLACED: &str = "ValueReplaced";
@@ -167,7 +167,7 @@ impl Actor<'_, '_> {
         if !copy.is_empty() {
             let view = self.stores.view;
             let labels = view.own_labels(&self.stores.object.meta.labels);
-            match crate::replaced::keep(view, &subject(&self.stores.object), &copy, &labels).await {
+            match crate::internal::replaced::keep(view, &subject(&self.stores.object), &copy, &labels).await {
                 Ok(name) => {
                     for (target, key) in copied {
                         let way_back = match &name {

@@ -17,25 +17,27 @@ use coffer_types::time::rfc3339;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::error::Error;
 use super::import::import;
-use super::ledger::Ledger;
-use super::object::{ERRORED, FINALIZER, PUSH_SECRETS, PushSecret, SOURCE_DELETED};
 use super::orphaning::Cascade;
 use super::queue::{PushSecrets, Task};
 use super::reconcile::{Finished, Reconcile};
 use super::remote::store_version;
+use super::source;
 use super::status::StatusWriter;
 use super::stores::Stores;
 use super::values::{GENERATOR_STATE_KEY, has_record};
-use super::{copies, source};
-use crate::caches::SecretMeta;
-use crate::external_secret::status::set_condition;
-use crate::metrics::KindMetrics;
-use crate::object::{finalizer_patch, reference, retry};
-use crate::shared::{FIELD_MANAGER, Shared};
-use crate::watches::Watches;
-use crate::{cluster, expiry, shutdown};
+use crate::api::conditions::set_condition;
+use crate::api::object::{finalizer_patch, reference, retry};
+use crate::cluster;
+use crate::context::caches::SecretMeta;
+use crate::context::metrics::KindMetrics;
+use crate::context::shared::{FIELD_MANAGER, Shared};
+use crate::context::watches::Watches;
+use crate::context::{schedule, shutdown};
+use crate::push_record::copies;
+use crate::push_record::error::Error;
+use crate::push_record::ledger::Ledger;
+use crate::push_record::object::{ERRORED, FINALIZER, PUSH_SECRETS, PushSecret, SOURCE_DELETED};
 
 /// Keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
@@ -113,7 +115,7 @@ impl Controller {
         let key = ObjectKey::new(&about.namespace, &about.name);
         result
             .unwrap_or(Ok(Outcome::Done))
-            .inspect(|_| crate::object::updated(&self.shared, &about.kind, &key))
+            .inspect(|_| crate::api::object::updated(&self.shared, &about.kind, &key))
             .unwrap_or_else(|error| retry(&self.shared, &about, &error))
     }
 
@@ -365,7 +367,7 @@ impl Controller {
     /// failure may say more, so it stays.
     async fn watch_expiry(&self, key: &ObjectKey, outcome: Outcome) -> Result<Outcome, ApiError> {
         let Some(object) = self.all.cache.get(key).filter(|it| !it.has_failed()) else { return Ok(outcome) };
-        let wait = object.ledger.expiry().map(|(_, time)| expiry::span(self.shared.clock.now(), time));
+        let wait = object.ledger.expiry().map(|(_, time)| schedule::span(self.shared.clock.now(), time));
         if let Some(message) = self.expired(&object.ledger) {
             if !object.has_reason(EXPIRED) {
                 let status = self.report(&object, (false, EXPIRED, &message));
@@ -430,7 +432,7 @@ impl Controller {
         let severity = if matches!(reason, ERRORED | EXPIRED) { Severity::Warning } else { Severity::Normal };
         self.all.event(meta, severity, reason, message);
         if ready.0 {
-            self.shared.probes.syncs.succeeded(&crate::probes::subject("PushSecret", &meta.key()));
+            self.shared.probes.syncs.succeeded(&crate::context::probes::subject("PushSecret", &meta.key()));
         }
         let conditions = set_condition(&object.status.conditions, "Ready", ready, self.shared.clock.now());
         for condition in &conditions {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::deletion::{self, Removal};
-use super::error::{Error, Refusal};
-use super::ledger::{Ownership, Receipt};
-use super::object::PushSecret;
 use super::observed::{Content, Marker, Observed, Stored, Target, Value, WayBack};
+use crate::push_record::error::{Error, Refusal};
+use crate::push_record::ledger::{Ownership, Receipt};
+use crate::push_record::object::PushSecret;
 
 pub(super) struct Decision<'a> {
     pub(super) steps: Vec<(&'a Target, Step)>,

@@ -1,9 +1,9 @@
 //! A value is deleted only with a receipt, unchanged and unwanted. Pure.
 
-use super::address::Location;
-use super::error::Error;
-use super::ledger::{Ownership, Receipt};
 use super::observed::{Content, Marker, Observed, Occasion, Stored, Unwanted, User, Want};
+use crate::push_record::address::Location;
+use crate::push_record::error::Error;
+use crate::push_record::ledger::{Ownership, Receipt};
 
 /// What becomes of an address that the spec no longer wants.
 pub(super) enum Removal<'a> {

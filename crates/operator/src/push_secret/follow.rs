@@ -7,7 +7,7 @@ use coffer_model::eso::push_secret::SecretSource;
 use coffer_runtime::api::ObjectKey;
 use parking_lot::Mutex;
 
-use super::object::PushSecret;
+use crate::push_record::object::PushSecret;
 
 /// The least time from one push to the next that its source causes. It bounds the calls for a busy source, and
 /// for a PushSecret that leads back to its own source.

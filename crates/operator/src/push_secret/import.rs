@@ -8,11 +8,11 @@ use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::generation::GenerationStamp;
-use super::ledger::{Ownership, Receipt};
-use super::object::PushSecret;
-use crate::object::FORCE_SYNC;
-use crate::view::View;
+use crate::api::object::FORCE_SYNC;
+use crate::context::view::View;
+use crate::push_record::generation::GenerationStamp;
+use crate::push_record::ledger::{Ownership, Receipt};
+use crate::push_record::object::PushSecret;
 
 /// Stands for a request that has yet to be served. As the name of a generator, it matches none.
 const OUTDATED: &str = "outdated";

@@ -10,24 +10,17 @@
 //! only with their `generation`. `docs/syncing/push-secrets.md` states the invariants.
 
 mod act;
-mod address;
 pub(crate) mod controller;
-mod copies;
 mod decide;
 mod deletion;
-mod entries;
-mod error;
 mod follow;
-mod generation;
-pub(crate) mod guards;
 mod import;
-mod ledger;
 mod locks;
-mod object;
 mod observe;
 mod observed;
 mod offline;
 mod orphaning;
+pub(crate) mod planned;
 mod queue;
 mod reconcile;
 mod rehearse;
@@ -39,7 +32,5 @@ mod users;
 mod values;
 
 pub(crate) use self::values::subject;
-pub(crate) use copies::Copies;
-pub(crate) use object::{PUSH_SECRETS, PushSecret, generates_once, rarely_generates};
 pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;

@@ -14,18 +14,18 @@ use coffer_template::{Limit, Meter};
 use tokio::sync::OwnedMutexGuard;
 
 use super::decide::{exists, stays};
-use super::entries::{self, EntryError, Write};
-use super::error::{Error, Refusal};
-use super::ledger::{Ownership, Receipt};
 use super::locks::Locks;
-use super::object::{PushSecret, SOURCE_DELETED};
 use super::observed::{Content, Marker, Observed, Occasion, Stored, Target, Unwanted, User, Value};
 use super::remote::Remote;
 use super::source::Source;
 use super::stores::Stores;
 use super::users;
 use super::values::Values;
-use crate::caches::Stale;
+use crate::context::caches::Stale;
+use crate::push_record::entries::{self, EntryError, Write};
+use crate::push_record::error::{Error, Refusal};
+use crate::push_record::ledger::{Ownership, Receipt};
+use crate::push_record::object::{PushSecret, SOURCE_DELETED};
 
 const UNREAD: Stored = Stored { content: Content::Unknown, marker: Marker::NotRequired };
 

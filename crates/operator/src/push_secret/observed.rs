@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use coffer_providers::contract::SourceSecret;
 
-use super::address::Location;
-use super::error::{Error, OtherPushSecret, Refusal};
-use super::ledger::Receipt;
-use super::object::PushSecret;
+use crate::push_record::address::Location;
+use crate::push_record::error::{Error, OtherPushSecret, Refusal};
+use crate::push_record::ledger::Receipt;
+use crate::push_record::object::PushSecret;
 
 pub(super) struct Observed {
     pub(super) object: Arc<PushSecret>,

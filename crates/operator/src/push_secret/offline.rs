@@ -7,8 +7,9 @@ use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use super::object::parse_spec;
-use super::{entries, source};
+use super::source;
+use crate::push_record::entries;
+use crate::push_record::object::parse_spec;
 
 /// One value that a PushSecret would write.
 #[non_exhaustive]

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use coffer_runtime::api::{Api, ApiError};
 use parking_lot::Mutex;
 
-use super::object::PUSH_SECRETS;
-use crate::cascade::Propagation;
-use crate::object::Meta;
+use crate::api::cascade::Propagation;
+use crate::api::object::Meta;
+use crate::push_record::object::PUSH_SECRETS;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cascade {

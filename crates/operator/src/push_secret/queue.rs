@@ -10,15 +10,15 @@ use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::queue::{Urgency, WorkQueue};
 use serde_json::Value as Json;
 
-use super::address::Location;
 use super::follow::Followed;
-use super::ledger::Ownership;
 use super::locks::Locks;
-use super::object::{PUSH_SECRETS, PushSecret};
 use super::orphaning::Deletions;
-use crate::caches::SecretMeta;
-use crate::object::{Meta, kept};
-use crate::shared::Shared;
+use crate::api::object::{Meta, kept};
+use crate::context::caches::SecretMeta;
+use crate::context::shared::Shared;
+use crate::push_record::address::Location;
+use crate::push_record::ledger::Ownership;
+use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Task {

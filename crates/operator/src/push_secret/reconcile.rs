@@ -8,11 +8,8 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::act::Actor;
-use super::copies;
 use super::decide::decide;
 use super::deletion::Removal;
-use super::error::Error;
-use super::object::{ERRORED, PUSH_SECRETS, PushSecret};
 use super::observe::Observer;
 use super::observed::{Observed, Occasion, Value};
 use super::queue::PushSecrets;
@@ -21,6 +18,9 @@ use super::stores::Stores;
 use crate::generator::{Delivery, Run};
 use crate::generator_state::Holder;
 use crate::internal;
+use crate::push_record::copies;
+use crate::push_record::error::Error;
+use crate::push_record::object::{ERRORED, PUSH_SECRETS, PushSecret};
 
 /// How a push has ended without an error.
 pub(super) enum Finished {

@@ -9,17 +9,17 @@ use tokio_util::sync::CancellationToken;
 use super::act::by_secret;
 use super::decide::{Step, decide};
 use super::deletion::{Reason, Removal};
-use super::error::{Error, Refusal};
 use super::import::import;
-use super::ledger::Receipt;
-use super::object::{PUSH_SECRETS, PushSecret};
 use super::observe::Observer;
 use super::observed::{Content, Observed, Occasion, Target, Value, WayBack};
 use super::orphaning;
+use super::planned::{Action, Effect, PushEntry};
 use super::stores::Stores;
-use crate::object::kept;
-use crate::plan::{Action, Effect, PushEntry};
-use crate::view::View;
+use crate::api::object::kept;
+use crate::context::view::View;
+use crate::push_record::error::{Error, Refusal};
+use crate::push_record::ledger::Receipt;
+use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 
 pub(crate) async fn rehearse(
     view: &View,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
-    self, Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef,
-    RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
+    self, Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, RemoteKey,
+    RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
 };
 use coffer_resolver::stores::{Store, Writable};
 use coffer_types::SecretBytes;
@@ -16,15 +16,16 @@ use coffer_types::time::Clock;
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
-use super::address::Location;
 use super::deletion::Proof;
-use super::error::Error;
-use super::guards;
-use super::ledger::Receipt;
 use super::observed::{Content, Marker, Stored, Target, WayBack};
-use crate::object::Meta;
-use crate::shutdown::within;
-use crate::view::View;
+use crate::api::object::Meta;
+use crate::context::shutdown::within;
+use crate::context::view::View;
+use crate::push_record::address::Location;
+use crate::push_record::entries::destination;
+use crate::push_record::error::Error;
+use crate::push_record::guards;
+use crate::push_record::ledger::Receipt;
 
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
 /// wait for a timeout ahead of the other stores.
@@ -375,12 +376,6 @@ fn reference(entry: &Entry, version: String) -> RemoteRef {
     let to = &entry.route.remote_ref;
     let remote = RemoteKey { key: to.remote_key.clone(), version, metadata: false };
     RemoteRef { remote, property: to.property.clone() }
-}
-
-pub(super) fn destination(entry: &Entry) -> Destination {
-    let to = &entry.route.remote_ref;
-    let remote = PushRef { key: to.remote_key.clone(), property: to.property.clone() };
-    Destination::new(remote, &entry.route.secret_key, entry.metadata.clone())
 }
 
 fn push<'a>(secret: &'a SourceSecret, to: &'a Destination) -> Push<'a> {

@@ -16,12 +16,12 @@ use coffer_runtime::informer;
 use coffer_template::{Draws, Engine, Meter};
 use kube::api::{ListParams, ObjectMeta};
 
-use super::error::Error;
-use super::ledger::{Input, Ownership, Tokens};
-use super::object::PushSecret;
-use crate::lookup::secret_pages;
-use crate::view::View;
-use crate::wire;
+use crate::api::lookup::secret_pages;
+use crate::api::wire;
+use crate::context::view::View;
+use crate::push_record::error::Error;
+use crate::push_record::ledger::{Input, Ownership, Tokens};
+use crate::push_record::object::PushSecret;
 
 /// A Secret or the output of a generator, with what a receipt says about it.
 #[derive(Clone, Default)]

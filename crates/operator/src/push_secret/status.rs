@@ -6,14 +6,14 @@ use coffer_model::Object;
 use coffer_runtime::api::ApiError;
 use serde_json::{Value as Json, json};
 
-use super::copies;
-use super::generation::GenerationStamp;
-use super::ledger::{Input, Ledger, Ownership, Receipt};
-use super::object::{FINALIZER, PUSH_SECRETS, PushSecret};
 use super::observed::Want;
 use super::queue::PushSecrets;
-use crate::object::merge_diff;
-use crate::shared::FIELD_MANAGER;
+use crate::api::object::merge_diff;
+use crate::context::shared::FIELD_MANAGER;
+use crate::push_record::copies;
+use crate::push_record::generation::GenerationStamp;
+use crate::push_record::ledger::{Input, Ledger, Ownership, Receipt};
+use crate::push_record::object::{FINALIZER, PUSH_SECRETS, PushSecret};
 
 /// Each conflict means another write to the object. After so many, the reconcile is retried instead.
 const CONFLICTS: usize = 5;

@@ -11,13 +11,13 @@ use coffer_resolver::stores::Store;
 use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
-use super::address::Location;
-use super::entries::{self, Write};
-use super::error::Error;
-use super::ledger::Receipt;
-use super::object::PushSecret;
 use super::remote::Remote;
-use crate::view::View;
+use crate::context::view::View;
+use crate::push_record::address::Location;
+use crate::push_record::entries::{self, Write};
+use crate::push_record::error::Error;
+use crate::push_record::ledger::Receipt;
+use crate::push_record::object::PushSecret;
 
 pub(super) struct Stores<'a> {
     pub(super) view: &'a View,

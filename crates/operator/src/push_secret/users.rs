@@ -10,13 +10,13 @@ use coffer_runtime::api::ObjectKey;
 use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 
-use super::error::{Error, OtherPushSecret};
-use super::ledger::{Ownership, Receipt};
-use super::object::PushSecret;
 use super::observed::{Target, User, Want};
 use super::source;
 use super::stores::Stores;
-use crate::external_secret::machine::DELETED;
+use crate::api::conditions::DELETED;
+use crate::push_record::error::{Error, OtherPushSecret};
+use crate::push_record::ledger::{Ownership, Receipt};
+use crate::push_record::object::PushSecret;
 
 /// A living PushSecret that has written to the address of `target`.
 pub(super) fn rival(

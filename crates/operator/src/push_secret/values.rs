@@ -12,15 +12,15 @@ use coffer_resolver::render::TemplateSources;
 use coffer_runtime::api::ObjectKey;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-use super::error::Error;
-use super::generation::GenerationStamp;
-use super::ledger::Receipt;
-use super::object::{PUSH_SECRETS, PushSecret};
 use super::observed::Value;
 use super::source::{self, Source};
+use crate::context::view::View;
 use crate::generated::{self, Class, Record, Section};
 use crate::generator::{self, Resolved, Run};
-use crate::view::View;
+use crate::push_record::error::Error;
+use crate::push_record::generation::GenerationStamp;
+use crate::push_record::ledger::Receipt;
+use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 
 /// ESO's key for the GeneratorStates of a PushSecret.
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";

@@ -18,9 +18,9 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{PATIENCE, ROTATIONS};
-use crate::denial;
+use crate::api::denial;
+use crate::context::shared::Shared;
 use crate::internal::FIELD_MANAGER;
-use crate::shared::Shared;
 
 /// After this time, it notices a deleted object, a new CRD or a new permission.
 const REREAD: Duration = Duration::from_secs(300);

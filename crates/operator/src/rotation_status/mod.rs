@@ -32,7 +32,8 @@ pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status 
     owner.target = object.target().name;
     owner.ready = Condition::ready(&object.status.conditions);
     let failed = owner.ready.filter(|it| !it.holds()).and_then(|it| it.last_transition_time.parse().ok());
-    owner.has_lasting_failure = failed.is_some_and(|since| PATIENCE <= crate::expiry::span(since, now));
+    owner.has_lasting_failure =
+        failed.is_some_and(|since| PATIENCE <= crate::context::schedule::span(since, now));
     owner.is_paused = rotation::is_paused(&object.annotations);
     owner.is_pending = is_edited
         || record.synced != object.status.synced

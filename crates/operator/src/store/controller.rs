@@ -19,10 +19,10 @@ use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::caches::SecretMeta;
-use crate::external_secret::status::set_condition;
-use crate::object::{reference, requests_refresh};
-use crate::shared::{FIELD_MANAGER, Shared};
+use crate::api::conditions::set_condition;
+use crate::api::object::{reference, requests_refresh};
+use crate::context::caches::SecretMeta;
+use crate::context::shared::{FIELD_MANAGER, Shared};
 
 const IGNORE_MAINTENANCE: &str = "external-secrets.io/ignore-maintenance-checks";
 
@@ -126,7 +126,7 @@ impl Controller {
         outcome
     }
 
-    fn metrics(&self, key: &StoreKey) -> &crate::metrics::KindMetrics {
+    fn metrics(&self, key: &StoreKey) -> &crate::context::metrics::KindMetrics {
         let metrics = &self.shared.metrics;
         if key.cluster { &metrics.cluster_secret_store } else { &metrics.secret_store }
     }
@@ -165,17 +165,19 @@ impl Controller {
             self.event(&store, Severity::Warning, "InvalidRetrySettings", warning);
         }
         if !verdict.failed {
-            self.shared.probes.syncs.succeeded(&crate::probes::subject(kind, &object));
+            self.shared.probes.syncs.succeeded(&crate::context::probes::subject(kind, &object));
         } else if self.shared.probes.sync_failed(kind, &object, &verdict.event.1) {
             tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
         }
         match self
             .write(&store, &verdict)
             .await
-            .inspect(|()| crate::object::updated(&self.shared, kind, &object))
+            .inspect(|()| crate::api::object::updated(&self.shared, kind, &object))
         {
             Ok(()) if verdict.failed => Outcome::Retry,
-            Ok(()) => Outcome::After(crate::schedule::period(key, interval, self.shared.clock.now())),
+            Ok(()) => {
+                Outcome::After(crate::context::schedule::period(key, interval, self.shared.clock.now()))
+            }
             Err(outcome) => outcome,
         }
     }
@@ -276,7 +278,7 @@ impl Controller {
             Ok(_) => Ok(()),
             Err(error) if error.is_not_found() => Err(Outcome::Done),
             Err(error) => {
-                Err(crate::object::retry(&self.shared, &reference(resource, &key, &store.uid), &error))
+                Err(crate::api::object::retry(&self.shared, &reference(resource, &key, &store.uid), &error))
             }
         }
     }

@@ -8,7 +8,7 @@ use coffer_model::annotations::login::CHECK;
 use coffer_providers::reliance;
 use coffer_runtime::api::{ObjectKey, Resource};
 
-use crate::view::View;
+use crate::context::view::View;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 

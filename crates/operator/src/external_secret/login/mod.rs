@@ -14,10 +14,10 @@ use coffer_runtime::api::SECRETS;
 pub(super) use self::setting::Setting;
 use self::setting::{Authority, Login};
 use super::target::Wanted;
-use crate::expiry;
+use crate::context::schedule;
+use crate::context::view::View;
 use crate::generated::{Generation, writer};
 use crate::generator::Resolved;
-use crate::view::View;
 
 /// During a pause, the present credential is tried after a tenth of the time so far, within these limits.
 const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
@@ -167,7 +167,7 @@ impl Change {
             present: present.map(|it| Probe::Generated(by.clone(), it.values.clone())),
             is_revocable: new.revocable,
             is_repair: false,
-            lifetime: new.credential.as_ref().and_then(|it| Some(expiry::span(it.since, it.term?.expires))),
+            lifetime: new.credential.as_ref().and_then(|it| Some(schedule::span(it.since, it.term?.expires))),
             present_state: present.and_then(|it| Some(it.credential.as_ref()?.state.clone())),
         })
     }

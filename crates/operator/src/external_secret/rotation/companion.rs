@@ -17,9 +17,9 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use super::machine;
+use crate::api::object::is_no_request;
 use crate::external_secret::requests;
 use crate::external_secret::target::controller_reference;
-use crate::object::is_no_request;
 
 /// The API server's limit for the data of a Secret.
 const MAX_BYTES: usize = 1 << 20;

@@ -7,9 +7,9 @@ use coffer_model::annotations::rotation::is_paused;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::time::Timestamp;
 
+use crate::context::schedule;
 use crate::expiry::{self, Share};
 use crate::generated::writer;
-use crate::schedule;
 
 /// When the interval or an expiry will next cause an issue. Only its store knows that of a stored value.
 pub(super) fn next_issue(

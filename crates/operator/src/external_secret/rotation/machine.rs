@@ -8,6 +8,7 @@ use coffer_model::annotations::rotation::{Fate, Generation, Rotation, Stage};
 use coffer_types::time::Timestamp;
 
 use super::held::{self, Deadlines};
+use crate::context::schedule;
 use crate::credential::decide::{self, Hold, Phase, Revocable, decide};
 use crate::expiry;
 use crate::external_secret::holder_search::Report;
@@ -297,7 +298,7 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Recorded
     let terms = Vec::from_iter(terms);
     generation.expires = terms.iter().map(|term| term.expires).min();
     let failing = terms.iter().filter(|term| term.failing).filter_map(|term| {
-        let granted = expiry::span(term.renewed.unwrap_or(generation.delivered), term.expires);
+        let granted = schedule::span(term.renewed.unwrap_or(generation.delivered), term.expires);
         term.expires.checked_sub(LAST_CALL.min(granted / 3)).ok()
     });
     generation.lapsing = failing.min();
@@ -314,7 +315,7 @@ pub(super) fn urgency(record: &Rotation) -> Option<Timestamp> {
         .partition(|it| it.failed || it.interrupted);
     let time = |it: &Generation| {
         let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
-        let call = end.checked_sub(LAST_CALL.min(expiry::span(delivered, end) / 2)).ok()?;
+        let call = end.checked_sub(LAST_CALL.min(schedule::span(delivered, end) / 2)).ok()?;
         // A restart gains nothing if the new lease is about to lapse too.
         Some(
             it.lapsing

@@ -44,11 +44,11 @@ use super::copies::Follower;
 use super::holder_search::{Report, Visit, Visitor};
 use super::machine::{REJECTED, has_reason};
 use super::{failing, target};
-use crate::denial::{is_denial, without_rendered_text};
+use crate::api::denial::{is_denial, without_rendered_text};
+use crate::context::shared::FIELD_MANAGER;
 use crate::generated::provenance::{self, Provenance};
 use crate::generator::Reserved;
 use crate::holders::{Inquiry, Rotations};
-use crate::shared::FIELD_MANAGER;
 
 const UNCOVERED: &str = "the operator's --rotation-namespaces does not include this namespace, and no --rotation-namespace-selector matches it";
 

@@ -14,12 +14,12 @@ use serde_json::Value as Json;
 
 use super::machine::Recorded;
 use super::{Case, Failure};
+use crate::context::shared::FIELD_MANAGER;
 use crate::credential::decide::Revocable;
 use crate::external_secret::controller::Controller;
 use crate::generator::{self, Run};
 use crate::generator_state::{GENERATOR_STATES, Holder, State};
 use crate::saved::Saved;
-use crate::shared::FIELD_MANAGER;
 
 /// By their names.
 pub(super) type States = BTreeMap<String, Recorded>;

@@ -13,7 +13,8 @@ use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 
 use super::companion::{self, Companion, Delivered};
-use crate::denial::is_denial;
+use crate::api::denial::is_denial;
+use crate::context::shared::FIELD_MANAGER;
 use crate::external_secret::controller::Controller;
 use crate::external_secret::login::Setting;
 use crate::external_secret::produce::Product;
@@ -21,7 +22,6 @@ use crate::external_secret::target::Own;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator_state::{GENERATOR_STATES, State};
-use crate::shared::FIELD_MANAGER;
 use crate::{credential, generator};
 
 /// The proof that a generation is still valid, and that the companion has the values which it replaces.

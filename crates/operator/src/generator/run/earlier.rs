@@ -13,11 +13,11 @@ use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use super::{Issued, Run};
+use crate::context::schedule;
 use crate::credential::decide::{Facts, Hold, Phase, decide};
-use crate::expiry;
 use crate::generator::readers::{self, Lag, Readers};
 use crate::generator_state::{self, Holder, State, with_readers};
-use crate::push_secret::Copies;
+use crate::push_record::copies::Copies;
 
 /// The GeneratorStates that no delivery retires.
 #[derive(Clone, Default)]
@@ -179,7 +179,7 @@ Vec::new()
     /// Whether a credential has been in use for so long that its pods have let go of its predecessor.
     pub(super) fn has_served(&self, issued: Timestamp, interval: Duration) -> bool {
         let wait = interval.saturating_sub(self.shared.settings.generator_gc_grace_period);
-        wait <= expiry::span(issued, self.shared.clock.now())
+        wait <= schedule::span(issued, self.shared.clock.now())
     }
 
     pub(super) fn readers(
@@ -238,7 +238,7 @@ Vec::new()
             state.confirmed && state.owner_key == owner_key && (is_of_owner(state) || !self.spared.is_zero())
         });
         // Credentials that expire follow each other faster than the interval, and would pile up.
-        let in_use = self.undelivered.issued.get(key).and_then(|it| Some(expiry::span(it.at, it.due()?)));
+        let in_use = self.undelivered.issued.get(key).and_then(|it| Some(schedule::span(it.at, it.due()?)));
         let spared = in_use.map_or(self.spared, |in_use| in_use.min(self.spared));
         let last =
             confirmed.filter_map(|(state, ..)| state.issued).filter(|it| self.has_served(*it, spared)).max();

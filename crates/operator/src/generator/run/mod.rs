@@ -32,12 +32,12 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::earlier::Reserved;
 use self::error::Error;
 use super::Resolved;
+use crate::context::schedule;
+use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::credential::decide::{Facts, Hold, Phase, decide};
 use crate::expiry::{self, Share};
 use crate::generator_state::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
 use crate::saved::Saved;
-use crate::schedule;
-use crate::shared::{FIELD_MANAGER, Shared};
 
 /// What became of the values of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

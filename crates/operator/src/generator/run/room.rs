@@ -16,7 +16,7 @@ use crate::credential::decide::{Facts, Phase, decide};
 use crate::generated::writer;
 use crate::generator::{Resolved, is_emergency};
 use crate::generator_state::{self, GENERATOR_STATES, SURVEY_WANTED, State};
-use crate::push_secret::Copies;
+use crate::push_record::copies::Copies;
 use crate::saved::Saved;
 
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);

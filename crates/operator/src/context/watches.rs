@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::Object;
-use coffer_resolver::stores::Store;
-use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
-use coffer_runtime::api::{NAMESPACES, Resource, SECRETS};
+use coffer_resolver::CLUSTER_SECRET_STORES;
+use coffer_runtime::api::Resource;
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_runtime::list_watch::{Event, Update};
@@ -16,15 +15,11 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::de::IgnoredAny;
 use serde_json::json;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::caches::{SecretMeta, keep_namespace, keep_secret, keep_store};
-use crate::generator_state::{self, GENERATOR_STATES, State};
-use crate::object::Meta;
-use crate::shared::Shared;
-use crate::wire::{self, Detail};
-use crate::{external_secret, push_secret, store};
+use super::shared::Shared;
+use crate::api::object::Meta;
+use crate::api::wire::{self, Detail};
 
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -39,104 +34,6 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub(crate) fn spawn(
-        &self,
-        tasks: &mut JoinSet<()>,
-        secrets: &Arc<external_secret::controller::Controller>,
-        stores: &Arc<store::controller::Controller>,
-        pushes: Option<&Arc<push_secret::controller::Controller>>,
-    ) {
-        if let Some(pushes) = pushes {
-            tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
-        }
-        let caches = &self.shared.caches;
-        let (controller, shared) = (secrets.clone(), self.shared.clone());
-        let validations = stores.clone();
-        let keep = move |object| shared.caches.keep_external_secret(object, &shared.resolver.engine);
-        tasks.spawn(self.feed(
-            (&EXTERNAL_SECRETS, Detail::Whole),
-            &caches.external_secrets,
-            keep,
-            move |change| {
-                controller.changed(&change);
-                validations.user_changed(&change);
-            },
-        ));
-
-        for (resource, cache, validated) in [
-            (&SECRET_STORES, &caches.secret_stores, self.shared.settings.secret_stores),
-            (&CLUSTER_SECRET_STORES, &caches.cluster_stores, self.shared.settings.cluster_stores),
-        ] {
-            if !resource.namespaced && !self.namespace.is_empty() {
-                continue;
-            }
-            let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
-            let changed = move |change: Change<'_, Store>| {
-                if let Some(pushes) = &pushes {
-                    pushes.store_changed(&change);
-                }
-                if validated {
-                    stores.changed(&change);
-                }
-                if let Some(store) = &change.new {
-                    secrets.store_changed(store);
-                }
-            };
-            // A withheld watch ends through a token of its own, so that its end is not a fault.
-            let watches = Self { stop: self.stop.child_token(), ..self.clone() };
-            let mut feed = watches.feed((resource, Detail::Whole), cache, keep_store, changed);
-            tasks.spawn(async move {
-                tokio::select! {
-                    () = &mut feed => {}
-                    () = watches.cluster_stores_withheld(), if !resource.namespaced => watches.stop.cancel(),
-                }
-            });
-        }
-
-        let controller = secrets.clone();
-        let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
-        let changed = move |change: Change<'_, SecretMeta>| {
-            if let Some(pushes) = &pushes {
-                pushes.secret_changed(&change);
-            }
-            stores.secret_changed(&change);
-            secrets.secret_changed(&change);
-        };
-        tasks.spawn(self.feed((&SECRETS, Detail::Metadata), &caches.secrets, keep_secret, changed));
-        if self.namespace.is_empty() {
-            tasks.spawn(self.feed(
-                (&NAMESPACES, Detail::Metadata),
-                &caches.namespaces,
-                keep_namespace,
-                move |change| controller.namespace_changed(&change),
-            ));
-        }
-    }
-
-    /// Each namespace is a lane of `queue`. Nothing waits for this watch, because the CRD is optional.
-    pub(crate) fn spawn_generator_states(
-        &self,
-        tasks: &mut JoinSet<()>,
-        credentials: Arc<crate::credential::Controller>,
-        secrets: Arc<external_secret::controller::Controller>,
-    ) {
-        let changed = move |change: Change<'_, State>| {
-            secrets.state_changed(&change);
-            match (&change.old, &change.new) {
-                (Some(old), None) => credentials.removed(change.key, old),
-                _ => credentials.changed(change.key.clone()),
-            }
-        };
-        if self.shared.settings.generator_state {
-            tasks.spawn(self.feed(
-                (&GENERATOR_STATES, Detail::Whole),
-                &self.shared.caches.generator_states,
-                generator_state::keep,
-                changed,
-            ));
-        }
-    }
-
     /// Fails liveness if the watch of `plural` ends before the operator stops.
     pub(crate) fn task(
         &self,
@@ -147,7 +44,7 @@ impl Watches {
     }
 
     /// Keeps `cache` current until the operator stops.
-    fn feed<T: Send + Sync + 'static>(
+    pub(crate) fn feed<T: Send + Sync + 'static>(
         &self,
         (resource, detail): (&Resource, Detail),
         cache: &Arc<Informer<T>>,
@@ -255,7 +152,7 @@ impl Watches {
     }
 
     /// Returns only if ClusterSecretStores are turned off, and their CRD or the permission to list them is missing.
-    async fn cluster_stores_withheld(&self) {
+    pub(crate) async fn cluster_stores_withheld(&self) {
         let path = CLUSTER_SECRET_STORES.path("", "", "") + "?limit=1";
         while !self.shared.settings.cluster_stores
             && let Ok(request) = http::Request::get(&path).body(Vec::new())

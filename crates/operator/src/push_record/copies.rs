@@ -6,18 +6,18 @@ use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::entries::destination;
 use super::ledger::{Ownership, Receipt, Tokens};
 use super::object::{FINALIZER, PUSH_SECRETS, PushSecret};
-use super::remote::destination;
+use crate::api::object::kept;
+use crate::context::shared::FIELD_MANAGER;
+use crate::context::view::View;
 use crate::generator::readers::{Place, READ_DELAY, Reader, Readers};
 use crate::generator_state::{GENERATOR_STATES, Holder, LEFT, NOTE, Note, State, with_readers};
-use crate::object::kept;
-use crate::shared::FIELD_MANAGER;
-use crate::view::View;
 
 impl Tokens {
     /// Those of a receipt of `object` that names none, as from upstream or an earlier release.
-    pub(super) fn unknown(object: &PushSecret, now: Timestamp) -> Self {
+    pub(crate) fn unknown(object: &PushSecret, now: Timestamp) -> Self {
         let pushed = object.pushed().filter(|_| object.writes_once() && !object.has_failed());
         let until = pushed.map_or(now.as_second(), |time| time.as_second() + READ_DELAY);
         Self { until: Some(until), ..Self::default() }
@@ -82,7 +82,7 @@ impl Copies {
 }
 
 /// Where the `receipts` of `object` lead.
-pub(super) fn places_of<'a>(
+pub(crate) fn places_of<'a>(
     view: &View,
     object: &PushSecret,
     receipts: impl IntoIterator<Item = &'a Receipt>,
@@ -101,7 +101,7 @@ fn renders(object: &PushSecret, secret: &str) -> bool {
 }
 
 /// Whether `receipt` names a credential of its source Secret.
-pub(super) fn is_copy(receipt: &Receipt) -> bool {
+pub(crate) fn is_copy(receipt: &Receipt) -> bool {
     receipt.tokens.as_ref().is_some_and(Tokens::has_names)
 }
 
@@ -110,7 +110,7 @@ pub(super) fn is_copy(receipt: &Receipt) -> bool {
 ///
 /// The API server must already show `receipts` as stale or `object` as being deleted. Otherwise two PushSecrets that
 /// give up one address could each rely on the other.
-pub(super) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt]) -> Result<(), ApiError> {
+pub(crate) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt]) -> Result<(), ApiError> {
     if !view.settings.generator_state || !receipts.iter().any(|receipt| is_copy(receipt)) {
         return Ok(());
     }
@@ -138,7 +138,7 @@ pub(super) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt
 
 /// Records who has read credentials from the addresses of `receipts`, whose values `object` is about to delete.
 /// Nothing else would show those readers afterwards.
-pub(super) async fn note_readers(
+pub(crate) async fn note_readers(
     view: &View,
     object: &PushSecret,
     receipts: &[&Receipt],

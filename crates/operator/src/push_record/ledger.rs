@@ -11,56 +11,56 @@ use super::address::Location;
 use super::generation::GenerationStamp;
 
 /// Half of etcd's 1.5 MiB for an object. The spec and `managedFields`, which repeats every key, need the rest.
-pub(super) const SIZE_LIMIT: usize = 768 * 1024;
+pub(crate) const SIZE_LIMIT: usize = 768 * 1024;
 /// How long the receipt of a value that was left in its store is listed.
 const LEFT_SECONDS: u64 = 24 * 3600;
 
 /// What is known about one entry at one address. It contains no value and no digest of one.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Receipt {
+pub(crate) struct Receipt {
     /// `KIND/NAME`.
     #[serde(skip)]
-    pub(super) store: String,
-    pub(super) entry: Entry,
+    pub(crate) store: String,
+    pub(crate) entry: Entry,
     /// `None` until an entry of ESO is resolved.
     #[serde(rename = "address")]
-    pub(super) location: Option<Location>,
+    pub(crate) location: Option<Location>,
     #[serde(rename = "standing")]
-    pub(super) ownership: Ownership,
+    pub(crate) ownership: Ownership,
     /// The PushSecret no longer wants the address.
     #[serde(default)]
-    pub(super) stale: bool,
+    pub(crate) stale: bool,
     /// The source of the value when it was last written or found equal.
-    pub(super) input: Option<Input>,
+    pub(crate) input: Option<Input>,
     /// The credentials in that source. `None` if they are unknown.
-    pub(super) tokens: Option<Tokens>,
-    pub(super) generation: Option<GenerationStamp>,
+    pub(crate) tokens: Option<Tokens>,
+    pub(crate) generation: Option<GenerationStamp>,
     /// Under an interval of 0, a digest of the manifest that asked for the value.
-    pub(super) request: Option<String>,
+    pub(crate) request: Option<String>,
     /// The store's version after the write, or "" if it is unknown. `None` if periodic pushes vouch for the value.
-    pub(super) version: Option<String>,
+    pub(crate) version: Option<String>,
     /// What tells the remote secret from another of its name, if the store has such a thing.
-    pub(super) identity: Option<String>,
+    pub(crate) identity: Option<String>,
     /// The version of the store object at the last push.
-    pub(super) store_version: Option<String>,
+    pub(crate) store_version: Option<String>,
     /// A store that may not recognize its values has returned this one after the write.
     #[serde(default)]
-    pub(super) recognized: bool,
+    pub(crate) recognized: bool,
     /// An ExternalSecret has written the source from this address, or may have. The value is then the original.
     #[serde(default)]
-    pub(super) read_back: bool,
+    pub(crate) read_back: bool,
     /// Earlier metadata of the entry, whose settings the remote secret may still have.
-    pub(super) restated: Option<Json>,
+    pub(crate) restated: Option<Json>,
     /// The members that only earlier releases write, until they are imported.
     #[serde(flatten)]
-    pub(super) earlier: BTreeMap<String, Json>,
+    pub(crate) earlier: BTreeMap<String, Json>,
 }
 
 /// How a PushSecret relates to an address, from the weakest claim to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) enum Ownership {
+pub(crate) enum Ownership {
     /// It wants the address, and has left the value that it found.
     Skipped,
     /// It found its own value there.
@@ -81,56 +81,56 @@ pub(super) enum Ownership {
 
 impl Ownership {
     /// Whether the value was more than found.
-    pub(super) fn may_be_pushed(self) -> bool {
+    pub(crate) fn may_be_pushed(self) -> bool {
         Self::Uncertain <= self
     }
 
     /// Whether this operator or ESO has pushed the value.
-    pub(super) fn is_pushed(self) -> bool {
+    pub(crate) fn is_pushed(self) -> bool {
         Self::Legacy <= self
     }
 
     /// Whether this operator has pushed the value.
-    pub(super) fn is_written(self) -> bool {
+    pub(crate) fn is_written(self) -> bool {
         Self::Adopted <= self
     }
 }
 
 /// What a value was made from.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Input {
+pub(crate) struct Input {
     /// The name of the source Secret, and its resource version. Both are empty for a generator, and the version is
     /// empty in a receipt from a backup.
-    pub(super) secret: String,
-    pub(super) version: String,
+    pub(crate) secret: String,
+    pub(crate) version: String,
     /// The `metadata.generation` of the PushSecret, or 0 if another one has made the value.
-    pub(super) generation: i64,
+    pub(crate) generation: i64,
 }
 
 /// The revocable credentials that a remote value may contain. Times are in seconds since 1970.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Tokens {
+pub(crate) struct Tokens {
     /// The names of their GeneratorStates.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) states: BTreeSet<String>,
+    pub(crate) states: BTreeSet<String>,
     /// When the oldest and the newest of those were issued.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) issued: Option<[i64; 2]>,
+    pub(crate) issued: Option<[i64; 2]>,
     /// Present if the names are unknown. It may then be any credential that was issued up to this time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) until: Option<i64>,
+    pub(crate) until: Option<i64>,
 }
 
 impl Tokens {
-    pub(super) fn has_names(&self) -> bool {
+    pub(crate) fn has_names(&self) -> bool {
         !self.states.is_empty()
     }
 }
 
 /// Identifies a receipt. Records of one remote object are adjacent.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(crate) struct Key {
     object: String,
     location: Option<Location>,
     store: String,
@@ -138,7 +138,7 @@ pub(super) struct Key {
 }
 
 impl Receipt {
-    pub(super) fn new(store: &str, entry: &Entry, location: Option<Location>, ownership: Ownership) -> Self {
+    pub(crate) fn new(store: &str, entry: &Entry, location: Option<Location>, ownership: Ownership) -> Self {
         Self {
             store: store.to_owned(),
             entry: entry.clone(),
@@ -159,7 +159,7 @@ impl Receipt {
         }
     }
 
-    pub(super) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         Key {
             object: self.location.as_ref().map(|at| at.address.object.clone()).unwrap_or_default(),
             location: self.location.clone(),
@@ -168,40 +168,40 @@ impl Receipt {
         }
     }
 
-    pub(super) fn source_key(&self) -> &str {
+    pub(crate) fn source_key(&self) -> &str {
         &self.entry.route.secret_key
     }
 
-    pub(super) fn remote_key(&self) -> &str {
+    pub(crate) fn remote_key(&self) -> &str {
         &self.entry.route.remote_ref.remote_key
     }
 
-    pub(super) fn overlaps(&self, location: &Location) -> bool {
+    pub(crate) fn overlaps(&self, location: &Location) -> bool {
         self.location.as_ref().is_some_and(|own| own.overlaps(location))
     }
 
     /// The name of the Secret that its value was made from, if that is recorded.
-    pub(super) fn source(&self) -> Option<&str> {
+    pub(crate) fn source(&self) -> Option<&str> {
         self.input.as_ref().map(|input| input.secret.as_str())
     }
 
     /// Whether it comes from a backup, and no push has read its source since.
-    pub(super) fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         self.input.as_ref().is_some_and(|input| !input.secret.is_empty() && input.version.is_empty())
     }
 
     /// Whether the value counts as unchanged without evidence, because each periodic push would revert an edit.
-    pub(super) fn vouches(&self) -> bool {
+    pub(crate) fn vouches(&self) -> bool {
         self.ownership.is_written() && self.version.is_none() && !self.is_restored()
     }
 
     /// The address, or the entry's key while that is unknown.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         self.location.as_ref().map_or_else(|| self.entry.id(), |at| at.address.to_string())
     }
 
     /// The bytes that it takes in the status as an entry of its own.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         json!({self.entry.id(): encode_entry(&[self])}).to_string().len()
     }
 
@@ -233,14 +233,14 @@ struct Left {
 
 /// All receipts of one PushSecret.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     receipts: BTreeMap<Key, Receipt>,
     left: Vec<Left>,
 }
 
 impl Ledger {
     /// An entry without receipts gets the ownership `legacy`.
-    pub(super) fn decode(pushed: &Pushed, legacy: Ownership) -> Self {
+    pub(crate) fn decode(pushed: &Pushed, legacy: Ownership) -> Self {
         let mut ledger = Self::default();
         for (store, entry) in pushed.iter().flat_map(|(store, all)| all.values().map(move |one| (store, one)))
         {
@@ -261,7 +261,7 @@ impl Ledger {
         ledger
     }
 
-    pub(super) fn encode(&self) -> Pushed {
+    pub(crate) fn encode(&self) -> Pushed {
         let mut pushed = self.encode_unless(|_| false);
         let Some(room) = SIZE_LIMIT.checked_sub(json!(pushed).to_string().len()) else {
             // A status from ESO may be too large to take a receipt for each entry.
@@ -308,34 +308,34 @@ impl Ledger {
     }
 
     /// The bytes that new receipts may take.
-    pub(super) fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         SIZE_LIMIT.saturating_sub(self.receipts().map(Receipt::size).sum())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.receipts.is_empty()
     }
 
-    pub(super) fn receipts(&self) -> impl Iterator<Item = &Receipt> {
+    pub(crate) fn receipts(&self) -> impl Iterator<Item = &Receipt> {
         self.receipts.values()
     }
 
     /// The receipts of the addresses that the last complete push wanted, or a later one.
-    pub(super) fn current(&self) -> impl Iterator<Item = &Receipt> {
+    pub(crate) fn current(&self) -> impl Iterator<Item = &Receipt> {
         self.receipts().filter(|receipt| !receipt.stale)
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<&Receipt> {
+    pub(crate) fn get(&self, key: &Key) -> Option<&Receipt> {
         self.receipts.get(key)
     }
 
     /// The newest generation that an address has.
-    pub(super) fn generation(&self) -> Option<&GenerationStamp> {
+    pub(crate) fn generation(&self) -> Option<&GenerationStamp> {
         self.current().filter_map(|it| it.generation.as_ref()).max_by_key(|it| (it.id, it.since))
     }
 
     /// The written value that expires first, and when.
-    pub(super) fn expiry(&self) -> Option<(&Receipt, Timestamp)> {
+    pub(crate) fn expiry(&self) -> Option<(&Receipt, Timestamp)> {
         let written = self.current().filter(|it| Ownership::Intended <= it.ownership);
         let expiring = written
             .filter_map(|it| Some((it, Timestamp::from_second(it.generation.as_ref()?.expires?).ok()?)));
@@ -343,14 +343,14 @@ impl Ledger {
     }
 
     /// The receipts whose remote object has the name of that at `location`, in any backend.
-    pub(super) fn near(&self, location: &Location) -> impl Iterator<Item = &Receipt> + use<'_> {
+    pub(crate) fn near(&self, location: &Location) -> impl Iterator<Item = &Receipt> + use<'_> {
         let object = location.address.object.clone();
         let from = self.receipts.range(Key { object: object.clone(), ..Key::default() }..);
         from.take_while(move |(key, _)| key.object == object).map(|(_, receipt)| receipt)
     }
 
     /// The strongest receipt for `location`, preferably through `store`. One for a whole secret covers its properties.
-    pub(super) fn best(&self, store: &str, location: &Location) -> Option<&Receipt> {
+    pub(crate) fn best(&self, store: &str, location: &Location) -> Option<&Receipt> {
         let covering = self.near(location).filter(|it| {
             it.location
                 .as_ref()
@@ -360,17 +360,17 @@ impl Ledger {
     }
 
     /// Adds or replaces a receipt.
-    pub(super) fn put(&mut self, receipt: Receipt) {
+    pub(crate) fn put(&mut self, receipt: Receipt) {
         self.left.retain(|it| it.receipt.location != receipt.location);
         self.receipts.insert(receipt.key(), receipt);
     }
 
-    pub(super) fn remove(&mut self, receipt: &Receipt) {
+    pub(crate) fn remove(&mut self, receipt: &Receipt) {
         self.receipts.remove(&receipt.key());
     }
 
     /// Gives `receipt` up, although its value stays in the store.
-    pub(super) fn leave(&mut self, receipt: &Receipt, now: Timestamp) {
+    pub(crate) fn leave(&mut self, receipt: &Receipt, now: Timestamp) {
         self.remove(receipt);
         if receipt.ownership.is_pushed() {
             let receipt = Receipt { store: String::new(), stale: false, ..receipt.clone() };
@@ -379,7 +379,7 @@ impl Ledger {
     }
 
     /// The receipt that was recently given up at `location`, as before a typo was undone. No push has vouched for it.
-    pub(super) fn left_at(&self, location: &Location) -> Option<Receipt> {
+    pub(crate) fn left_at(&self, location: &Location) -> Option<Receipt> {
         let left =
             self.left.iter().map(|it| &it.receipt).rfind(|it| it.location.as_ref() == Some(location))?;
         Some(Receipt {
@@ -389,12 +389,12 @@ impl Ledger {
         })
     }
 
-    pub(super) fn expire_left(&mut self, now: Timestamp) {
+    pub(crate) fn expire_left(&mut self, now: Timestamp) {
         self.left.retain(|it| now.as_second().abs_diff(it.time) < LEFT_SECONDS);
     }
 
     /// Applies the changes from `base` to `new`, without weakening a receipt that was handed over since `base`.
-    pub(super) fn merge(&mut self, base: &Self, new: &Self) {
+    pub(crate) fn merge(&mut self, base: &Self, new: &Self) {
         for key in BTreeSet::from_iter(base.receipts.keys().chain(new.receipts.keys())) {
             let [theirs, before, ours] = [&*self, base, new].map(|it| it.get(key).map(|it| it.ownership));
             match new.get(key) {

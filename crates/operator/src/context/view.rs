@@ -11,11 +11,11 @@ use coffer_resolver::{Lookup as _, Resolver};
 use coffer_runtime::api::Api;
 use coffer_types::time::Clock;
 
-use crate::caches::Caches;
+use super::caches::Caches;
+use super::reliant::ReliantObjects;
+use crate::api::kinds::Kinds;
+use crate::crd::unknown_fields::UnknownFields;
 use crate::holders::Rotations;
-use crate::kinds::Kinds;
-use crate::reliant::ReliantObjects;
-use crate::unknown_fields::UnknownFields;
 
 /// The cluster, the stores and the settings.
 pub(crate) struct View {

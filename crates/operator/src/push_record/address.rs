@@ -7,42 +7,42 @@ use serde::{Deserialize, Serialize};
 
 /// An address, with the provider that spelled it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Location {
-    pub(super) provider: String,
+pub(crate) struct Location {
+    pub(crate) provider: String,
     #[serde(flatten)]
-    pub(super) address: Address,
+    pub(crate) address: Address,
 }
 
 impl Location {
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.provider == other.provider && self.address.overlaps(&other.address)
     }
 
     /// Whether deleting this certainly removes all of `other`. An overlap is only a possibility.
-    pub(super) fn encloses(&self, other: &Self) -> bool {
+    pub(crate) fn encloses(&self, other: &Self) -> bool {
         self == other || *self == other.whole()
     }
 
     /// The address of the remote secret that this is, or is a property of.
-    pub(super) fn whole(&self) -> Self {
+    pub(crate) fn whole(&self) -> Self {
         let mut whole = self.clone();
         whole.address.part.clear();
         whole
     }
 
     /// The address of the remote secret, if this is one of its properties.
-    pub(super) fn parent(&self) -> Option<Self> {
+    pub(crate) fn parent(&self) -> Option<Self> {
         (!self.address.part.is_empty()).then(|| self.whole())
     }
 
     /// Whether both may be in one remote secret, and so share its earlier versions.
-    pub(super) fn shares_history(&self, other: &Self) -> bool {
+    pub(crate) fn shares_history(&self, other: &Self) -> bool {
         self.overlaps(&other.whole())
     }
 
     /// Whether the two would overlap if their backends were two names of one server, or their settings completed
     /// their names alike.
-    pub(super) fn may_alias(&self, other: &Self) -> bool {
+    pub(crate) fn may_alias(&self, other: &Self) -> bool {
         let mut moved = other.clone();
         moved.address.backend.clone_from(&self.address.backend);
         self.overlaps(&moved) || self.may_be_rewritten(other)
@@ -59,7 +59,7 @@ impl Location {
 }
 
 /// Groups `items` by `key`, in the order of their first members. An item without a key stays alone.
-pub(super) fn grouped<T, K: Ord>(
+pub(crate) fn grouped<T, K: Ord>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> Option<K>,
 ) -> Vec<Vec<T>> {

@@ -8,9 +8,9 @@ use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Reference;
 use serde_json::Value as Json;
 
-use crate::object;
-use crate::reliant::ReliantObject;
-use crate::view::View;
+use super::reliant::ReliantObject;
+use super::view::View;
+use crate::api::object;
 
 impl View {
     pub(crate) fn is_isolated(&self, namespace: &str) -> bool {

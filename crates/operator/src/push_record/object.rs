@@ -18,35 +18,34 @@ use serde_json::{Value as Json, json};
 use super::error::{Error, OtherPushSecret};
 use super::generation::{GenerationStamp, milliseconds};
 use super::ledger::{Ledger, Ownership};
-use crate::cluster::only_copy::RARE_INTERVAL;
+use crate::api::object::{ADOPT, Meta, is_bookkeeping, is_from_backup};
+use crate::context::schedule::{self, RARE_INTERVAL};
 use crate::generated::{self, Class};
-use crate::object::{ADOPT, Meta, is_bookkeeping, is_from_backup};
-use crate::{expiry, schedule};
 
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
-pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
+pub(crate) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Reasons of the Ready condition.
-pub(super) const ERRORED: &str = "Errored";
-pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
+pub(crate) const ERRORED: &str = "Errored";
+pub(crate) const SOURCE_DELETED: &str = "SourceDeleted";
 
 #[derive(Clone)]
 pub(crate) struct PushSecret {
     pub(crate) meta: Meta,
-    pub(super) spec: Result<Arc<Spec>, Error>,
-    pub(super) interval: Duration,
+    pub(crate) spec: Result<Arc<Spec>, Error>,
+    pub(crate) interval: Duration,
     /// Known even if the spec is invalid, so that such an object can still be finalized.
     deletion_policy: DeletionPolicy,
-    pub(super) status: Status,
+    pub(crate) status: Status,
     /// The decoded form of `status.synced_push_secrets`.
-    pub(super) ledger: Ledger,
-    pub(super) created: Option<Timestamp>,
+    pub(crate) ledger: Ledger,
+    pub(crate) created: Option<Timestamp>,
     /// The UID of its controller.
-    pub(super) parent: Option<String>,
+    pub(crate) parent: Option<String>,
     /// What `status.syncedResourceVersion` is after a push.
-    pub(super) version: String,
+    pub(crate) version: String,
     /// Under an interval of 0, a digest of the manifest without labels, the annotations of tools and `deletionPolicy`.
-    pub(super) request: Option<String>,
+    pub(crate) request: Option<String>,
     /// A digest of the parts of the template that make values.
     template: String,
 }
@@ -85,7 +84,7 @@ impl PushSecret {
     }
 
     /// The generation of values that would be made `now`.
-    pub(super) fn fresh_generation(&self, now: Timestamp) -> GenerationStamp {
+    pub(crate) fn fresh_generation(&self, now: Timestamp) -> GenerationStamp {
         let reference = self.spec.iter().flat_map(|spec| &spec.selector.generator_ref).next();
         GenerationStamp {
             id: now.as_second(),
@@ -100,25 +99,25 @@ impl PushSecret {
         }
     }
 
-    pub(super) fn adopts(&self) -> bool {
+    pub(crate) fn adopts(&self) -> bool {
         self.meta.annotations.get(ADOPT).is_some_and(|value| value == "true")
     }
 
-    pub(super) fn deletes(&self) -> bool {
+    pub(crate) fn deletes(&self) -> bool {
         self.deletion_policy == DeletionPolicy::Delete
     }
 
-    pub(super) fn replaces(&self) -> bool {
+    pub(crate) fn replaces(&self) -> bool {
         !self.spec.as_ref().is_ok_and(|spec| spec.update_policy == UpdatePolicy::IfNotExists)
     }
 
     /// Whether no periodic push reverts a value that someone else has replaced.
-    pub(super) fn writes_once(&self) -> bool {
+    pub(crate) fn writes_once(&self) -> bool {
         !self.replaces() || self.request.is_some()
     }
 
     /// Whether even an edit leaves the values that exist.
-    pub(super) fn seeds(&self) -> bool {
+    pub(crate) fn seeds(&self) -> bool {
         !self.replaces() || self.writes_once() && (self.has_generator() || self.ledger.generation().is_some())
     }
 
@@ -127,46 +126,46 @@ impl PushSecret {
     }
 
     /// The source Secret, if the spec selects it by name.
-    pub(super) fn source_name(&self) -> Option<&str> {
+    pub(crate) fn source_name(&self) -> Option<&str> {
         Some(&self.spec.as_ref().ok()?.selector.secret.as_ref()?.name.as_ref()?.0)
     }
 
-    pub(super) fn selects_by_label(&self) -> bool {
+    pub(crate) fn selects_by_label(&self) -> bool {
         self.spec.iter().flat_map(|spec| &spec.selector.secret).any(|source| source.name.is_none())
     }
 
     /// The time of the last complete push.
-    pub(super) fn pushed(&self) -> Option<Timestamp> {
+    pub(crate) fn pushed(&self) -> Option<Timestamp> {
         self.status.refresh_time.as_ref()?.parse().ok()
     }
 
     /// Whether its status is that of an earlier object.
-    pub(super) fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         self.pushed().is_some_and(|pushed| is_from_backup(pushed, self.created))
     }
 
-    pub(super) fn is_synced(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         self.status.synced_resource_version == self.version
     }
 
-    pub(super) fn has_reason(&self, reason: &str) -> bool {
+    pub(crate) fn has_reason(&self, reason: &str) -> bool {
         self.status.conditions.iter().any(|condition| condition.reason == reason)
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_reason(ERRORED)
     }
 
     /// Whether a missing source means that it was deleted. Unless this object has pushed its current spec, the name
     /// may be mistyped, or the source may come later in a restore. A value that is written once outlives its source.
-    pub(super) fn follows_deleted_source(&self) -> bool {
+    pub(crate) fn follows_deleted_source(&self) -> bool {
         self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
             && self.created <= self.pushed()
             && !self.writes_once()
     }
 
     /// The time until the next push: zero if it is due, `None` if only a change causes one.
-    pub(super) fn next_push(&self, now: Timestamp) -> Option<Duration> {
+    pub(crate) fn next_push(&self, now: Timestamp) -> Option<Duration> {
         if !self.is_synced() {
             return Some(Duration::ZERO);
         }
@@ -176,7 +175,7 @@ impl PushSecret {
 
     /// The time from `now` until the periodic push that follows the one at `last`. Generated values that are due
     /// bring it forward.
-    pub(super) fn wait_after(&self, last: Timestamp, now: Timestamp) -> Duration {
+    pub(crate) fn wait_after(&self, last: Timestamp, now: Timestamp) -> Duration {
         let period = |start| schedule::period(&self.meta.key(), self.interval, start);
         let generation = self.ledger.generation().filter(|_| !self.writes_once());
         let due = generation.into_iter().flat_map(|it| {
@@ -186,18 +185,18 @@ impl PushSecret {
             ]
         });
         // A value that the last push left although it was due must not cause one push after another.
-        let waits = due.flatten().filter(|due| last < *due).map(|due| expiry::span(now, due));
-        waits.fold(period(last).saturating_sub(expiry::span(last, now)), Duration::min)
+        let waits = due.flatten().filter(|due| last < *due).map(|due| schedule::span(now, due));
+        waits.fold(period(last).saturating_sub(schedule::span(last, now)), Duration::min)
     }
 
     /// The store that a receipt calls `id`.
-    pub(super) fn store_key(&self, id: &str) -> StoreKey {
+    pub(crate) fn store_key(&self, id: &str) -> StoreKey {
         let (kind, name) = id.split_once('/').unwrap_or_default();
         StoreKey::new(kind == "ClusterSecretStore", &self.meta.namespace, name)
     }
 
     /// Whether it pushes, or has pushed, to `store`.
-    pub(super) fn uses(&self, store: &Store) -> bool {
+    pub(crate) fn uses(&self, store: &Store) -> bool {
         let mut references = self.spec.iter().flat_map(|spec| &spec.secret_store_refs);
         (store.key.cluster || store.key.namespace == self.meta.namespace)
             && (references.any(|reference| {
@@ -211,16 +210,16 @@ impl PushSecret {
     }
 
     /// Whether `other` is another PushSecret, and is not being deleted.
-    pub(super) fn lives_beside(&self, other: &Self) -> bool {
+    pub(crate) fn lives_beside(&self, other: &Self) -> bool {
         other.meta.uid != self.meta.uid && !other.meta.is_deleting()
     }
 
-    pub(super) fn name_of(&self, other: &Self) -> OtherPushSecret {
+    pub(crate) fn name_of(&self, other: &Self) -> OtherPushSecret {
         OtherPushSecret((other.meta.namespace == self.meta.namespace).then(|| other.meta.name.clone()))
     }
 }
 
-pub(super) fn parse_spec(object: &Json) -> Result<Spec, Error> {
+pub(crate) fn parse_spec(object: &Json) -> Result<Spec, Error> {
     coffer_model::tree::check(object).map_err(Error::invalid)?;
     let spec = Spec::deserialize(&object["spec"])
         .map_err(|error| Error::invalid(format!("invalid spec: {error}")))?;

@@ -11,32 +11,32 @@ use crate::generated::{self, Occasion, Requests};
 /// One run of the generator and of the template's random functions. Times are in seconds since 1970.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct GenerationStamp {
+pub(crate) struct GenerationStamp {
     /// The time of the run, or more, so that it exceeds that of the one before.
-    pub(super) id: i64,
+    pub(crate) id: i64,
     /// `KIND/NAME`, or "" if only the template is random.
-    pub(super) generator: String,
+    pub(crate) generator: String,
     /// A digest of the template that rendered the value.
-    pub(super) template: String,
+    pub(crate) template: String,
     /// The requests that it has served.
     #[serde(skip_serializing_if = "Requests::is_empty")]
-    pub(super) requests: Requests,
+    pub(crate) requests: Requests,
     /// In milliseconds, or 0 if it never becomes due.
-    pub(super) interval: u64,
+    pub(crate) interval: u64,
     /// The start of that interval.
-    pub(super) since: i64,
+    pub(crate) since: i64,
     /// Whether it may replace values that exist. One that is generated once does so only on request.
-    pub(super) replaces: bool,
+    pub(crate) replaces: bool,
     /// When a credential has to be replaced because it expires, and when it does.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) due: Option<i64>,
+    pub(crate) due: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) expires: Option<i64>,
+    pub(crate) expires: Option<i64>,
 }
 
 impl GenerationStamp {
     /// Whether a trigger replaces the values. `fresh` is the generation that the manifest would get `now`.
-    pub(super) fn is_replaced(&self, writer: &ObjectKey, fresh: &Self, now: Timestamp) -> bool {
+    pub(crate) fn is_replaced(&self, writer: &ObjectKey, fresh: &Self, now: Timestamp) -> bool {
         let occasion = Occasion { writer, requests: &fresh.requests, is_target_deleted: false, now };
         let served =
             generated::Generation { requests: self.requests.clone(), ..self.under(fresh).to_record() };
@@ -46,7 +46,7 @@ impl GenerationStamp {
     }
 
     /// The same values under the manifest of `newer`. A changed interval counts from the edit.
-    pub(super) fn under(&self, newer: &Self) -> Self {
+    pub(crate) fn under(&self, newer: &Self) -> Self {
         let since = if self.interval == newer.interval { self.since.min(newer.since) } else { newer.since };
         // A request that is removed and comes back is no new one.
         let requests =
@@ -61,12 +61,12 @@ impl GenerationStamp {
     }
 
     /// When its interval began, if it has one.
-    pub(super) fn start(&self) -> Option<Timestamp> {
+    pub(crate) fn start(&self) -> Option<Timestamp> {
         Timestamp::from_second(self.since).ok().filter(|_| 0 < self.interval)
     }
 
     /// Its section of the record, without values.
-    pub(super) fn to_record(&self) -> generated::Generation {
+    pub(crate) fn to_record(&self) -> generated::Generation {
         generated::Generation {
             id: self.id,
             replaces: self.replaces,
@@ -77,7 +77,7 @@ impl GenerationStamp {
         }
     }
 
-    pub(super) fn of_record(stored: &generated::Generation) -> Self {
+    pub(crate) fn of_record(stored: &generated::Generation) -> Self {
         let entry = stored.entries.first();
         let expiring = entry.and_then(|it| it.credential.as_ref()).and_then(|it| Some((it, it.term?)));
         let due = expiring.and_then(|(it, term)| crate::expiry::replacement(it, term, Default::default()));
@@ -95,6 +95,6 @@ impl GenerationStamp {
     }
 }
 
-pub(super) fn milliseconds(interval: Duration) -> u64 {
+pub(crate) fn milliseconds(interval: Duration) -> u64 {
     u64::try_from(interval.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -9,7 +9,7 @@ use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use tokio::sync::OnceCell;
 
-use crate::denial::is_denial;
+use crate::api::denial::is_denial;
 use crate::internal;
 
 const SECRET: &str = "coffer-signing-key";

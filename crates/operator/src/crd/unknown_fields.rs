@@ -8,7 +8,7 @@ use coffer_runtime::api::Resource;
 use coffer_runtime::events::Recorder;
 use parking_lot::Mutex;
 
-use crate::store_fields::StoreFields;
+use super::store_fields::StoreFields;
 
 /// The objects that have been read and have such fields.
 pub(crate) struct UnknownFields {

@@ -2,10 +2,12 @@
 
 use coffer_model::Object;
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS, percent_encode};
+use coffer_runtime::informer::{Informer, Kept};
 use coffer_runtime::pages::Pages;
 use serde::Deserialize;
 
-use crate::view::View;
+use super::wire;
+use crate::context::view::View;
 
 impl View {
     /// Reads one object that the operator's role may list, but not get.
@@ -45,4 +47,28 @@ pub(crate) fn secret_pages(api: &Api, namespace: &str, selector: &str) -> Pages 
     let mut path = format!("{}?labelSelector=", SECRETS.path(namespace, "", ""));
     percent_encode(selector, &mut path);
     Pages::new(api.client(), path + "&limit=10")
+}
+
+/// Fills `cache` once, without retrying or watching.
+pub(crate) async fn list<T>(
+    view: &View,
+    resource: &Resource,
+    namespace: &str,
+    cache: &Informer<T>,
+    keep: impl Fn(Object) -> Option<Kept<T>>,
+) -> Result<(), ApiError> {
+    let metadata_only = [SECRETS, NAMESPACES].contains(resource);
+    let mut pages = wire::source(view.api.client(), resource, namespace).pages().metadata_only(metadata_only);
+    let explain = |error: kube::Error| {
+        let error = ApiError::from(error);
+        ApiError { message: format!("cannot list {}: {error}", resource.plural), ..error }
+    };
+    let mut listed = Vec::new();
+    while let Some(object) = pages.next().await.map_err(explain)? {
+        view.note_unknown_fields(resource, &object);
+        listed.extend(keep(object));
+    }
+    cache.fill(listed);
+    view.unknown_fields.forget_defaults().await;
+    Ok(())
 }

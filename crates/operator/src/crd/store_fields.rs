@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::crd::fields::{ANY, Fields};
+use super::fields::{ANY, Fields};
 
 /// The schemas are large, so they are read again only for a store that is held, and at most this often.
 const RELOAD: Duration = Duration::from_secs(60);

@@ -16,9 +16,9 @@ use coffer_template::Engine;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use parking_lot::Mutex;
 
+use crate::api::wire;
 use crate::generator_state::State;
 use crate::internal::Lifetime;
-use crate::wire;
 
 /// The caches.
 #[derive(Default)]

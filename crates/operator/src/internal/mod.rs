@@ -1,5 +1,7 @@
 //! The Secrets that the operator keeps for itself: records of generated values, and copies of replaced ones.
 
+pub(crate) mod replaced;
+
 use coffer_model::annotations::INTERNAL_LABEL;
 use coffer_model::secret::Secret;
 use coffer_model::{Labels, Object, hash};
@@ -7,7 +9,7 @@ use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_types::time::Timestamp;
 
-use crate::view::View;
+use crate::context::view::View;
 
 /// The suffix of a record's name, and the value of its label.
 pub(crate) const GENERATED: &str = "generated";

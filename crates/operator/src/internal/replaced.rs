@@ -7,9 +7,10 @@ use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{Api, ObjectKey};
 use coffer_types::time::{Timestamp, rfc3339};
 
-use crate::denial::is_denial;
-use crate::internal::{self, DELETE_AFTER, Error, REPLACED};
-use crate::view::View;
+use super::{DELETE_AFTER, Error, REPLACED};
+use crate::api::denial::is_denial;
+use crate::context::view::View;
+use crate::internal;
 
 const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Earlier copies move to `NAME.replaced.1` and so on. Once these are taken, the latest copy is overwritten, so that

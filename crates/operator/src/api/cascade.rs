@@ -5,7 +5,7 @@ use coffer_runtime::events::Reference;
 use coffer_runtime::informer;
 use kube::api::{ListParams, VersionMatch};
 
-use crate::wire;
+use super::wire;
 
 /// The most earlier states of one object that are read.
 const STATES: usize = 32;

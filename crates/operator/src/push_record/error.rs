@@ -9,7 +9,7 @@ use coffer_template::Limit;
 
 use super::entries::EntryError;
 use super::ledger::SIZE_LIMIT;
-use crate::object::ADOPT;
+use crate::api::object::ADOPT;
 
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
@@ -17,7 +17,7 @@ const INCOMPLETE: &str = "so the push is incomplete and deletes nothing; correct
 
 /// A step that the operator could take, but does not.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     #[error(
         "{0} holds a different value from {1}; delete that one to take over, use another remote key or property, \
          or overwrite it with the annotation {ADOPT}: \"true\""
@@ -64,7 +64,7 @@ pub(super) enum Refusal {
 
 /// The name of another PushSecret, which is not revealed across namespaces.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct OtherPushSecret(pub(super) Option<String>);
+pub(crate) struct OtherPushSecret(pub(crate) Option<String>);
 
 impl fmt::Display for OtherPushSecret {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,7 +76,7 @@ impl fmt::Display for OtherPushSecret {
 }
 
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// An invalid spec, an unusable store, or a failed template or generator.
@@ -143,16 +143,16 @@ pub(super) enum Error {
 }
 
 impl Error {
-    pub(super) fn invalid(why: impl fmt::Display) -> Self {
+    pub(crate) fn invalid(why: impl fmt::Display) -> Self {
         coffer_resolver::Error::new(coffer_resolver::ErrorKind::InvalidSpec, why.to_string()).into()
     }
 
-    pub(super) fn of_source(self) -> Self {
+    pub(crate) fn of_source(self) -> Self {
         Self::Source(Box::new(self))
     }
 
     /// For `map_err`: the request to `action` has failed.
-    pub(super) fn api(action: &'static str) -> impl Fn(ApiError) -> Self {
+    pub(crate) fn api(action: &'static str) -> impl Fn(ApiError) -> Self {
         move |error| Self::Api(action, error)
     }
 }

@@ -18,11 +18,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use crate::denial;
-use crate::probes::subject;
-use crate::shared::{FIELD_MANAGER, Shared};
-use crate::watches::Watches;
-use crate::wire::Detail;
+use super::denial;
+use super::wire::Detail;
+use crate::context::probes::subject;
+use crate::context::shared::{FIELD_MANAGER, Shared};
+use crate::context::watches::Watches;
 
 /// With the value "true", this annotation lets an object overwrite what it did not write.
 pub(crate) const ADOPT: &str = "coffer.dev/adopt";

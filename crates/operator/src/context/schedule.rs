@@ -6,6 +6,9 @@ use std::time::Duration;
 use coffer_resolver::spec::MIN_INTERVAL;
 use coffer_types::time::Timestamp;
 
+/// The shortest interval that stands for "never".
+pub(crate) const RARE_INTERVAL: Duration = Duration::from_secs(720 * 3600);
+
 /// A refresh comes early by less than the interval divided by this.
 const EARLY_DIVISOR: u32 = 10;
 
@@ -26,6 +29,11 @@ pub(crate) fn period(object: &impl Hash, interval: Duration, last: Timestamp) ->
 /// No [`period`] of `interval` is shorter.
 pub(crate) fn shortest_period(interval: Duration) -> Duration {
     interval - interval / EARLY_DIVISOR
+}
+
+/// Zero if `end` is not after `start`.
+pub(crate) fn span(start: Timestamp, end: Timestamp) -> Duration {
+    Duration::try_from(end.duration_since(start)).unwrap_or_default()
 }
 
 #[cfg(test)]

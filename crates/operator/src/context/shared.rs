@@ -10,10 +10,10 @@ use coffer_runtime::events::Recorder;
 use coffer_runtime::queue::{Controllers, QueueConfig, WorkQueue};
 use parking_lot::Mutex;
 
-use crate::metrics::Metrics;
-use crate::probes::Probes;
-use crate::signer::Signer;
-use crate::view::View;
+use super::metrics::Metrics;
+use super::probes::Probes;
+use super::signer::Signer;
+use super::view::View;
 
 /// ESO's field manager for everything but target Secrets.
 pub(crate) const FIELD_MANAGER: &str = "external-secrets";

@@ -8,7 +8,7 @@ use coffer_model::eso::push_secret::{
     BUNDLE_REWRITE, Conversion, DataTo, Entry, Rewrite, Route, Spec, StoreRef,
 };
 use coffer_providers::budget;
-use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_providers::contract::{Destination, PushRef, SecretMap, SourceSecret};
 use coffer_template::{Data, Engine, Limit, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
@@ -16,7 +16,7 @@ use regex::{Captures, Regex};
 
 /// Why the entries of a spec cannot be expanded. The messages are ESO's.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum EntryError {
+pub(crate) enum EntryError {
     #[error(transparent)]
     Limit(#[from] Limit),
     #[error("{0}: {1}")]
@@ -50,14 +50,14 @@ fn during(step: &'static str) -> impl Fn(EntryError) -> EntryError {
 }
 
 /// An entry, with the data in which its `secretKey` is looked up.
-pub(super) struct Write<'a> {
-    pub(super) entry: Entry,
-    pub(super) data: Cow<'a, SecretMap>,
+pub(crate) struct Write<'a> {
+    pub(crate) entry: Entry,
+    pub(crate) data: Cow<'a, SecretMap>,
 }
 
 impl<'d> Write<'d> {
     /// The write of an entry of `data`.
-    pub(super) fn new(entry: &Entry, data: &'d SecretMap) -> Result<Self, EntryError> {
+    pub(crate) fn new(entry: &Entry, data: &'d SecretMap) -> Result<Self, EntryError> {
         let data = match entry.conversion_strategy {
             Conversion::None => Cow::Borrowed(data),
             conversion if data.keys().all(|key| converted(conversion, key) == key.as_str()) => {
@@ -72,7 +72,7 @@ impl<'d> Write<'d> {
     }
 
     /// The entry, and its data unless that is the source's own.
-    pub(super) fn detach(self) -> (Entry, Option<SecretMap>) {
+    pub(crate) fn detach(self) -> (Entry, Option<SecretMap>) {
         match self.data {
             Cow::Borrowed(_) => (self.entry, None),
             Cow::Owned(data) => (self.entry, Some(data)),
@@ -91,7 +91,7 @@ impl<'d> Write<'d> {
         Ok(self)
     }
 
-    pub(super) fn check_key(&self) -> Result<(), EntryError> {
+    pub(crate) fn check_key(&self) -> Result<(), EntryError> {
         let key = &self.entry.route.secret_key;
         if key.is_empty() || self.data.contains_key(key) {
             Ok(())
@@ -101,7 +101,7 @@ impl<'d> Write<'d> {
     }
 
     /// The source as the provider receives it.
-    pub(super) fn secret<'a>(&self, source: &'a SourceSecret) -> Cow<'a, SourceSecret> {
+    pub(crate) fn secret<'a>(&self, source: &'a SourceSecret) -> Cow<'a, SourceSecret> {
         match &self.data {
             Cow::Borrowed(_) => Cow::Borrowed(source),
             Cow::Owned(data) => Cow::Owned(SourceSecret { data: data.clone(), ..source.clone() }),
@@ -110,7 +110,7 @@ impl<'d> Write<'d> {
 }
 
 /// The writes in order. `is_target` says whether the storeRef of a dataTo rule means this store.
-pub(super) fn expand<'a>(
+pub(crate) fn expand<'a>(
     spec: &Spec,
     data: &'a SecretMap,
     is_target: &dyn Fn(&StoreRef) -> bool,
@@ -157,7 +157,7 @@ pub(super) fn expand<'a>(
 }
 
 /// The original keys that `rule` selects, by their converted form.
-pub(super) fn matching<'a>(
+pub(crate) fn matching<'a>(
     rule: &DataTo,
     data: &'a SecretMap,
     meter: &Meter,
@@ -286,4 +286,10 @@ fn converted_keys(conversion: Conversion, data: &SecretMap) -> Result<BTreeMap<S
         }
     }
     Ok(keys)
+}
+
+pub(crate) fn destination(entry: &Entry) -> Destination {
+    let to = &entry.route.remote_ref;
+    let remote = PushRef { key: to.remote_key.clone(), property: to.property.clone() };
+    Destination::new(remote, &entry.route.secret_key, entry.metadata.clone())
 }

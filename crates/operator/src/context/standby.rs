@@ -6,7 +6,7 @@ use coffer_runtime::api::Api;
 use coffer_runtime::outage::{Cause, Outages};
 use coffer_runtime::site::Site;
 
-use crate::shared::Shared;
+use super::shared::Shared;
 
 /// Pauses every queue unless the marker permits writes. Never returns.
 pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {

@@ -6,10 +6,10 @@ use coffer_runtime::api::Resource;
 use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 
-use crate::crd::fields::Fields;
-use crate::object::Meta;
-use crate::unknown_fields::reference;
-use crate::view::View;
+use super::fields::Fields;
+use super::unknown_fields::reference;
+use crate::api::object::Meta;
+use crate::context::view::View;
 
 impl View {
     /// Notes the unknown fields of `object`, and warns if they are not the ones that it had before.

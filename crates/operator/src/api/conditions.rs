@@ -1,0 +1,88 @@
+//! The Ready conditions that one controller writes and another reads. Pure.
+
+use coffer_model::eso::Condition;
+use coffer_types::time::{Timestamp, rfc3339};
+
+/// Reasons of an ExternalSecret's Ready condition.
+pub(crate) const DELETED: &str = "SecretDeleted";
+pub(crate) const SYNCED: &str = "SecretSynced";
+pub(crate) const RETAINED: &str = "secret retained due to DeletionPolicy=Retain";
+/// Ends the message of a refresh that succeeded without some entries.
+pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
+
+/// How much of its sources a target got at a successful refresh.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Received {
+    All,
+    Part,
+    Nothing,
+}
+
+impl Received {
+    /// ESO's status has one reason for all three and no other field, so their fixed messages are their stored form.
+    pub(crate) fn decode(message: &str) -> Self {
+        if [RETAINED, coffer_model::eso::external_secret::IMMUTABLE_KEPT]
+            .iter()
+            .any(|it| message.starts_with(it))
+        {
+            Self::Nothing
+        } else if message.contains(LACKS_ENTRIES) {
+            Self::Part
+        } else {
+            Self::All
+        }
+    }
+}
+
+/// The conditions with `kind` replaced; unchanged when all of it is the same. The time of the last transition
+/// stays while the status does.
+pub(crate) fn set_condition(
+    conditions: &[Condition],
+    kind: &str,
+    ready: (bool, &str, &str),
+    now: Timestamp,
+) -> Vec<Condition> {
+    let status = if ready.0 { "True" } else { "False" };
+    let old = conditions.iter().find(|condition| condition.kind == kind);
+    if let Some(old) = old
+        && old.status == status
+        && old.reason == ready.1
+        && old.message == ready.2
+    {
+        return conditions.to_vec();
+    }
+    let time = match old {
+        Some(old) if old.status == status && !old.last_transition_time.is_empty() => {
+            old.last_transition_time.clone()
+        }
+        _ => rfc3339(now),
+    };
+    let mut out: Vec<Condition> =
+        conditions.iter().filter(|condition| condition.kind != kind).cloned().collect();
+    out.push(Condition::new(kind, ready, time));
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn conditions_are_set_as_upstream_does() {
+        let first = set_condition(&[], "Ready", (true, "A", "a"), at(0));
+        assert_eq!(first[0].last_transition_time, "1970-01-01T00:00:00Z");
+        let same = set_condition(&first, "Ready", (true, "A", "a"), at(9));
+        assert_eq!(same, first, "identical: untouched");
+        let other_text = set_condition(&first, "Ready", (true, "A", "b"), at(9));
+        assert_eq!(
+            other_text[0].last_transition_time, first[0].last_transition_time,
+            "same status: time stays"
+        );
+        let flipped = set_condition(&first, "Ready", (false, "B", "b"), at(9));
+        assert_eq!((flipped.len(), flipped[0].last_transition_time.as_str()), (1, "1970-01-01T00:00:09Z"));
+    }
+}

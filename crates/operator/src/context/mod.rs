@@ -1,0 +1,14 @@
+//! What a controller runs with: its settings, caches, watches, schedule, metrics and probes.
+
+pub(crate) mod caches;
+pub(crate) mod metrics;
+pub(crate) mod probes;
+pub(crate) mod reliant;
+pub(crate) mod schedule;
+pub(crate) mod shared;
+pub(crate) mod shutdown;
+pub(crate) mod signer;
+pub(crate) mod standby;
+pub(crate) mod tenancy;
+pub(crate) mod view;
+pub(crate) mod watches;

@@ -1,0 +1,115 @@
+//! Connects the watches with the controllers that they wake.
+
+use std::sync::Arc;
+
+use coffer_resolver::stores::Store;
+use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
+use coffer_runtime::api::{NAMESPACES, SECRETS};
+use coffer_runtime::informer::Change;
+use tokio::task::JoinSet;
+
+use crate::api::wire::Detail;
+use crate::context::caches::{SecretMeta, keep_namespace, keep_secret, keep_store};
+use crate::context::watches::Watches;
+use crate::generator_state::{self, GENERATOR_STATES, State};
+use crate::{external_secret, push_secret, store};
+
+impl Watches {
+    pub(crate) fn spawn(
+        &self,
+        tasks: &mut JoinSet<()>,
+        secrets: &Arc<external_secret::controller::Controller>,
+        stores: &Arc<store::controller::Controller>,
+        pushes: Option<&Arc<push_secret::controller::Controller>>,
+    ) {
+        if let Some(pushes) = pushes {
+            tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
+        }
+        let caches = &self.shared.caches;
+        let (controller, shared) = (secrets.clone(), self.shared.clone());
+        let validations = stores.clone();
+        let keep = move |object| shared.caches.keep_external_secret(object, &shared.resolver.engine);
+        tasks.spawn(self.feed(
+            (&EXTERNAL_SECRETS, Detail::Whole),
+            &caches.external_secrets,
+            keep,
+            move |change| {
+                controller.changed(&change);
+                validations.user_changed(&change);
+            },
+        ));
+
+        for (resource, cache, validated) in [
+            (&SECRET_STORES, &caches.secret_stores, self.shared.settings.secret_stores),
+            (&CLUSTER_SECRET_STORES, &caches.cluster_stores, self.shared.settings.cluster_stores),
+        ] {
+            if !resource.namespaced && !self.namespace.is_empty() {
+                continue;
+            }
+            let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
+            let changed = move |change: Change<'_, Store>| {
+                if let Some(pushes) = &pushes {
+                    pushes.store_changed(&change);
+                }
+                if validated {
+                    stores.changed(&change);
+                }
+                if let Some(store) = &change.new {
+                    secrets.store_changed(store);
+                }
+            };
+            // A withheld watch ends through a token of its own, so that its end is not a fault.
+            let watches = Self { stop: self.stop.child_token(), ..self.clone() };
+            let mut feed = watches.feed((resource, Detail::Whole), cache, keep_store, changed);
+            tasks.spawn(async move {
+                tokio::select! {
+                    () = &mut feed => {}
+                    () = watches.cluster_stores_withheld(), if !resource.namespaced => watches.stop.cancel(),
+                }
+            });
+        }
+
+        let controller = secrets.clone();
+        let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
+        let changed = move |change: Change<'_, SecretMeta>| {
+            if let Some(pushes) = &pushes {
+                pushes.secret_changed(&change);
+            }
+            stores.secret_changed(&change);
+            secrets.secret_changed(&change);
+        };
+        tasks.spawn(self.feed((&SECRETS, Detail::Metadata), &caches.secrets, keep_secret, changed));
+        if self.namespace.is_empty() {
+            tasks.spawn(self.feed(
+                (&NAMESPACES, Detail::Metadata),
+                &caches.namespaces,
+                keep_namespace,
+                move |change| controller.namespace_changed(&change),
+            ));
+        }
+    }
+
+    /// Each namespace is a lane of `queue`. Nothing waits for this watch, because the CRD is optional.
+    pub(crate) fn spawn_generator_states(
+        &self,
+        tasks: &mut JoinSet<()>,
+        credentials: Arc<crate::credential::Controller>,
+        secrets: Arc<external_secret::controller::Controller>,
+    ) {
+        let changed = move |change: Change<'_, State>| {
+            secrets.state_changed(&change);
+            match (&change.old, &change.new) {
+                (Some(old), None) => credentials.removed(change.key, old),
+                _ => credentials.changed(change.key.clone()),
+            }
+        };
+        if self.shared.settings.generator_state {
+            tasks.spawn(self.feed(
+                (&GENERATOR_STATES, Detail::Whole),
+                &self.shared.caches.generator_states,
+                generator_state::keep,
+                changed,
+            ));
+        }
+    }
+}

@@ -1,5 +1,6 @@
 """A balancer resets the connections of each long-running program, which must resume without downloading again."""
 
+import json
 import random
 import time
 from collections.abc import Callable
@@ -9,12 +10,17 @@ import roles
 from failures import prepare_restart, was_restarted
 from lab import COFFER, Case, Cluster, Controller, Etcd
 from links import Balancer
-from machine import Process, free_port, run, until
+from machine import Json, Process, free_port, run, until
 from watches import add_helm_releases
 
 # Each case has an object with this annotation. Less than its size may arrive after the reset.
 BALLAST = random.Random(1).randbytes(100_000).hex()
 HEAVY = {"annotations": {"ballast": BALLAST}}
+UNENCRYPTED = {
+    "apiVersion": "apiserver.config.k8s.io/v1",
+    "kind": "EncryptionConfiguration",
+    "resources": [{"resources": ["secrets"], "providers": [{"identity": {}}]}],
+}
 
 
 def reset(case: Case, balancer: Balancer, process: Process) -> None:
@@ -98,29 +104,62 @@ def reset_node(case: Case) -> None:
     case.within("a change reaches the file", has("two"))
 
 
-def reset_key_manager(case: Case) -> None:
-    """The key agent has the same watch."""
-    cluster = Cluster(case.stack, f"{case.name}-api")
-    case = Case(case.name, case.stack, cluster)
+def with_key_management(case: Case) -> Case:
+    """The case on a cluster of its own, after `coffer keys init`."""
+    case = Case(case.name, case.stack, Cluster(case.stack, f"{case.name}-api"))
     output = case.coffer("keys", "init")
-    config = "/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default"
-    assert cluster.call(config)[0] == 200, output
+    assert case.cluster.call("/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default")[0] == 200, output
+    return case
 
+
+def reset_keys_command(case: Case, values: Json, *arguments: str) -> None:
+    cluster = case.cluster
     balancer = Balancer(case.stack, cluster.port)
-    values = {"keyManager": {"create": True, "etcd": {"servers": [cluster.etcd.url]}}}
     kubeconfig = cluster.kubeconfig(cluster.token("keys", case.namespace, values), balancer.url)
-    flags = [f"--kubeconfig={kubeconfig}", f"--etcd-servers={cluster.etcd.url}", "--listen=0"]
-    manager = Process(case.stack, case.name, COFFER, "keys", "run", *flags)
+    process = Process(case.stack, case.name, COFFER, "keys", *arguments, f"--kubeconfig={kubeconfig}", "--listen=0")
 
     def watches() -> int:
         return sum(it.verb == "watch" for it in roles.requests(Path(cluster.name)))
 
-    manager.wait_until("it watches", watches)
+    process.wait_until("it watches", watches)
     time.sleep(10)
     before = watches()
     balancer.reset()
     # It also reads its configuration every few seconds, so the bytes would show nothing.
     case.within("it watches again", lambda: before < watches())
+
+
+def reset_key_manager(case: Case) -> None:
+    case = with_key_management(case)
+    etcd = case.cluster.etcd.url
+    values = {"keyManager": {"create": True, "etcd": {"servers": [etcd]}}}
+    reset_keys_command(case, values, "run", f"--etcd-servers={etcd}")
+
+
+def reset_key_agent(case: Case) -> None:
+    case = with_key_management(case)
+    config = Path(case.cluster.name, "encryption.yaml").resolve()
+    config.write_text(json.dumps(UNENCRYPTED))
+    values = {"keyAgent": {"create": True, "namespace": case.namespace, "config": str(config)}}
+    reset_keys_command(case, values, "agent", "--node-name=one", f"--config={config}")
+
+
+def reset_apiserver(case: Case) -> None:
+    etcd = Etcd(case.stack, case.name)
+    balancer = Balancer(case.stack, etcd.port)
+    flag = f"--etcd-servers=http://127.0.0.1:{balancer.port}"
+    server = Cluster(case.stack, case.name, flag, program=(COFFER, "apiserver"))
+    case = Case(case.name, case.stack, server)
+
+    def is_cached(name: str) -> bool:
+        secrets = server.call(f"{case.path('Secret')}?resourceVersion=0")[1]
+        return any(it["metadata"]["name"] == name for it in secrets["items"])
+
+    case.put("Secret", "heavy", HEAVY)
+    until("the cache has the heavy object", lambda: is_cached("heavy"))
+    reset(case, balancer, server.process)
+    case.put("Secret", "new")
+    case.within("the cache has a new Secret", lambda: is_cached("new"))
 
 
 def start_replicator(case: Case) -> tuple[Etcd, Etcd, Balancer, Process]:
@@ -164,6 +203,8 @@ CASES = [
     reset_certcontroller,
     reset_node,
     reset_key_manager,
+    reset_key_agent,
+    reset_apiserver,
     reset_sync,
     compaction,
 ]

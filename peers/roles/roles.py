@@ -115,10 +115,10 @@ def one_namespace(namespace: str) -> Json:
 
 
 def wait_for_roles(user: str, objects: list[Json]) -> None:
-    """Asks about one request of each rule. The authorizer reads roles from a cache, and would deny too early."""
+    """Asks about one request of each rule for resources. The authorizer caches roles, and would deny too early."""
     reviews = []
     for role in objects:
-        for rule in role.get("rules", []):
+        for rule in (it for it in role.get("rules", []) if "resources" in it):
             resource, _, subresource = rule["resources"][0].partition("/")
             request = {
                 "namespace": role["metadata"].get("namespace"),

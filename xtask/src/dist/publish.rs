@@ -53,7 +53,7 @@ pub(crate) fn publish(publication: &Publication) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let chart = publication.package_chart(&image, directory.path())?;
     publication.push_image(&image)?;
-    let chart_digest = publication.push_chart(&chart)?;
+    let chart_digest = publication.push_chart(&chart, &image)?;
 
     let install = publication.install_command();
     if let Some(path) = &publication.outputs {
@@ -126,18 +126,25 @@ impl Publication {
     }
 
     /// Returns the digest of the chart's manifest.
-    fn push_chart(&self, package: &Path) -> anyhow::Result<String> {
-        let mut helm = Command::new("helm");
-        helm.arg("push").arg(package).arg(format!("oci://{}", self.repository.charts()));
-        stdout(helm.args(self.plain_http.then_some("--plain-http")))?;
-
+    fn push_chart(&self, package: &Path, image: &Image) -> anyhow::Result<String> {
         let name = self.repository.chart();
+        // Helm puts the chart's annotations and the time into the manifest, so a second push would change its digest.
+        if !self.published_manifest(&name)?.is_some_and(|manifest| manifest.contains(&image.digest)) {
+            let mut helm = Command::new("helm");
+            helm.arg("push").arg(package).arg(format!("oci://{}", self.repository.charts()));
+            stdout(helm.args(self.plain_http.then_some("--plain-http")))?;
+        }
+
         self.published_digest(&name)?
             .with_context(|| format!("after the push, the registry does not serve {name}:{VERSION}"))
     }
 
     /// The digest that the registry has for this version of `name`, if any.
     fn published_digest(&self, name: &str) -> anyhow::Result<Option<String>> {
+        Ok(self.published_manifest(name)?.map(|manifest| format!("sha256:{}", sha256(manifest.as_bytes()))))
+    }
+
+    fn published_manifest(&self, name: &str) -> anyhow::Result<Option<String>> {
         let output = Command::new("skopeo")
             .args(["inspect", "--raw"])
             .args(self.plain_http.then_some("--tls-verify=false"))
@@ -145,7 +152,7 @@ impl Publication {
             .output()
             .context("cannot start skopeo")?;
         if output.status.success() {
-            return Ok(Some(format!("sha256:{}", sha256(&output.stdout))));
+            return Ok(Some(String::from_utf8(output.stdout)?));
         }
 
         let error = String::from_utf8_lossy(&output.stderr);

@@ -31,7 +31,12 @@ pub(super) fn check(directory: &Path) -> anyhow::Result<()> {
     }
 
     let index = inspect(&image, &["--raw"])?;
+    let chart_manifest = || inspect(&format!("{image}/charts/coffer"), &["--raw"]);
+    let first_chart = chart_manifest()?;
+    // Helm records the time of a push in seconds.
+    std::thread::sleep(Duration::from_secs(1));
     stdout(&mut publish(&registry, directory, "first")?)?;
+    anyhow::ensure!(chart_manifest()? == first_chart, "the published chart was replaced");
     let other = publish(&registry, directory, "second")?.output()?;
     let is_rejected = String::from_utf8_lossy(&other.stderr).contains("is already published");
     anyhow::ensure!(is_rejected && !other.status.success(), "another image was not rejected: {other:?}");

@@ -8,27 +8,53 @@ on:
 permissions:
   contents: read
 
+concurrency: release-${{ github.ref }}
+
 env:
   RUST: "1.95"
   REPOSITORY: ghcr.io/${{ github.repository }}
 
 jobs:
-  # A wrong tag fails here, before the long builds.
+  # What would stop `publish` fails here, before the long builds.
   check:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    permissions:
+      contents: read
+      packages: write
+    outputs:
+      is-new: ${{ steps.release.outputs.is-new }}
     steps:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - run: rustup toolchain install "$RUST" --profile minimal && rustup default "$RUST"
       - run: cargo xtask publish --check --repository "$REPOSITORY" --tag "$GITHUB_REF_NAME"
+      - name: The changelog has a section for this version
+        run: grep --line-regexp --fixed-strings "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
+      - name: The runner has the tools, and the registry accepts the token
+        run: |
+          skopeo --version
+          helm version
+          echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+        env:
+          TOKEN: ${{ github.token }}
+      # SHA256SUMS is uploaded last. A release that has it is complete, and its files must not change.
+      - id: release
+        run: |
+          assets=$(gh api --paginate "repos/$GITHUB_REPOSITORY/releases" \
+            --jq '.[] | select(.tag_name == env.GITHUB_REF_NAME) | .assets[].name')
+          grep --line-regexp SHA256SUMS <<<"$assets" || echo is-new=true >>"$GITHUB_OUTPUT"
+        env:
+          GH_TOKEN: ${{ github.token }}
 
   test:
     needs: check
+    if: needs.check.outputs.is-new
     uses: ./.github/workflows/ci.yml
 
   linux:
     needs: check
+    if: needs.check.outputs.is-new
     strategy:
       matrix:
         include:
@@ -44,6 +70,8 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      # Git rejects a checkout that belongs to another user, and the binary names its commit.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: |
           curl --proto =https --fail --silent --show-error --output /tmp/rustup.sh https://sh.rustup.rs
           sh /tmp/rustup.sh -y --no-modify-path --profile minimal --default-toolchain "$RUST"
@@ -55,10 +83,12 @@ jobs:
           name: ${{ matrix.target }}
           path: target/release/coffer
           if-no-files-found: error
+          overwrite: true
 
   # No test runs on these platforms. A build that fails is left out of the release, and does not stop it.
   clients:
     needs: check
+    if: needs.check.outputs.is-new
     continue-on-error: true
     timeout-minutes: 120
     strategy:
@@ -88,6 +118,7 @@ jobs:
             target/${{ matrix.target }}/release/coffer
             target/${{ matrix.target }}/release/coffer.exe
           if-no-files-found: error
+          overwrite: true
 
   packages:
     needs: [linux, clients]
@@ -129,6 +160,9 @@ jobs:
       contents: write
       id-token: write
       packages: write
+    env:
+      # A private repository has attestations only with GitHub Enterprise Cloud.
+      ATTEST: ${{ vars.ATTEST || !github.event.repository.private }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -146,16 +180,19 @@ jobs:
         run: |
           cargo xtask publish --packages target/packages --repository "$REPOSITORY" --tag "$GITHUB_REF_NAME" \
             --outputs "$GITHUB_OUTPUT"
-      - uses: actions/attest@v4
+      - if: env.ATTEST == 'true'
+        uses: actions/attest@v4
         with:
           subject-checksums: target/packages/SHA256SUMS
-      - uses: actions/attest@v4
+      - if: env.ATTEST == 'true'
+        uses: actions/attest@v4
         with:
           subject-name: ${{ steps.pushed.outputs.image }}
           subject-digest: ${{ steps.pushed.outputs.image-digest }}
           push-to-registry: true
           create-storage-record: false
-      - uses: actions/attest@v4
+      - if: env.ATTEST == 'true'
+        uses: actions/attest@v4
         with:
           subject-name: ${{ steps.pushed.outputs.chart }}
           subject-digest: ${{ steps.pushed.outputs.chart-digest }}
@@ -163,11 +200,10 @@ jobs:
           create-storage-record: false
       # The release exists already if the tag was created on its page, or if this job is repeated.
       - run: |
-          if gh release view "$GITHUB_REF_NAME" >/dev/null; then
-            gh release upload "$GITHUB_REF_NAME" --clobber target/packages/*
-          else
-            gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE" --notes "$NOTES" target/packages/*
-          fi
+          gh release view "$GITHUB_REF_NAME" >/dev/null ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE" --notes "$NOTES"
+          find target/packages -type f ! -name SHA256SUMS -exec gh release upload "$GITHUB_REF_NAME" --clobber {} +
+          gh release upload "$GITHUB_REF_NAME" --clobber target/packages/SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}
           PRERELEASE: ${{ contains(github.ref_name, '-') }}

@@ -226,7 +226,7 @@ fn git_install(prefix: &Path) -> anyhow::Result<()> {
         .env("CARGO_INSTALL_ROOT", prefix)
         .env("CARGO_TARGET_DIR", target_directory()?)
         .current_dir(prefix))?;
-    expect(Command::new("cat").arg(prefix.join(".crates.toml")), commit.trim())?;
+    expect(Command::new(prefix.join("bin/coffer")).arg("version"), &format!("(commit {commit:.12})"))?;
     demo(&mut user(prefix, prefix.join("bin/coffer")))
 }
 

@@ -11,9 +11,13 @@ use crate::put;
 
 pub(crate) fn version(global: &Global) -> Result<Exit, Failure> {
     const VERSION: &str = env!("CARGO_PKG_VERSION");
-    put(&match global.output {
-        Output::Table | Output::Name => format!("coffer {VERSION}\n"),
-        format => document(&json!({"version": VERSION, "os": OS, "architecture": ARCH}), format)?,
+    let commit = option_env!("COFFER_COMMIT");
+    put(&match (global.output, commit) {
+        (Output::Table, Some(commit)) => format!("coffer {VERSION} (commit {commit})\n"),
+        (Output::Table | Output::Name, _) => format!("coffer {VERSION}\n"),
+        (format, _) => {
+            document(&json!({"version": VERSION, "commit": commit, "os": OS, "architecture": ARCH}), format)?
+        }
     })?;
     Ok(Exit::Done)
 }

@@ -125,3 +125,21 @@ async fn the_original_is_in_the_target_and_is_not_the_administrators() {
         assert_eq!(original.unwrap().and_then(|it| it.state), expected);
     }
 }
+
+#[tokio::test]
+async fn a_truncated_list_is_read_for_up_to_twenty_pages() {
+    let world = World::default();
+    for (truncated, is_revoked) in [(19, true), (20, false)] {
+        let page = |number| {
+            result("ListAccessKeys", &format!("<IsTruncated>true</IsTruncated><Marker>m{number}</Marker>"))
+        };
+        let mut responses = vec![result("UpdateAccessKey", "")];
+        responses.extend((0..truncated).map(page));
+        responses.push(list(&[("a", "Inactive")]));
+        let (server, spec) = store(&world, responses);
+
+        let generator = registry::generator("AccessKey").unwrap();
+        assert_eq!(generator.cleanup(&spec, &json!({"id": "a"}), &world.context()).await.is_ok(), is_revoked);
+        assert!(String::from_utf8_lossy(&server.requests()[2].request.body).ends_with("Marker=m0"));
+    }
+}

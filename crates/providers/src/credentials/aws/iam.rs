@@ -14,6 +14,8 @@ use crate::login::Outcome;
 
 /// The codes with which STS and S3 refuse a key.
 const REJECTED: [&str; 3] = ["InvalidClientTokenId", "InvalidAccessKeyId", "SignatureDoesNotMatch"];
+/// The most pages that are read of one list. IAM may truncate even a list of two keys.
+const MAX_PAGES: usize = 20;
 
 /// Where a user's keys are valid.
 pub(crate) struct Cloud<'a> {
@@ -140,13 +142,25 @@ impl Keys<'_> {
         struct Output {
             access_key_metadata: Members,
             is_truncated: bool,
+            marker: String,
         }
 
-        let response = self.call("ListAccessKeys", &[("UserName", self.user)]).await?;
-        let output: Output = output(&response)?;
-        match output.is_truncated {
-            true => Err(response.error("the user has more keys than one page lists; delete some").into()),
-            false => Ok(output.access_key_metadata.member),
+        let mut keys = Vec::new();
+        let mut markers = Vec::<String>::new();
+        loop {
+            let mut parameters = vec![("UserName", self.user)];
+            parameters.extend(markers.last().map(|it| ("Marker", it.as_str())));
+            let response = self.call("ListAccessKeys", &parameters).await?;
+            let page: Output = output(&response)?;
+            keys.extend(page.access_key_metadata.member);
+            if !page.is_truncated {
+                return Ok(keys);
+            }
+
+            if page.marker.is_empty() || markers.contains(&page.marker) || MAX_PAGES <= markers.len() + 1 {
+                return Err(response.error("the list of the user's keys does not end").into());
+            }
+            markers.push(page.marker);
         }
     }
 

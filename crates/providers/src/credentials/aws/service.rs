@@ -3,15 +3,52 @@
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::oauth::is_host_label;
 
-/// Region prefixes outside the `amazonaws.com` domain, with their domain and dual-stack domain.
-const PARTITIONS: [(&str, &str, &str); 6] = [
-    ("cn-", "amazonaws.com.cn", "api.amazonwebservices.com.cn"),
-    ("eusc-", "amazonaws.eu", "api.amazonwebservices.eu"),
-    ("us-iso-", "c2s.ic.gov", "api.aws.ic.gov"),
-    ("us-isob-", "sc2s.sgov.gov", "api.aws.scloud"),
-    ("eu-isoe-", "cloud.adc-e.uk", "api.cloud-aws.adc-e.uk"),
-    ("us-isof-", "csp.hci.ic.gov", "api.aws.hci.ic.gov"),
-];
+/// A set of regions with domains of its own.
+#[derive(Clone, Copy, PartialEq)]
+struct Partition {
+    /// The start of the names of its regions.
+    prefix: &'static str,
+    domain: &'static str,
+    dual_stack_domain: &'static str,
+    /// IAM has one endpoint for the whole partition, whose requests are signed for this region.
+    iam_region: &'static str,
+}
+
+impl Partition {
+    const STANDARD: Self = Self::new("", "amazonaws.com", "api.aws", "us-east-1");
+    const GOV: Self = Self::new("us-gov-", "amazonaws.com", "api.aws", "us-gov-west-1");
+    const CHINA: Self = Self::new("cn-", "amazonaws.com.cn", "api.amazonwebservices.com.cn", "cn-north-1");
+    const EUROPE: Self = Self::new("eusc-", "amazonaws.eu", "api.amazonwebservices.eu", "eusc-de-east-1");
+    const ISO: Self = Self::new("us-iso-", "c2s.ic.gov", "api.aws.ic.gov", "us-iso-east-1");
+    const ISO_B: Self = Self::new("us-isob-", "sc2s.sgov.gov", "api.aws.scloud", "us-isob-east-1");
+    const ISO_E: Self = Self::new("eu-isoe-", "cloud.adc-e.uk", "api.cloud-aws.adc-e.uk", "eu-isoe-west-1");
+    const ISO_F: Self = Self::new("us-isof-", "csp.hci.ic.gov", "api.aws.hci.ic.gov", "us-isof-south-1");
+
+    const fn new(
+        prefix: &'static str,
+        domain: &'static str,
+        dual_stack_domain: &'static str,
+        iam_region: &'static str,
+    ) -> Self {
+        Self { prefix, domain, dual_stack_domain, iam_region }
+    }
+
+    fn of(region: &str) -> Self {
+        let others = [Self::GOV, Self::CHINA, Self::EUROPE, Self::ISO, Self::ISO_B, Self::ISO_E, Self::ISO_F];
+        others.into_iter().find(|it| region.starts_with(it.prefix)).unwrap_or(Self::STANDARD)
+    }
+
+    /// What IAM's host name has in the place of a region.
+    fn iam_location(self, fips: bool, dual_stack: bool) -> Option<&'static str> {
+        match (self, fips, dual_stack) {
+            (Self::GOV, ..) => Some("us-gov"),
+            (Self::STANDARD, _, true) | (Self::CHINA | Self::EUROPE, false, true) => Some("global"),
+            (Self::STANDARD, _, false) => None,
+            (_, false, false) | (Self::ISO | Self::ISO_B, true, false) => Some(self.iam_region),
+            _ => None,
+        }
+    }
+}
 
 /// An AWS service.
 #[derive(Clone, Copy, PartialEq)]
@@ -66,40 +103,36 @@ impl Service {
     }
 
     fn variant_url(self, region: &str, fips: bool, dual_stack: bool) -> String {
-        // IAM has one endpoint for a partition, and two of those name no region.
-        match (self, region) {
-            (Self::IAM, "us-east-1") if fips => return "https://iam-fips.amazonaws.com/".to_owned(),
-            (Self::IAM, "us-east-1") if dual_stack => return "https://iam.global.api.aws/".to_owned(),
-            (Self::IAM, "us-east-1") => return "https://iam.amazonaws.com/".to_owned(),
-            (Self::IAM, "us-gov-west-1") => return "https://iam.us-gov.amazonaws.com/".to_owned(),
-            _ => {}
-        }
-        let partition = PARTITIONS.into_iter().find(|(prefix, ..)| region.starts_with(prefix));
-        let (_, domain, dual_stack_domain) = partition.unwrap_or(("", "amazonaws.com", "api.aws"));
-        // These standard endpoints already have the property and no variant.
-        let dual_stack = dual_stack && self != Self::SECRETS_MANAGER;
-        let fips = fips
-            && (dual_stack
-                || !region.starts_with("us-gov-")
-                || ![Self::STS, Self::SSM, Self::ACM].contains(&self));
-        let prefix = if [Self::ECR, Self::ECR_PUBLIC].contains(&self) && !dual_stack { "api." } else { "" };
-        let suffix = if fips { "-fips" } else { "" };
-        format!(
-            "https://{prefix}{}{suffix}.{region}.{}/",
-            self.name,
-            if dual_stack { dual_stack_domain } else { domain }
-        )
+        let partition = Partition::of(region);
+        // Some standard endpoints already have the property, and no variant.
+        let is_dual_stack_anyway = matches!(
+            (self, partition, fips),
+            (Self::SECRETS_MANAGER, Partition::STANDARD | Partition::GOV, _)
+                | (Self::SECRETS_MANAGER, Partition::CHINA, false)
+        );
+        let is_fips_anyway = matches!(
+            (self, partition, dual_stack),
+            (Self::IAM, Partition::GOV, _) | (Self::STS | Self::SSM | Self::ACM, Partition::GOV, false)
+        );
+
+        let prefix = match (self, partition, fips, dual_stack) {
+            (Self::ECR_PUBLIC, Partition::STANDARD, false, true) => "",
+            (Self::ECR_PUBLIC, ..) | (Self::ECR, _, _, false) => "api.",
+            _ => "",
+        };
+        let suffix = if fips && !is_fips_anyway { "-fips" } else { "" };
+        let location =
+            if self == Self::IAM { partition.iam_location(fips, dual_stack) } else { Some(region) };
+        let location = location.map(|it| format!("{it}.")).unwrap_or_default();
+        let domain =
+            if dual_stack && !is_dual_stack_anyway { partition.dual_stack_domain } else { partition.domain };
+        format!("https://{prefix}{}{suffix}.{location}{domain}/", self.name)
     }
 }
 
 /// The region in which the partition of `region` has IAM.
 pub(super) fn iam_region(region: &str) -> &str {
-    match region {
-        _ if region.starts_with("cn-") => "cn-north-1",
-        _ if region.starts_with("us-gov-") => "us-gov-west-1",
-        _ if PARTITIONS.iter().any(|(prefix, ..)| region.starts_with(prefix)) => region,
-        _ => "us-east-1",
-    }
+    Partition::of(region).iam_region
 }
 
 /// Rejects a region that would send signed requests outside AWS.
@@ -118,19 +151,30 @@ mod tests {
 
     #[test]
     fn endpoints_equal_those_of_botocore() {
-        let cases = [
-            (Service::IAM, iam_region("eu-west-1"), false, false, "iam.amazonaws.com"),
-            (Service::IAM, iam_region("us-gov-east-1"), true, false, "iam.us-gov.amazonaws.com"),
-            (Service::IAM, iam_region("cn-northwest-1"), false, false, "iam.cn-north-1.amazonaws.com.cn"),
-            (Service::SSM, "cn-north-1", false, false, "ssm.cn-north-1.amazonaws.com.cn"),
-            (Service::SSM, "us-east-1", true, true, "ssm-fips.us-east-1.api.aws"),
-            (Service::STS, "us-gov-west-1", true, false, "sts.us-gov-west-1.amazonaws.com"),
-            (Service::SECRETS_MANAGER, "us-east-1", false, true, "secretsmanager.us-east-1.amazonaws.com"),
-            (Service::ECR, "us-gov-west-1", true, false, "api.ecr-fips.us-gov-west-1.amazonaws.com"),
-            (Service::ECR_PUBLIC, "us-east-1", false, true, "ecr-public.us-east-1.api.aws"),
+        let services = [
+            Service::IAM,
+            Service::STS,
+            Service::SSM,
+            Service::SECRETS_MANAGER,
+            Service::ACM,
+            Service::TAGGING,
+            Service::ECR,
+            Service::ECR_PUBLIC,
         ];
-        for (service, region, fips, dual_stack, host) in cases {
-            assert_eq!(service.variant_url(region, fips, dual_stack), format!("https://{host}/"));
+        let lines = Vec::from_iter(include_str!("endpoints.txt").lines().filter(|it| !it.starts_with('#')));
+        assert_eq!(lines.len(), services.len() * 8);
+        for line in lines {
+            let words = Vec::from_iter(line.split(' '));
+            let service = services.into_iter().find(|it| it.name == words[0]).unwrap();
+            let region = if service == Service::IAM { iam_region(words[1]) } else { words[1] };
+            assert_eq!(region, words[2]);
+
+            let variants = [(false, false), (true, false), (false, true), (true, true)];
+            let urls = variants.map(|(fips, dual_stack)| service.variant_url(region, fips, dual_stack));
+            assert_eq!(
+                urls.to_vec(),
+                Vec::from_iter(words[3..].iter().map(|host| format!("https://{host}/")))
+            );
         }
     }
 }

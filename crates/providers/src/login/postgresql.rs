@@ -153,6 +153,20 @@ impl Postgresql {
         Ok(self.rows(statements).await?.into_iter().next().unwrap_or_default())
     }
 
+    /// From version 16 on, only a superuser can give anybody the right to grant a managed server's first user.
+    async fn grant_role(&mut self, role: &str, login: &str) -> Result<()> {
+        match self.send(&format!("{SEARCH_PATH}; GRANT {role} TO {login}")).await? {
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                Err(ProviderError::Retryable(format!(
+                    "{}. If nobody may grant that role, as with a managed server's first user, give its objects to a new \
+                 role: see \"The server's first user\" in docs/rotation/managed-databases.md",
+                    statement_error(error)
+                )))
+            }
+            response => response.map(drop).map_err(statement_error),
+        }
+    }
+
     /// From version 16 on, only the administrators of a role can change it. The server makes its creator one, but an
     /// upgrade does not.
     async fn keep_administering(&mut self, login: &str) -> Result<()> {
@@ -250,7 +264,7 @@ impl Connection for Postgresql {
             });
             let result = self.run(&format!("{verb} ROLE {login} LOGIN PASSWORD {secret}")).await;
             result.map_err(|error| failure(&error.to_string().replace(grant.password, "<password>")))?;
-            self.run(&format!("GRANT {role} TO {login}")).await?;
+            self.grant_role(&role, &login).await?;
             self.keep_administering(&login).await?;
         }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_trace::text::printable;
-use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy};
+use coffer_trace::{Acknowledgement, Finding, Outlook, Part, Severity, Trace, TracedCopy};
 
 /// A finding that holds the rotation.
 struct Hold<'a> {
@@ -41,6 +41,12 @@ pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlo
 
     // The operator has an annotation in the place of trace's flag.
     let obstacle = match finding.fix.strip_prefix("--acknowledge ") {
+        Some(name) if trace.life.secret.is_none() && waiver(finding).is_some() => {
+            format!(
+                "{}; to go on without it, add {name} to the operator's --rotation-acknowledged-holders",
+                finding.message
+            )
+        }
         Some(name) if trace.life.secret.is_none() => format!("{}; edit or delete {name}", finding.message),
         Some(name) => format!(
             "{}; to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}, or to \
@@ -50,6 +56,16 @@ pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlo
         None => finding.message.clone(),
     };
     Some((printable(&obstacle), outlook))
+}
+
+/// The lists that have failed and would hold a rotation: the acknowledgement that waives each, and the cause.
+pub fn unsearched(trace: &Trace) -> impl Iterator<Item = (&str, &str)> {
+    trace.life.findings.iter().filter_map(|it| Some((waiver(it)?, it.message.as_str())))
+}
+
+fn waiver(finding: &Finding) -> Option<&str> {
+    let name = finding.fix.strip_prefix("--acknowledge ")?;
+    name.parse().is_ok_and(|it: Acknowledgement| it.is_of_list()).then_some(name)
 }
 
 /// See [`coffer_operator::holders::Inspection::stale_reads`].

@@ -20,10 +20,11 @@ use coffer_operator::holders::{Holders, Inquiry, Inspection, RestartListener, Ro
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::Passes;
 use coffer_trace::restart::Request;
-use coffer_trace::{Acknowledgement, Isolation, Options, ValueSearch, gather, wait};
+use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch, gather, wait};
 use coffer_types::time::Clock;
 use kube::Client;
 
+pub use self::findings::unsearched;
 pub use self::names::holders;
 use self::restarts::Restarts;
 use self::search::Search;
@@ -39,6 +40,8 @@ pub struct Tracer {
     pub kubelet_sync_period: Duration,
     /// The holders that no rotation waits for.
     pub acknowledged: Vec<Acknowledgement>,
+    /// The special cases of the search.
+    pub reference_table: Arc<ReferenceTable>,
     /// None stands for all.
     pub searched_namespaces: Vec<String>,
     /// The namespaces whose values are searched for in other namespaces too.
@@ -54,6 +57,7 @@ impl Tracer {
             passes: Passes::start(client.clone(), clock.clone()),
             kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
             acknowledged: Vec::new(),
+            reference_table: ReferenceTable::built_in(),
             searched_namespaces: Vec::new(),
             trusted_namespaces: TrustedNamespaces::default(),
             request: Request::default(),
@@ -77,6 +81,7 @@ impl Tracer {
         // Coffer's generators read their administrator's Secret at each request.
         let generators = OWN_KINDS.iter().map(|(kind, _)| format!("*:{kind}.{OWN_GROUP}/*"));
         options.acknowledged.extend(generators.filter_map(|it| it.parse().ok()));
+        options.reference_table = self.reference_table.clone();
         options.searched_namespaces.clone_from(&self.searched_namespaces);
         // Encryption at rest keeps no credential in use, and the chart's role may not ask about it.
         options.queries_at_rest = false;

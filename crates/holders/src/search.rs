@@ -9,7 +9,9 @@ use coffer_model::annotations::rotation::Rotation;
 use coffer_operator::holders::{Inquiry, Sighting, StaleCopy};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_trace::text::printable;
-use coffer_trace::{Finding, Options, Outlook, Part, Severity, Trace, ValueSearch, Verdict, gather};
+use coffer_trace::{
+    Acknowledgement, Finding, Options, Outlook, Part, Severity, Trace, ValueSearch, Verdict, gather,
+};
 use coffer_types::time::{SignedDuration, Timestamp};
 
 use crate::trouble::Trouble;
@@ -44,7 +46,7 @@ impl Search {
         if inquiry.is_deleted {
             options.deleted = Some(inquiry.secret.clone());
             // An acknowledged holder takes a new value by itself, but here it gets none.
-            options.acknowledged.clear();
+            options.acknowledged.retain(Acknowledgement::is_of_list);
         }
 
         let known = inquiry.known.iter().filter_map(|it| names::decode(it, &inquiry.secret.namespace));

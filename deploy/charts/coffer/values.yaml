@@ -137,7 +137,10 @@ rotations:
   # Searches only the named namespaces for holders. Otherwise the operator may list every kind in the cluster.
   limitSearch: false
   # Kinds whose controllers take a new value by themselves, such as Ingress or GitRepository.source.toolkit.fluxcd.io.
+  # List/PLURAL.GROUP waives a kind that cannot be listed.
   acknowledgedHolders: []
+  # More references and kinds to skip, in the format of `coffer trace --reference-table`.
+  referenceTable: {}
   # These default to 30s and 1m.
   settlingTime: ""
   kubeletSyncPeriod: ""

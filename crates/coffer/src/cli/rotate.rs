@@ -1,12 +1,15 @@
 //! The flags of `coffer rotate` and `coffer refresh`, and those that enable rotations in the operator.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use coffer_lang::label_selector::LabelSelector;
-use coffer_trace::Acknowledgement;
+use coffer_trace::{Acknowledgement, ReferenceTable};
 
 use super::go_duration;
+use crate::config_files;
 
 /// `coffer rotate`.
 #[derive(Debug, Clone, Args)]
@@ -111,6 +114,10 @@ pub(crate) struct RetireFlags {
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = acknowledgement)]
     pub(crate) rotation_acknowledged_holders: Vec<Acknowledgement>,
 
+    /// A YAML file with more references and kinds to skip, in the format of trace --reference-table
+    #[arg(long, value_name = "FILE", value_parser = reference_table)]
+    pub(crate) rotation_reference_table: Option<Arc<ReferenceTable>>,
+
     /// Time between two logins with each current credential that has a check; 0 for none
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
     pub(crate) login_check_interval: Duration,
@@ -123,6 +130,13 @@ fn namespace_selector(text: &str) -> Result<LabelSelector, String> {
         return Err("expected a label; --rotation-namespaces='*' selects all namespaces".to_owned());
     }
     Ok(selector)
+}
+
+fn reference_table(file: &str) -> Result<Arc<ReferenceTable>, String> {
+    let bytes = config_files::read(Path::new(file)).map_err(|error| error.to_string())?;
+    let mut table = ReferenceTable::built_in();
+    Arc::make_mut(&mut table).extend(&bytes).map_err(|error| error.to_string())?;
+    Ok(table)
 }
 
 fn acknowledgement(text: &str) -> Result<Acknowledgement, &'static str> {

@@ -27,6 +27,9 @@ pub(crate) fn plan(plan: &Plan) -> String {
     let revoked = count(plan.revokes.len(), "credential");
     steps.extend(plan.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
     steps.push(format!("restart the stale workloads, and wait for every holder: {}", holders(plan)));
+    steps.extend(plan.unsearched.iter().map(|(name, cause)| {
+        format!("wait unless the operator has --rotation-acknowledged-holders={name}, because {cause}")
+    }));
     steps.extend((!plan.not_awaited.is_empty()).then(|| {
         let names = plan.not_awaited.join(", ");
         format!("not wait for these, which lose their credential because the namespace is isolated: {names}")

@@ -7,7 +7,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResourceList};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResource, APIResourceList};
 use kube::Client;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -194,11 +194,7 @@ async fn kinds_of(
 ) -> Result<Vec<Resource>, Search> {
     let listed = list::get::<APIResourceList>(client, &format!("/apis/{group}/{version}")).await;
     let resources = listed.map_err(|error| Search::new(group, "", Err(error)))?.resources.into_iter();
-    let searched = resources.filter(|it| {
-        it.verbs.iter().any(|verb| verb == "list")
-            && !it.name.contains('/')
-            && !table.skips(group, Some(&it.kind))
-    });
+    let searched = resources.filter(|it| is_stored(it) && !table.skips(group, Some(&it.kind)));
     Ok(searched
         .map(|it| Resource {
             group,
@@ -208,6 +204,13 @@ async fn kinds_of(
             namespaced: it.namespaced,
         })
         .collect())
+}
+
+/// Whether a kind has stored objects, on which a controller could act. A list that cannot be watched is computed for
+/// its caller, like OpenShift's `projectrequests`, and may have no items or deny what RBAC allows.
+fn is_stored(resource: &APIResource) -> bool {
+    !resource.name.contains('/')
+        && ["list", "watch"].iter().all(|verb| resource.verbs.iter().any(|it| it == verb))
 }
 
 struct Searcher<'a> {

@@ -10,6 +10,8 @@ mod fields;
 mod lists;
 pub(crate) mod literals;
 mod mentions;
+#[cfg(test)]
+mod platforms;
 mod rbac;
 pub(crate) mod table;
 pub(crate) mod unchecked;

@@ -87,6 +87,11 @@ skip:
 - {group: coffer.dev, kind: Rotation}
 - {group: secrets-store.csi.x-k8s.io, kind: SecretProviderClassPodStatus}
 - {group: cert-manager.io, kind: CertificateRequest}
+# Calico's API server lists these only for a user who may get a tier. They are stored in crd.projectcalico.org.
+- {group: projectcalico.org, kind: NetworkPolicy}
+- {group: projectcalico.org, kind: GlobalNetworkPolicy}
+- {group: projectcalico.org, kind: StagedNetworkPolicy}
+- {group: projectcalico.org, kind: StagedGlobalNetworkPolicy}
 # Measurements and reports, which are numerous and use no Secret.
 - {group: metrics.k8s.io}
 - {group: custom.metrics.k8s.io}

@@ -21,6 +21,12 @@ pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
 const NAMED: usize = 3;
 /// The reasons that a holder states.
 const REASONS: usize = 4;
+/// The kind under which a list that has failed is acknowledged.
+const LIST: &str = "List";
+/// The name that stands for all forbidden lists.
+const FORBIDDEN: &str = "forbidden";
+/// The most forbidden lists that are reported one by one.
+const NAMED_LISTS: usize = 8;
 
 /// An object that may hold the value, and that trace cannot evaluate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -85,6 +91,11 @@ impl FromStr for Acknowledgement {
 }
 
 impl Acknowledgement {
+    /// Whether it waives a kind that cannot be searched, rather than a holder.
+    pub fn is_of_list(&self) -> bool {
+        self.kind.eq_ignore_ascii_case(LIST)
+    }
+
     /// `home` is the namespace of the traced Secret.
     fn covers(&self, object: &ObjectRef, home: &str) -> bool {
         let short = object.kind.split('.').next().unwrap_or_default();
@@ -150,24 +161,38 @@ impl Acknowledged {
     }
 
     /// The other incomplete lists that block a wait: those of the `wide` searches, and the forbidden ones of the
-    /// `inventory`. The forbidden ones share a name, because a user of one namespace has many.
+    /// `inventory`. A few forbidden custom kinds are each named, so that one can be waived alone. Otherwise the
+    /// forbidden lists share a name, because a user of one namespace has many.
     pub(crate) fn gaps(&self, inventory: &[Search], wide: &[Search]) -> Vec<Gap> {
+        let mut gaps =
+            Vec::from_iter(judge::failed(wide).filter_map(|it| self.gap(failure(it), it.resource)));
+        let is_custom = |it: &Search| it.resource.contains('.');
+        let is_waived = |name: &str| self.covers(&ObjectRef::new(LIST, "", name));
+
         let holding =
             inventory.iter().filter(|it| kinds::HEALTH.iter().all(|kind| kind.plural != it.resource));
-        let forbidden = holding.chain(wide).find(|it| it.result == SearchResult::Forbidden).and_then(|it| {
-            let scope = if it.namespace.is_empty() { "all namespaces" } else { &it.namespace };
-            let example = format!("{} in {scope}", it.resource);
-            self.gap(
-                format!("you may not list everything that can hold the value, such as {example}"),
-                "forbidden",
-            )
-        });
-        judge::failed(wide).filter_map(|it| self.gap(failure(it), it.resource)).chain(forbidden).collect()
+        let mut forbidden =
+            Vec::from_iter(holding.chain(wide).filter(|it| it.result == SearchResult::Forbidden));
+        forbidden.retain(|it| !(is_custom(it) && is_waived(it.resource)));
+        forbidden.dedup_by_key(|it| it.resource);
+        let Some(first) = forbidden.first().filter(|_| !is_waived(FORBIDDEN)) else { return gaps };
+
+        if forbidden.len() <= NAMED_LISTS && forbidden.iter().all(|it| is_custom(it)) {
+            gaps.extend(forbidden.iter().filter_map(|it| self.gap(failure(it), it.resource)));
+        } else {
+            let scope = if first.namespace.is_empty() { "all namespaces" } else { &first.namespace };
+            let message = format!(
+                "you may not list everything that can hold the value, such as {} in {scope}",
+                first.resource
+            );
+            gaps.extend(self.gap(message, FORBIDDEN));
+        }
+        gaps
     }
 
     /// `None` if the list of this name is acknowledged.
     fn gap(&self, message: String, name: &str) -> Option<Gap> {
-        let list = ObjectRef::new("List", "", name);
+        let list = ObjectRef::new(LIST, "", name);
         let flag = format!("--acknowledge {}", text::quote(&list.to_string()));
         (!self.covers(&list)).then_some(Gap { message, flag })
     }

@@ -72,6 +72,19 @@
   "restart-max-parallel" (int $v.restarts.maxParallel | toString)) -}}
 {{- if $v.rotations.limitSearch }}{{ $_ := set $flags "rotation-limit-search" true }}{{ end -}}
 {{- if $v.restarts.evict }}{{ $_ := set $flags "restart-evict" true }}{{ end -}}
+{{- with $v.rotations.referenceTable -}}
+{{- $source := dict "configMap" (dict "name" (include "coffer.name" (list $c "-references"))) -}}
+{{- $_ := set $c "mounts" (append ($c.mounts | default list) (dict "name" "references" "path" "/etc/coffer/references" "source" $source)) -}}
+{{- $_ := set $flags "rotation-reference-table" "/etc/coffer/references/table.yaml" -}}
+{{- /* The operator reads the file only when it starts. */ -}}
+{{- $_ := set $c.values "podAnnotations" (merge (dict "checksum/references" (toYaml . | sha256sum)) ($v.podAnnotations | default $v.global.podAnnotations | default dict)) }}
+---
+apiVersion: v1
+kind: ConfigMap
+{{ include "coffer.metadata" (list $c (dict "ending" "-references")) }}
+data:
+  table.yaml: {{ toYaml . | quote }}
+{{- end -}}
 {{- end -}}
 
 {{- if $v.onepasswordSDK.enabled }}{{ include "coffer.addOnePassword" $c }}{{ end -}}

@@ -27,6 +27,9 @@ pub(super) fn rotations(
     tracer.trusted_namespaces = trusted.clone();
     tracer.kubelet_sync_period = flags.rotation_kubelet_sync_period;
     tracer.acknowledged.clone_from(&flags.rotation_acknowledged_holders);
+    if let Some(table) = &flags.rotation_reference_table {
+        tracer.reference_table = table.clone();
+    }
     if flags.rotation_limit_search && flags.rotation_namespaces.iter().all(|it| it != "*") {
         tracer.searched_namespaces.clone_from(&flags.rotation_namespaces);
     }

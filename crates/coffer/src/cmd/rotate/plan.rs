@@ -1,6 +1,6 @@
 //! What a rotation would do, and the checks before its request.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::refresh::Record;
@@ -55,6 +55,9 @@ pub(crate) struct Plan {
     /// Whoever has a present value. It is filled only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
     pub(crate) not_checked: Vec<String>,
+    /// Why a kind cannot be searched, by the acknowledgement that waives it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unsearched: BTreeMap<String, String>,
     /// In a dry run, those of the holders that isolation hides from the operator.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_awaited: Vec<String>,
@@ -224,6 +227,9 @@ impl Plan {
                 let behind = coffer_holders::holders(&trace, |verdict| verdict != Verdict::Current);
                 self.unrevocable.extend(behind.into_iter().filter(|it| !unchecked.contains(it)));
             }
+            // A user who may list little says nothing about the operator's search.
+            let unsearched = coffer_holders::unsearched(&trace).filter(|(name, _)| *name != "List/forbidden");
+            self.unsearched.extend(unsearched.map(|(name, cause)| (name.to_owned(), cause.to_owned())));
             let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }

@@ -1,4 +1,4 @@
-//! An API object of any kind. Decoding skips `managedFields`, the largest part of most objects.
+//! An API object of any kind. Of `managedFields`, the largest part of most objects, decoding keeps only the names.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,8 @@ use crate::tree::{self, Problem, Tree};
 pub struct Object {
     /// Without `managedFields`.
     pub metadata: ObjectMeta,
+    /// The names of the managers in `managedFields`.
+    pub managers: Vec<String>,
     /// Null if it has none.
     pub spec: Json,
     /// Null if it has none.
@@ -26,7 +28,7 @@ pub struct Object {
 #[derive(Deserialize)]
 struct Parts {
     #[serde(deserialize_with = "metadata")]
-    metadata: ObjectMeta,
+    metadata: (ObjectMeta, Vec<String>),
     #[serde(default)]
     spec: Tree,
     /// Only operators write it. It records parts of the spec, a few levels deeper and once for each store.
@@ -35,8 +37,14 @@ struct Parts {
 }
 
 impl From<Parts> for Object {
-    fn from(Parts { metadata, spec, status }: Parts) -> Self {
-        Self { metadata, spec: spec.json, status: status.json, problem: spec.problem.or(status.problem) }
+    fn from(Parts { metadata: (metadata, managers), spec, status }: Parts) -> Self {
+        Self {
+            metadata,
+            managers,
+            spec: spec.json,
+            status: status.json,
+            problem: spec.problem.or(status.problem),
+        }
     }
 }
 
@@ -53,7 +61,11 @@ impl Object {
     }
 }
 
-fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
+fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(ObjectMeta, Vec<String>), D::Error> {
+    #[derive(Deserialize)]
+    struct Entry {
+        manager: Option<String>,
+    }
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Fields {
@@ -68,9 +80,10 @@ fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D:
         annotations: Option<BTreeMap<String, String>>,
         finalizers: Option<Vec<String>>,
         owner_references: Option<Vec<OwnerReference>>,
+        managed_fields: Option<Vec<Entry>>,
     }
     let fields = Fields::deserialize(deserializer)?;
-    Ok(ObjectMeta {
+    let metadata = ObjectMeta {
         name: fields.name,
         namespace: fields.namespace,
         uid: fields.uid,
@@ -83,5 +96,6 @@ fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D:
         finalizers: fields.finalizers,
         owner_references: fields.owner_references,
         ..ObjectMeta::default()
-    })
+    };
+    Ok((metadata, fields.managed_fields.into_iter().flatten().filter_map(|it| it.manager).collect()))
 }

@@ -7,14 +7,15 @@ use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::queue::{Outcome, Urgency, Work};
+use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
 use crate::api::object;
 use crate::context::schedule;
 use crate::context::shared::Shared;
-use crate::generated::writer;
+use crate::generated::{Record, writer};
 use crate::generator_state::GENERATOR_STATES;
-use crate::internal::{self, Lifetime};
+use crate::internal::{self, Lifetime, replaced};
 use crate::saved;
 
 /// How often a record without a target is looked at.
@@ -62,9 +63,31 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             if may_await_restore || is_needed(shared, &target).await? {
                 return Ok(Outcome::After(POLL));
             }
+            match keep_passwords(shared, &target, &version).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(internal::Error::Api(_, error)) => return Err(error),
+                Err(internal::Error::Foreign(_) | internal::Error::Damaged(_)) => {}
+            }
         }
     }
     internal::delete(&shared.api, key, &version).await.map(|()| Outcome::Done)
+}
+
+/// Gives the record of `target` the lifetime of a copy, or deletes it if it has no password.
+async fn keep_passwords(
+    shared: &Shared,
+    target: &ObjectKey,
+    version: &str,
+) -> Result<Outcome, internal::Error> {
+    let mut record = Record::read(&shared.api, target).await?;
+    // A successor may have written it since the check.
+    if record.version() != version {
+        return Ok(Outcome::After(POLL));
+    }
+    let living = shared.caches.external_secrets.select(&target.namespace, |_, it| Some(it.uid.clone()));
+    let end = shared.clock.now().checked_add(replaced::LIFETIME).unwrap_or(Timestamp::MAX);
+    record.keep_until(&shared.api, end, |uid| living.iter().any(|it| it == uid)).await?;
+    Ok(Outcome::Done)
 }
 
 /// Only the API server can say no, because the caches may lack a successor.

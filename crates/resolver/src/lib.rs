@@ -22,7 +22,7 @@
 //! # Ok::<(), coffer_resolver::Error>(())
 //! ```
 
-pub mod argo_cd;
+pub mod bookkeeping;
 pub mod compare;
 mod error;
 pub mod fetch;

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value as Json;
 
 use crate::spec::{ExternalSecret, Spec};
@@ -64,7 +65,11 @@ impl Owned {
     }
 
     fn of_managers(secret: &Secret, counts: impl Fn(&str) -> bool) -> Self {
-        let (entries, mut owned) = (secret.metadata.managed_fields.iter().flatten(), Self::default());
+        Self::in_metadata(&secret.metadata, counts)
+    }
+
+    pub(crate) fn in_metadata(metadata: &ObjectMeta, counts: impl Fn(&str) -> bool) -> Self {
+        let (entries, mut owned) = (metadata.managed_fields.iter().flatten(), Self::default());
         for entry in entries.filter(|entry| entry.manager.as_deref().is_some_and(&counts)) {
             let Some(fields) = &entry.fields_v1 else { continue };
             let keys = |path: &[&str]| {

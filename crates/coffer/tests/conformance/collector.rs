@@ -89,7 +89,12 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     }
     let _operator = cluster.operator("second");
     cluster.run("wait --for=delete secret/foreground secret/background es/orphan --timeout=120s");
-    cluster.run("wait --for=delete secret/foreground.generated secret/background.generated --timeout=120s");
+    for record in ["secret/foreground.generated", "secret/background.generated"] {
+        let has_end =
+            || cluster.get(record)["metadata"]["annotations"]["coffer.dev/delete-after"].is_string();
+        until("the record's end", || has_end().then_some(()));
+        cluster.run(&format!("delete {record}"));
+    }
     cluster.await_owners("renamed", "successor");
     assert!(cluster.get("secret/renamed")["data"] == renamed["data"]);
     let orphan = cluster.get("secret/orphan");

@@ -9,6 +9,7 @@ use coffer_model::annotations::rotation::{
     self, FILES_REREAD, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE,
 };
 use coffer_model::{Labels, Object};
+use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::{Change, Informer, Kept};
@@ -53,9 +54,10 @@ pub(crate) fn is_no_request(name: &str) -> bool {
     is_bookkeeping(name) || SETTINGS.contains(&name)
 }
 
-/// Whether a deployment or backup tool sets the annotation `name` for itself, so that it asks for no new value.
-pub(crate) fn is_bookkeeping(name: &str) -> bool {
-    const DOMAINS: [&str; 13] = [
+/// Whether the releases up to 12a8b946 took the annotation `name` for a request, although it is a tool's. The digests
+/// that they have stored include it.
+pub(crate) fn was_request(name: &str) -> bool {
+    const DOMAINS: [&str; 15] = [
         "argocd.argoproj.io",
         "config.k8s.io",
         "config.kubernetes.io",
@@ -64,18 +66,15 @@ pub(crate) fn is_bookkeeping(name: &str) -> bool {
         "helm.sh",
         "internal.config.kubernetes.io",
         "kapp.k14s.io",
+        "kubectl.kubernetes.io",
+        "kubernetes.io",
         "kustomize.toolkit.fluxcd.io",
         "meta.helm.sh",
         "objectset.rio.cattle.io",
         "pulumi.com",
         "velero.io",
     ];
-    const NAMES: [&str; 3] = [
-        "kubectl.kubernetes.io/last-applied-configuration",
-        "kubernetes.io/change-cause",
-        "kubernetes.io/description",
-    ];
-    NAMES.contains(&name) || name.split_once('/').is_some_and(|(domain, _)| DOMAINS.contains(&domain))
+    is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !DOMAINS.contains(&domain))
 }
 
 /// How far the clock of an operator may have been behind the API server's.

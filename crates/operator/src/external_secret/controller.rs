@@ -54,6 +54,8 @@ pub(super) struct Memory {
 
     /// The content hash of the generic target as the API server stored it.
     pub(super) generic_hash: Option<Box<str>>,
+    /// A digest of the version for which the marks of tools on its target were last corrected.
+    pub(super) marks_corrected: Option<u64>,
     /// The fingerprint of the template sources at the last sync.
     pub(super) sources: Option<u64>,
     /// A digest of the version that the last refresh was for.

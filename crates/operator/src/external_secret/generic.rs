@@ -63,6 +63,8 @@ impl Inputs<'_> {
         let mut metadata = ObjectMeta::deserialize(&object["metadata"])
             .map_err(|_| "the template renders invalid metadata")?;
         target::mark(&mut metadata, self.owner, creation, hash).map_err(|refusal| refusal.to_string())?;
+        let present = existing.and_then(|it| ObjectMeta::deserialize(&it["metadata"]).ok());
+        target::correct_marks(self.owner, present.as_ref(), &mut metadata);
         object["metadata"] = json!(metadata);
         // A target that could not be read back could never be updated.
         tree::measure(&object).map_err(|why| format!("cannot write the target: {why}"))?;

@@ -62,5 +62,6 @@ fn edited(object: &ExternalSecret, spec: &Spec, existing: &Secret, engine: &Engi
         all.get_or_insert_default()
             .extend(built.into_iter().flatten().filter(|(name, _)| own.contains_key(name)));
     }
+    target::correct_marks(object, Some(&existing.metadata), &mut wanted.metadata);
     (!target::same(existing, &wanted)).then_some(wanted)
 }

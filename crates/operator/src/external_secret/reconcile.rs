@@ -107,10 +107,18 @@ impl Controller {
             self.report_denial(object, patched).await?;
         }
         let released = Box::pin(self.release(object)).await;
+        let corrected = Box::pin(self.correct_marks(object)).await;
         let standing = Box::pin(self.standing(object)).await;
         let mut standing = self.report_denial(object, standing).await?;
         let (outcome, has_refreshed) = self.refresh(object, &standing, &work.cancelled).await?;
         released?;
+        match corrected {
+            // A back-off for a write that is denied would delay the values too.
+            Err(error) if denial::is_denial(&error) => {
+                denial::report(&self.shared.recorder, &object.reference(), &error)
+            }
+            result => result?,
+        }
         if let Some(object) = self.alive(object).filter(|_| has_refreshed && !work.cancelled.is_cancelled()) {
             standing = Box::pin(self.standing(&object)).await?;
         }
@@ -166,6 +174,7 @@ impl Controller {
         if !orphans {
             Box::pin(credential::note_copies(&self.shared, object)).await?;
         }
+        Box::pin(self.record_deletion(object)).await?;
         self.release(object).await?;
         if let Some(spec) = deleting_spec(object).filter(|_| !orphans)
             && (spec.target.manifest.is_none() || self.shared.settings.generic_targets)

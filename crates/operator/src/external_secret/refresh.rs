@@ -133,7 +133,13 @@ impl Controller {
             )
             .await?;
         }
-        if stored.delivered().is_some() {
+        if !stored.abandoned.is_empty() {
+            let names = named(&Vec::from_iter(stored.abandoned.keys().cloned()));
+            let what = format!("the generated {names} of a deleted ExternalSecret is not used again");
+            self.keep_copy(object, &writer::subject(object), &stored.abandoned, ("Regenerated", &what))
+                .await?;
+        }
+        if stored.delivered().is_some() || !stored.abandoned.is_empty() {
             stored.save(&self.shared, object).await?;
         }
         Ok(Box::new(stored))

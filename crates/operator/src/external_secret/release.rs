@@ -5,8 +5,8 @@ use std::sync::Arc;
 use coffer_model::annotations::OWNER_LABEL;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
-use coffer_resolver::managed;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::{bookkeeping, managed};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -70,6 +70,9 @@ impl Controller {
             // The Secret goes with a successor that never syncs. A controller reference would pass for its first write.
             references.push(OwnerReference { controller: None, ..target::controller_reference(successor) });
             labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&key.namespace, &successor.key.name));
+        }
+        if !is_collected || successor.is_some() {
+            bookkeeping::correct(object, &secret.metadata, &mut released.metadata);
         }
         if !target::same(secret, &released) {
             let manager = managed::field_manager(object, Some(secret));

@@ -7,7 +7,7 @@ use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::argo_cd;
+use coffer_resolver::bookkeeping;
 use coffer_resolver::managed::{self, APPLY_SET, LAST_APPLIED, Owned, own_keys};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -185,7 +185,6 @@ pub(crate) fn build(
             content
                 .annotations
                 .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
-            argo_cd::keep_label_with_options(owner, &mut content, secret.metadata.annotations.as_ref());
         }
         content.apply(spec, &mut secret);
         if let Some(existing) = existing.filter(|it| it.data == secret.data && spec.target.template.is_none())
@@ -195,6 +194,7 @@ pub(crate) fn build(
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));
     }
     mark(&mut secret.metadata, owner, creation, hash::data_hash(&secret.data))?;
+    correct_marks(owner, existing.map(|it| &it.metadata), &mut secret.metadata);
     if let Some(existing) = existing
         && existing.immutable == Some(true)
         && (existing.data != secret.data
@@ -205,6 +205,13 @@ pub(crate) fn build(
     }
     let own = Own::of(&secret, own_keys);
     Ok(Wanted { secret, own, dropped })
+}
+
+/// Keeps deployment tools from claiming a target of any kind that `owner` does not own.
+pub(super) fn correct_marks(owner: &ExternalSecret, present: Option<&ObjectMeta>, wanted: &mut ObjectMeta) {
+    if owner.creation() != Some(CreationPolicy::Owner) {
+        bookkeeping::correct(owner, present.unwrap_or(&ObjectMeta::default()), wanted);
+    }
 }
 
 /// Upstream lets a target inherit what makes kubectl prune it. Removing that is no reason for a write, or a switch of

@@ -152,6 +152,17 @@ impl Generation {
         discarded
     }
 
+    /// Erases its tokens, so that they are issued again.
+    pub(super) fn erase_tokens(&mut self) {
+        let passwords = BTreeSet::from_iter(self.password_keys().cloned());
+        for entry in self.entries.iter_mut().filter(|entry| entry.class == Class::Token) {
+            self.imported.values.retain(|key, _| passwords.contains(key) || !entry.keys.contains(key));
+            entry.values.clear();
+            entry.credential = None;
+            entry.doubted = true;
+        }
+    }
+
     fn password_entries(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| entry.class == Class::Password)
     }

@@ -6,6 +6,7 @@
 //! An ExternalSecret's target holds its values too. [`Stored`] compares the two and imports what the record lacks, and
 //! [`NextGeneration`] is what one refresh delivers.
 
+mod deletion;
 mod evidence;
 mod generation;
 mod import;
@@ -18,6 +19,7 @@ mod stored;
 mod triggers;
 pub(crate) mod writer;
 
+pub(crate) use self::deletion::Deletion;
 pub(crate) use self::generation::{Class, Entry, Generation, Source, encoded};
 pub(crate) use self::next::NextGeneration;
 pub(crate) use self::record::{Record, Section};

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::secret::Secret;
+use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{Api, ObjectKey};
+use coffer_types::time::{Timestamp, rfc3339};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::{Deserialize, Serialize};
 
+use super::deletion::Deletion;
 use super::generation::Generation;
-use crate::internal::{self, Error, GENERATED};
+use crate::internal::{self, DELETE_AFTER, Error, GENERATED};
 
 /// The key with the sections. An incompatible format gets another.
 const KEY: &str = "v1.json";
@@ -20,6 +22,24 @@ pub(crate) struct Section {
     pub(crate) current: Option<Generation>,
     /// What was stored for a delivery whose end is not recorded.
     pub(crate) pending: Option<Generation>,
+    /// Present from the deletion of its writer until a successor continues it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) deletion: Option<Deletion>,
+}
+
+impl Section {
+    pub(crate) fn has_passwords(&self) -> bool {
+        !self.passwords().is_empty()
+    }
+
+    /// The passwords by their names. A pending one may have been delivered too.
+    pub(super) fn passwords(&self) -> SecretMap {
+        let mut all = self.current.as_ref().map(|it| it.discarded(None)).unwrap_or_default();
+        for (name, value) in self.pending.iter().flat_map(|it| it.discarded(self.current.as_ref())) {
+            all.insert(if all.contains_key(&name) { format!("{name}.pending") } else { name }, value);
+        }
+        all
+    }
 }
 
 pub(crate) struct Record {
@@ -64,6 +84,35 @@ impl Record {
     pub(crate) async fn store(&mut self, api: &Api, writer: &str, section: Section) -> Result<(), Error> {
         self.sections.insert(writer.to_owned(), section);
         self.sections.retain(|_, section| *section != Section::default());
+        self.write(api).await
+    }
+
+    /// The resourceVersion that was read, or "".
+    pub(crate) fn version(&self) -> &str {
+        self.stored.as_ref().map_or("", Secret::resource_version)
+    }
+
+    /// Keeps only the passwords of deleted writers, and only until `end`. A writer that `is_alive`, by its UID, has
+    /// taken its values to another target.
+    pub(crate) async fn keep_until(
+        &mut self,
+        api: &Api,
+        end: Timestamp,
+        is_alive: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
+        self.sections.retain(|_, section| {
+            section.has_passwords()
+                && !section.current.iter().chain(&section.pending).any(|it| is_alive(&it.writer_uid))
+        });
+        for section in self.sections.values_mut() {
+            section.deletion.get_or_insert_default();
+            section.current.iter_mut().chain(&mut section.pending).for_each(Generation::erase_tokens);
+        }
+        self.annotations.insert(DELETE_AFTER.to_owned(), rfc3339(end));
+        self.write(api).await
+    }
+
+    async fn write(&mut self, api: &Api) -> Result<(), Error> {
         if self.sections.is_empty() {
             if let Some(stored) = &self.stored {
                 let deleted = internal::delete(api, &self.key, stored.resource_version()).await;
@@ -76,6 +125,9 @@ impl Record {
         let mut wanted = self.stored.clone().unwrap_or_else(|| internal::new(&self.key, GENERATED));
         wanted.data = [(KEY.to_owned(), text.into())].into();
         wanted.metadata.owner_references = self.owner.clone().map(|owner| vec![owner]);
+        if let Some(annotations) = &mut wanted.metadata.annotations {
+            annotations.remove(DELETE_AFTER);
+        }
         for (name, value) in &self.annotations {
             wanted.metadata.annotations.get_or_insert_default().insert(name.clone(), value.clone());
         }

@@ -32,6 +32,8 @@ pub(crate) struct Stored {
     pub(crate) target: Option<Secret>,
     /// After an edit by hand, the passwords that the import has taken the place of.
     pub(crate) overwritten: SecretMap,
+    /// The passwords of a deleted predecessor that this writer does not get.
+    pub(crate) abandoned: SecretMap,
 }
 
 impl Stored {
@@ -58,6 +60,7 @@ impl Stored {
             location: Location::Record,
             target,
             overwritten: SecretMap::new(),
+            abandoned: SecretMap::new(),
         }
     }
 
@@ -103,9 +106,10 @@ impl Stored {
             record.sections.iter().filter(|(name, _)| neighbours.iter().all(|it| it.key.name != **name));
         let predecessor =
             departed.find(|(_, section)| continues(owner, spec, section)).map(|(name, _)| name.clone());
+        let has_same_name = record.sections.contains_key(&owner.key.name);
         let section =
             record.sections.remove(&owner.key.name).or_else(|| record.sections.remove(&predecessor?));
-        let Section { mut current, mut pending } = section.unwrap_or_default();
+        let Section { mut current, mut pending, deletion } = section.unwrap_or_default();
 
         let found = target.as_ref().map(|it| digests(&it.data)).unwrap_or_default();
         let has =
@@ -120,6 +124,20 @@ impl Stored {
         let mut is_in_target = current
             .as_ref()
             .is_some_and(|it| Some(&it.target_uid) == uid.as_ref() || it.keys().any(|key| has(it, key)));
+        let mut abandoned = SecretMap::new();
+        match deletion.filter(|_| !is_in_target) {
+            Some(deletion) if deletion.passes_to(owner, has_same_name) => {
+                current.iter_mut().chain(&mut pending).for_each(Generation::erase_tokens);
+                // A hook stays the same writer, so an annotation that it has gained is a request.
+                if has_same_name {
+                    current = current.map(|it| Generation { writer_uid: owner.uid.clone(), ..detached(it) });
+                }
+            }
+            Some(_) => {
+                abandoned = Section { current: current.take(), pending: pending.take(), deletion }.passwords()
+            }
+            None => {}
+        }
         if let Some(inherited) = current.take_if(|it| it.writer_uid != owner.uid) {
             current = Some(Generation {
                 writer_uid: owner.uid.clone(),
@@ -154,7 +172,8 @@ impl Stored {
             Some(current) if !current.target_uid.is_empty() => Location::DeletedTarget,
             _ => Location::Record,
         };
-        Ok(Self { section: Section { current, pending }, location, overwritten, ..Self::of(record, target) })
+        let section = Section { current, pending, deletion: None };
+        Ok(Self { section, location, overwritten, abandoned, ..Self::of(record, target) })
     }
 
     pub(crate) fn current(&self) -> Option<&Generation> {

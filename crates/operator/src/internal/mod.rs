@@ -21,7 +21,7 @@ pub(crate) const CREDENTIAL: &str = "credential";
 pub(crate) const STATE: &str = "coffer.dev/generator-state";
 /// On the record of ExternalSecrets, the name of their target.
 pub(crate) const SUBJECT: &str = "coffer.dev/target";
-/// On a copy, the time of its deletion.
+/// On a copy, and on a record without a target and a writer, the time of its deletion.
 pub(crate) const DELETE_AFTER: &str = "coffer.dev/delete-after";
 pub(crate) const FIELD_MANAGER: &str = "coffer";
 const MAX_NAME: usize = 253;
@@ -45,6 +45,9 @@ impl Lifetime {
                 annotations.get(DELETE_AFTER)?.parse().ok().map(Self::Until)
             }
             GENERATED if name.ends_with(GENERATED) => {
+                if let Some(end) = annotations.get(DELETE_AFTER).and_then(|it| it.parse().ok()) {
+                    return Some(Self::Until(end));
+                }
                 let created = object.metadata.creation_timestamp.as_ref().map(|it| it.0).unwrap_or_default();
                 Some(Self::OfTarget(annotations.get(SUBJECT)?.clone(), created))
             }

@@ -12,7 +12,7 @@ use crate::api::denial::is_denial;
 use crate::context::view::View;
 use crate::internal;
 
-const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Earlier copies move to `NAME.replaced.1` and so on. Once these are taken, the latest copy is overwritten, so that
 /// a tool that keeps writing the Secret can neither fill the namespace nor push out the original.
 const EARLIER_COPIES: usize = 4;

@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::annotations::{
     HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER, TEMPLATES_PREFIX,
 };
+use coffer_resolver::bookkeeping::{is_bookkeeping, is_claiming_label};
 use coffer_resolver::fetch::{STORES_PREFIX, UNMATCHED_PREFIX};
 use serde_json::Value as Json;
 
-/// Metadata that only the operator or a deployment tool reads.
-const BOOKKEEPING: [&str; 10] = [
-    "argocd.argoproj.io/compare-options",
-    "argocd.argoproj.io/sync-options",
-    "argocd.argoproj.io/tracking-id",
+/// Metadata that only the operator reads.
+const BOOKKEEPING: [&str; 7] = [
     HASH_ANNOTATION,
     MANAGED_LABEL,
     OWNER_LABEL,
@@ -45,7 +43,9 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
         [("", &object["data"]), ("labels/", &metadata["labels"]), ("annotations/", &metadata["annotations"])]
     {
         let entries = map.as_object().into_iter().flatten().filter(|(key, _)| {
-            !BOOKKEEPING.contains(&key.as_str())
+            let is_of_tool = is_claiming_label(key) || prefix == "annotations/" && is_bookkeeping(key);
+            !is_of_tool
+                && !BOOKKEEPING.contains(&key.as_str())
                 && ![
                     UNMATCHED_PREFIX,
                     STORES_PREFIX,

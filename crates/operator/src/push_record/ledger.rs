@@ -359,6 +359,13 @@ impl Ledger {
         covering.max_by_key(|it| (it.ownership, it.store == store, !it.stale))
     }
 
+    /// Replaces the digest that an `earlier` release has computed for the `present` request, so that it stays served.
+    pub(super) fn rename_request(&mut self, earlier: &str, present: &str) {
+        for receipt in self.receipts.values_mut().filter(|it| it.request.as_deref() == Some(earlier)) {
+            receipt.request = Some(present.to_owned());
+        }
+    }
+
     /// Adds or replaces a receipt.
     pub(crate) fn put(&mut self, receipt: Receipt) {
         self.left.retain(|it| it.receipt.location != receipt.location);

@@ -7,6 +7,7 @@ use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, Upd
 use coffer_model::eso::store::StoreKey;
 use coffer_model::eso::template::Template;
 use coffer_model::hash;
+use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_resolver::spec::calls_random_function;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::Resource;
@@ -18,7 +19,7 @@ use serde_json::{Value as Json, json};
 use super::error::{Error, OtherPushSecret};
 use super::generation::{GenerationStamp, milliseconds};
 use super::ledger::{Ledger, Ownership};
-use crate::api::object::{ADOPT, Meta, is_bookkeeping, is_from_backup};
+use crate::api::object::{ADOPT, Meta, is_from_backup, was_request};
 use crate::context::schedule::{self, RARE_INTERVAL};
 use crate::generated::{self, Class};
 
@@ -58,18 +59,24 @@ impl PushSecret {
         let legacy =
             if json["updatePolicy"] == "IfNotExists" { Ownership::Uncertain } else { Ownership::Legacy };
         let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-        let request = matches!(interval, Ok(Duration::ZERO)).then(|| {
+        let request_with = |counts: fn(&str) -> bool| {
             let (mut annotations, mut fields) =
                 (meta.annotations.clone(), json.as_object().cloned().unwrap_or_default());
-            annotations.retain(|name, _| !is_bookkeeping(name));
+            annotations.retain(|name, _| counts(name));
             fields.remove("deletionPolicy");
             digest(json!([annotations, fields]))
-        });
+        };
+        let request =
+            matches!(interval, Ok(Duration::ZERO)).then(|| request_with(|name| !is_bookkeeping(name)));
+        let mut ledger = Ledger::decode(&status.synced_push_secrets, legacy);
+        if let Some(request) = &request {
+            ledger.rename_request(&request_with(|name| !is_bookkeeping(name) || was_request(name)), request);
+        }
         Self {
             spec: interval.clone().and_then(|_| parse_spec(object)).map(Arc::new),
             interval: interval.unwrap_or_default(),
             deletion_policy: DeletionPolicy::deserialize(&json["deletionPolicy"]).unwrap_or_default(),
-            ledger: Ledger::decode(&status.synced_push_secrets, legacy),
+            ledger,
             status,
             created: object["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok()),
             parent: owners

@@ -10,6 +10,7 @@ use coffer_model::eso::template::Template;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_resolver::bookkeeping;
 use coffer_resolver::render::{TemplateSources, render_template};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::informer;
@@ -106,7 +107,8 @@ fn is_selectable(object: &PushSecret, secret: &ObjectMeta) -> bool {
 
 /// Counts the Secret against the budget.
 async fn convert(object: &PushSecret, secret: Secret) -> Result<Source, Error> {
-    let Secret { metadata, data, secret_type, .. } = secret;
+    let Secret { mut metadata, data, secret_type, .. } = secret;
+    bookkeeping::prepare_copy(&mut metadata);
     let credentials = Credentials::all(&metadata).flat_map(|record| record.entries.into_values());
     let (states, times): (_, BTreeSet<i64>) =
         credentials.filter(|it| !it.state.is_empty()).map(|it| (it.state, it.since.as_second())).unzip();

@@ -8,7 +8,7 @@ use crate::target_world::{
 use crate::world::{ES, SECRETS, World, external_secret, seconds, shown, with};
 
 /// Deletes an ExternalSecret with this finalizer of the garbage collector, which acts before the operator does.
-fn delete(world: &World, name: &str, target: &str, finalizer: &str) {
+pub(crate) fn delete(world: &World, name: &str, target: &str, finalizer: &str) {
     let edit = |change: &dyn Fn(&mut Vec<Json>)| {
         world.api.edit(ES, "ns", name, |es| change(es["metadata"]["finalizers"].as_array_mut().unwrap()));
     };
@@ -70,7 +70,7 @@ async fn a_password_goes_with_its_external_secret_only_if_the_deletion_asked_for
         world.pass_collecting(seconds(5)).await;
         let case = format!("{finalizer} {is_compacted}");
         assert_eq!((world.secret("es").is_some(), owners(&world, "es")), (stays, vec![]), "{case}");
-        assert_eq!(world.secret("es.generated").is_some(), stays, "{case}");
+        assert_eq!(crate::recreation::has_end(&world, "es.generated"), !stays, "{case}");
         assert!(world.api.get(ES, "ns", "es").is_none(), "{case}");
         operator.end().await;
     }

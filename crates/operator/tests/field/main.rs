@@ -4,7 +4,7 @@
 
 mod access;
 mod api;
-mod argo_cd;
+mod bookkeeping;
 mod budget;
 mod collector;
 mod compare;
@@ -54,6 +54,7 @@ mod push_undo;
 mod push_way_back;
 mod push_world;
 mod readers;
+mod recreation;
 mod refresh;
 mod remote;
 mod resolver;

@@ -105,11 +105,12 @@ async fn a_restored_record_waits_an_hour_for_its_target() {
     let backup = world.api.get(SECRETS, "ns", "app.generated").unwrap();
     world.api.delete_object(ES, "ns", "app");
     world.pass_collecting(seconds(1)).await;
-    assert_eq!(world.api.count(SECRETS, "ns"), 0);
+    world.api.delete_object(SECRETS, "ns", "app.generated");
+    world.settle().await;
 
     world.api.put(SECRETS, "ns", "app.generated", backup);
-    for (wait, expected) in [(3500, 1), (700, 0)] {
+    for (wait, expected) in [(3500, false), (700, true)] {
         world.pass(seconds(wait)).await;
-        assert_eq!(world.api.count(SECRETS, "ns"), expected);
+        assert_eq!(crate::recreation::has_end(&world, "app.generated"), expected);
     }
 }

@@ -49,7 +49,6 @@ impl Inputs<'_> {
         let has_data = matches!(self.kind.kind.as_str(), "ConfigMap" | "Secret");
         let empty = || if has_data { json!({"data": {}}) } else { json!({"spec": {}}) };
         let mut object = base.cloned().unwrap_or_else(empty);
-        crate::argo_cd::remove_copied_id(self.owner, &mut object);
         let template = self.spec.target.template.as_deref();
         let (labels, annotations) = match template {
             Some(template) => (template.metadata.labels.clone(), template.metadata.annotations.clone()),

@@ -1,7 +1,7 @@
 //! An ExternalSecret whose spec is checked once, when it is read from the API.
 
 mod parse;
-mod plain;
+pub(crate) mod plain;
 mod random;
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 pub use self::random::calls_random_function;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, bookkeeping};
 
 /// The shortest interval. A status records whole seconds, and a shorter interval would let one object keep a
 /// store and the API server busy.
@@ -54,6 +54,7 @@ pub struct ExternalSecret {
     pub finalizers: Vec<String>,
     /// Whether it has a deletion timestamp.
     pub deleting: bool,
+    pub(crate) is_applied_by_argo_cd: bool,
     /// The spec, or why it is invalid.
     pub spec: Result<Arc<Spec>, Error>,
     /// Present if the spec is invalid.
@@ -319,6 +320,7 @@ impl ExternalSecret {
             source_versions,
             finalizers,
             deleting: metadata.deletion_timestamp.is_some(),
+            is_applied_by_argo_cd: object.managers.iter().any(|it| bookkeeping::argo_cd::is_manager(it)),
             intended: spec.is_err().then(|| Box::new(Intended::of(&object.spec["target"]))),
             spec,
             status,
@@ -343,7 +345,7 @@ impl ExternalSecret {
         annotations.remove(coffer_model::annotations::NOTIFIED);
         annotations.remove(crate::managed::LAST_APPLIED);
         if self.creation() != Some(CreationPolicy::Owner) {
-            crate::argo_cd::protect(&self.labels, &mut annotations);
+            bookkeeping::remove_claims(&mut annotations);
         }
         annotations
     }
@@ -352,6 +354,9 @@ impl ExternalSecret {
     pub fn inherited_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         labels.remove(crate::managed::APPLY_SET);
+        if self.creation() != Some(CreationPolicy::Owner) {
+            labels.retain(|name, _| !bookkeeping::is_claiming_label(name));
+        }
         labels
     }
 

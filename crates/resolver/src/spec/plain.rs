@@ -10,7 +10,7 @@ use super::{ExternalSecret, Spec};
 use crate::managed::Owned;
 
 /// A label of `templateFrom` could not be told from one that was removed, and an immutable target is not edited.
-pub(super) fn applies(template: Option<&Template>, is_immutable: bool) -> bool {
+pub(crate) fn applies(template: Option<&Template>, is_immutable: bool) -> bool {
     let mut sources = template.iter().flat_map(|it| &it.template_from);
     !is_immutable && sources.all(|it| matches!(Section::parse(&it.target), Some(Section::Data)))
 }

@@ -1,0 +1,65 @@
+//! Records how an ExternalSecret with generated passwords is deleted, which decides whether a successor gets them.
+
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_resolver::{EXTERNAL_SECRETS, bookkeeping};
+use coffer_runtime::api::{ApiError, SECRETS};
+
+use super::controller::Controller;
+use super::observe::Target;
+use crate::api::cascade::Propagation;
+use crate::api::denial::is_denial;
+use crate::generated::{Deletion, Record, Stored, writer};
+use crate::internal::Error;
+
+impl Controller {
+    /// A record that is damaged or may not be written does not hold the deletion.
+    pub(super) async fn record_deletion(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        if object.spec.as_deref().is_ok_and(|spec| !Stored::is_needed(&self.shared, object, spec)) {
+            return Ok(());
+        }
+        match self.write_deletion(object).await {
+            Err(Error::Api(_, error)) if !is_denial(&error) && !error.is_not_found() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn write_deletion(&self, object: &ExternalSecret) -> Result<(), Error> {
+        let mut record = Record::read(&self.shared.api, &writer::subject(object)).await?;
+        let section =
+            record.sections.get(&object.key.name).filter(|it| it.deletion.is_none() && it.has_passwords());
+        let Some(mut section) = section.cloned() else { return Ok(()) };
+
+        let takes_target =
+            self.takes_target(object).await.map_err(|error| Error::Api(object.target().name, error))?;
+        section.deletion =
+            Some(Deletion { takes_target, is_hook: bookkeeping::is_recreated(&object.annotations) });
+        record.store(&self.shared.api, &object.key.name, section).await
+    }
+
+    /// See [`Deletion::takes_target`].
+    async fn takes_target(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
+        let api = &self.shared.api;
+        let shown = Propagation::shown(&object.finalizers);
+        let target = match &object.spec {
+            _ if shown == Some(Propagation::Orphan) => return Ok(false),
+            Ok(spec) => Target::read(&self.shared, object, spec).await?.secret,
+            Err(_) => api.get(&SECRETS, &object.target()).await?,
+        };
+        let is_owner = object.creation().is_none_or(|it| it == CreationPolicy::Owner);
+        if let Some(target) = target {
+            return Ok(target
+                .metadata
+                .owner_references
+                .iter()
+                .flatten()
+                .any(|it| is_owner || it.uid != object.uid));
+        }
+        if !is_owner || shown.is_some() {
+            return Ok(is_owner);
+        }
+
+        // Only in a foreground deletion does the collector come before the operator. In doubt, the password stays.
+        let recalled = Propagation::recall(api, &EXTERNAL_SECRETS, &object.reference()).await?;
+        Ok(recalled.is_none_or(|it| it == Propagation::Foreground))
+    }
+}

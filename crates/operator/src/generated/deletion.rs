@@ -1,0 +1,26 @@
+//! What becomes of generated values when their ExternalSecret is deleted. Pure.
+//!
+//! A deletion can be half of an update, so the record keeps its passwords for seven days. Tokens are issued again.
+
+use coffer_resolver::bookkeeping;
+use coffer_resolver::spec::ExternalSecret;
+use serde::{Deserialize, Serialize};
+
+/// How the writer of a section was deleted. The default stands for a deletion that no operator has seen.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Deletion {
+    /// Whether the garbage collector takes the target. Otherwise a missing target was deleted to get new values.
+    pub(crate) takes_target: bool,
+    /// Whether a deployment tool deletes the writer in order to update it, as it does a hook.
+    pub(crate) is_hook: bool,
+}
+
+impl Deletion {
+    /// Whether `successor` gets the passwords back after their target has gone. People delete and apply an ordinary
+    /// ExternalSecret to get a new password, so that needs another name. One that moves here brings its own values.
+    pub(super) fn passes_to(self, successor: &ExternalSecret, has_same_name: bool) -> bool {
+        let is_update = !has_same_name || self.is_hook || bookkeeping::is_recreated(&successor.annotations);
+        self.takes_target && is_update && successor.previous_target().is_none()
+    }
+}

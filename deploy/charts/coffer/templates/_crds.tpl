@@ -35,7 +35,8 @@ A parent that keeps unknown fields accepts anything in a part that it lacks. `--
 {{- /*
 Widens `crd` by the `installed` one, because the API server drops from each object the fields that its CRD lacks.
 Its other served versions stay too.
-Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD may have any field.
+Argo CD tells a chart which kinds exist, but lets it read nothing. A CRD of ESO may then have any field, and
+`isOpen` makes that so from the first sync on, so that the second has nothing to change. Coffer's own kinds stay strict.
 */ -}}
 {{- define "coffer.keepInstalledFields" -}}
 {{- $crd := .crd -}}
@@ -47,8 +48,11 @@ Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD ma
 {{- $roots = append $roots .schema.openAPIV3Schema -}}
 {{- end -}}
 {{- end -}}
-{{- if and (not $installed) $discovered -}}
+{{- $generators := dig "schema" "openAPIV3Schema" "properties" "spec" "properties" "generator" "properties" dict (first $crd.spec.versions) -}}
+{{- $strict := dict -}}
+{{- if and (not $installed) (or $discovered .isOpen) (hasSuffix "external-secrets.io" $crd.spec.group) -}}
 {{- $roots = list (dict "x-kubernetes-preserve-unknown-fields" true) -}}
+{{- $strict = pick $generators "accessKeySpec" "databaseLoginSpec" "httpCredentialSpec" | deepCopy -}}
 {{- end -}}
 {{- /* ESO 0.16 depends on its defaults, and may return. Without the installed CRD, only v1beta1 hints at it. */ -}}
 {{- $current := first $crd.spec.versions -}}
@@ -66,6 +70,7 @@ Argo CD tells a chart which kinds exist, but lets it read nothing. Such a CRD ma
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- range $name, $schema := $strict }}{{ $_ := set $generators $name $schema }}{{ end -}}
 {{- $names := list -}}
 {{- range $crd.spec.versions }}{{ $names = append $names .name }}{{ end -}}
 {{- $others := dig "spec" "versions" list $installed -}}

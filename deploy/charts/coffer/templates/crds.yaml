@@ -20,6 +20,9 @@ upgrades, with a policy that makes it keep them.
 {{- include "coffer.checkOtherCRDs" (list $ $files) -}}
 {{- end -}}
 
+{{- /* A plain `helm template` knows no kinds, and Argo CD knows them all. */ -}}
+{{- $knowsKinds := .Capabilities.APIVersions.Has "apiextensions.k8s.io/v1/CustomResourceDefinition" -}}
+{{- $isOpen := and .Values.installCRDs $v.keepInstalledFields $knowsKinds (include "coffer.isBlind" .) -}}
 {{- $unprotected := list -}}
 {{- $omitted := list -}}
 {{- range $path, $_ := $files -}}
@@ -46,7 +49,7 @@ upgrades, with a policy that makes it keep them.
 {{- $unprotected = append $unprotected $crd.metadata.name -}}
 {{- end -}}
 {{- if $v.keepInstalledFields -}}
-{{- include "coffer.keepInstalledFields" (dict "crd" $crd "installed" $installed "root" $) -}}
+{{- include "coffer.keepInstalledFields" (dict "crd" $crd "installed" $installed "isOpen" $isOpen "root" $) -}}
 {{- end }}
 ---
 {{ toYaml $crd }}

@@ -1,7 +1,8 @@
 # The secret ID of an AppRole, for 30 days. It is tested against OpenBao 2.7.
 #
 # Replace the host, the role shop and its role ID shop-role. Each check is a login, so that role needs a short
-# token_ttl and no secret_id_num_uses. The Secret has the login of another AppRole with this policy:
+# token_ttl and no secret_id_num_uses. The server rejects a ttl above the role's secret_id_ttl, so lower 720h to that.
+# The Secret has the login of another AppRole with this policy:
 #
 #   path "auth/approle/role/shop/secret-id" { capabilities = ["update"] }
 #   path "auth/approle/role/shop/secret-id-accessor/destroy" { capabilities = ["update"] }

@@ -1,4 +1,4 @@
-# A Cloudflare token with the permission DNS Write in one zone for 30 days.
+# A Cloudflare token with the permissions DNS Write and Zone Read in one zone for 30 days.
 # It follows the vendor's specification, and is tested only against a mock.
 #
 # Replace ZONE_ID. The Secret has a token from the template "Create additional tokens".
@@ -19,7 +19,7 @@ spec:
         "policies": [{
           "effect": "allow",
           "resources": {"com.cloudflare.api.account.zone.ZONE_ID": "*"},
-          "permission_groups": [{"id": "4755a26eedb94da69e1066d98aa820be"}]
+          "permission_groups": [{"id": "4755a26eedb94da69e1066d98aa820be"}, {"id": "c8fed203ed3043cba015a93ad1616f1f"}]
         }],
         "expires_on": "{{ dateInZone "2006-01-02T15:04:05Z" (now | dateModify "720h") "UTC" }}"
       }

@@ -1,7 +1,7 @@
 # A Gitea token that can read repositories. It is tested against Gitea 1.25, whose tokens have no expiry.
 #
 # Replace the host, the user shop and its repository app. The Secret has that user's own login, which needs no
-# administrator's rights.
+# administrator's rights. The user must not have two-factor authentication, with which Gitea rejects a password alone.
 #
 #   kubectl create secret generic gitea-admin --from-file=username --from-file=password
 #   kubectl label secret gitea-admin external-secrets.io/type=webhook

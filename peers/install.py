@@ -81,6 +81,7 @@ DEBS = {
 # conda-forge packages, installed with micromamba: name -> (requirements, program in the environment).
 CONDA = {
     "actionlint": ("actionlint=1.7.12", "bin/actionlint"),
+    "argocd": ("argocd-cli=3.4.3", "bin/argocd"),
     "gitea": ("gitea=1.25.5", "bin/gitea"),
     "java-21": ("openjdk=21.0.10", "bin/java"),
     "meilisearch": ("meilisearch=1.5.1", "bin/meilisearch"),
@@ -96,6 +97,7 @@ CONDA = {
         "bin/python3",
     ),
     "rabbitmq-server": ("rabbitmq-server=4.2.5", "bin/rabbitmq-server"),
+    "redis-server": ("redis-server=8.8.0", "bin/redis-server"),
     "skopeo": ("skopeo=1.22.0", "bin/skopeo"),
     "vault": ("vault=2.0.1", "bin/vault"),
     "weed": ("seaweedfs=4.18", "bin/weed"),

@@ -119,7 +119,8 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let document = root().join("ARCHITECTURE.md");
     wrong.extend(documented(&std::fs::read_to_string(&document).context("ARCHITECTURE.md")?));
     wrong.extend(habits()?);
-    for folder in ["credential", "external_secret", "generated", "push_secret"] {
+    wrong.extend(crate::layers::check(&root().join("crates/operator/src"))?);
+    for folder in ["credential", "external_secret", "generated", "push_record", "push_secret"] {
         wrong.extend(cycles::within(&root().join("crates/operator/src"), folder)?);
     }
     // Rotation imports both modules, so an import in the other direction would close a cycle.

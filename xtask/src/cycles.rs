@@ -43,7 +43,7 @@ pub(crate) fn within(source: &Path, folder: &str) -> anyhow::Result<Option<Strin
 }
 
 /// The names that follow `prefix`, also in braces. A type or constant counts as the module `root`.
-fn named_modules(code: &str, prefix: &str, root: &str) -> BTreeSet<String> {
+pub(crate) fn named_modules(code: &str, prefix: &str, root: &str) -> BTreeSet<String> {
     let code: String = code.lines().flat_map(|line| line.split("//").next()).collect();
     let mut names = BTreeSet::new();
     for rest in code.split(prefix).skip(1) {

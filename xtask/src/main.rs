@@ -22,6 +22,7 @@ mod gitops;
 mod keys;
 mod kms;
 mod kubernetes;
+mod layers;
 mod lint;
 mod node;
 mod outages;

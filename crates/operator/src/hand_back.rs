@@ -26,14 +26,15 @@ use crate::context::caches::keep_secret;
 use crate::context::metrics::Metrics;
 use crate::context::shared::FIELD_MANAGER;
 use crate::context::view::View;
+use crate::credential::ledger::saved;
+use crate::credential::report::rotation_status::ROTATIONS;
 use crate::external_secret::target;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator::CLUSTER_GENERATORS;
 use crate::internal::{self, GENERATED, Lifetime, REPLACED, replaced};
 use crate::push_record::object::PUSH_SECRETS;
-use crate::rotation_status::ROTATIONS;
-use crate::{OperatorConfig, Options, options, saved};
+use crate::{OperatorConfig, Options, options};
 
 const NOT_READY: &str = "it is not ready, and ESO would sync it without Coffer's checks";
 const DELETING: &str = "it is being deleted, and ESO would finish that without Coffer's checks";

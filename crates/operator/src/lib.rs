@@ -19,13 +19,10 @@ mod cluster;
 mod context;
 pub mod crd;
 mod credential;
-mod expiry;
 mod external_secret;
 mod generated;
 mod generator;
-mod generator_state;
 pub mod hand_back;
-pub mod holders;
 mod internal;
 pub mod notify;
 mod options;
@@ -33,9 +30,6 @@ pub mod plan;
 mod push_record;
 pub mod push_secret;
 mod released;
-mod rotation_metrics;
-pub mod rotation_status;
-mod saved;
 mod store;
 mod sweeper;
 pub mod webhook;
@@ -66,6 +60,8 @@ use self::context::probes::Probes;
 use self::context::shared::Shared;
 use self::context::watches::Watches;
 use self::context::{metrics, shutdown, signer, standby};
+pub use self::credential::holders;
+pub use self::credential::report::rotation_status;
 pub use self::options::{LeaderTask, OperatorConfig, Options};
 #[expect(deprecated, reason = "it stays at its released path")]
 pub use self::released::render_external_secret;
@@ -201,7 +197,7 @@ fn controllers(
         let plural = format!("{}s", controller.name());
         tasks.spawn(watches.task(&plural, controller.clone().watch(watches.clone())));
     }
-    let credentials = credential::Controller::new(shared.clone(), states_queue.clone());
+    let credentials = credential::controller::Controller::new(shared.clone(), states_queue.clone());
     watches.spawn_generator_states(tasks, credentials.clone(), secrets.clone());
 
     move |stop: CancellationToken| {

@@ -22,7 +22,7 @@ use crate::context::reliant::ReliantObjects;
 use crate::context::view::{Settings, View};
 use crate::crd::store_fields::StoreFields;
 use crate::crd::unknown_fields::UnknownFields;
-use crate::holders::Rotations;
+use crate::credential::holders::Rotations;
 use crate::store;
 
 /// What the operator is started with; the fields are named after upstream's flags.

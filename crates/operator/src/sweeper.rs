@@ -13,10 +13,9 @@ use serde::de::IgnoredAny;
 use crate::api::object;
 use crate::context::schedule;
 use crate::context::shared::Shared;
+use crate::credential::ledger::{self, saved};
 use crate::generated::{Record, writer};
-use crate::generator_state::GENERATOR_STATES;
 use crate::internal::{self, Lifetime, replaced};
-use crate::saved;
 
 /// How often a record without a target is looked at.
 const POLL: Duration = Duration::from_secs(600);
@@ -47,7 +46,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             if shared.caches.generator_states.get(&state).is_some() {
                 return Ok(Outcome::Done);
             }
-            if shared.api.get::<IgnoredAny>(&GENERATOR_STATES, &state).await?.is_some() {
+            if ledger::get(shared, &state).await?.is_some() {
                 return Ok(Outcome::After(POLL));
             }
             saved::remove_finalizer(&shared.api, key).await?;

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::api::wire::Detail;
 use crate::context::caches::{SecretMeta, keep_namespace, keep_secret, keep_store};
 use crate::context::watches::Watches;
-use crate::generator_state::{self, GENERATOR_STATES, State};
+use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
 use crate::{external_secret, push_secret, store};
 
 impl Watches {
@@ -93,10 +93,10 @@ impl Watches {
     pub(crate) fn spawn_generator_states(
         &self,
         tasks: &mut JoinSet<()>,
-        credentials: Arc<crate::credential::Controller>,
+        credentials: Arc<crate::credential::controller::Controller>,
         secrets: Arc<external_secret::controller::Controller>,
     ) {
-        let changed = move |change: Change<'_, State>| {
+        let changed = move |change: Change<'_, Record>| {
             secrets.state_changed(&change);
             match (&change.old, &change.new) {
                 (Some(old), None) => credentials.removed(change.key, old),
@@ -107,7 +107,7 @@ impl Watches {
             tasks.spawn(self.feed(
                 (&GENERATOR_STATES, Detail::Whole),
                 &self.shared.caches.generator_states,
-                generator_state::keep,
+                record::keep,
                 changed,
             ));
         }

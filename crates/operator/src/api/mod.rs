@@ -7,4 +7,5 @@ pub(crate) mod kinds;
 pub(crate) mod lookup;
 pub(crate) mod object;
 pub(crate) mod refresh;
+pub(crate) mod requests;
 pub(crate) mod wire;

@@ -1,7 +1,6 @@
 //! Metadata, finalizers and patches of API objects.
 
 use std::collections::BTreeMap;
-
 use std::time::Duration;
 
 use coffer_model::annotations::login::CHECK;
@@ -9,12 +8,15 @@ use coffer_model::annotations::rotation::{
     self, FILES_REREAD, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE,
 };
 use coffer_model::{Labels, Object};
+use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::bookkeeping::is_bookkeeping;
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_runtime::queue::Outcome;
 use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
@@ -206,6 +208,18 @@ pub(crate) fn reference(resource: &Resource, key: &ObjectKey, uid: &str) -> Refe
         name: key.name.clone(),
         uid: uid.to_owned(),
         resource_version: String::new(),
+    }
+}
+
+/// The owner reference of an object that `owner` controls.
+pub(crate) fn controller_reference(owner: &ExternalSecret) -> OwnerReference {
+    OwnerReference {
+        api_version: EXTERNAL_SECRETS.api_version(),
+        kind: "ExternalSecret".to_owned(),
+        name: owner.key.name.clone(),
+        uid: owner.uid.clone(),
+        controller: Some(true),
+        block_owner_deletion: Some(true),
     }
 }
 

@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use parking_lot::Mutex;
 
 use crate::api::wire;
-use crate::generator_state::State;
+use crate::credential::ledger::record::Record;
 use crate::internal::Lifetime;
 
 /// The caches.
@@ -29,7 +29,7 @@ pub(crate) struct Caches {
     /// Metadata of every Secret, never a value.
     pub(crate) secrets: Arc<Informer<SecretMeta>>,
     /// Stays empty while the CRD is not installed.
-    pub(crate) generator_states: Arc<Informer<State>>,
+    pub(crate) generator_states: Arc<Informer<Record>>,
     pub(crate) namespaces: Arc<Informer<NamespaceMeta>>,
     /// The ExternalSecrets as they were before an edit that has not synced yet.
     before_edits: Mutex<HashMap<ObjectKey, Arc<ExternalSecret>>>,

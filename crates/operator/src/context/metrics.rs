@@ -8,7 +8,7 @@ use coffer_providers::contract::Calls;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::metrics::{Family, Registry};
 
-use crate::rotation_metrics::Gauges;
+use crate::credential::report::metrics::Gauges;
 
 const OBJECT: &[&str] = &["name", "namespace"];
 const CONDITION: &[&str] = &["name", "namespace", "condition", "status"];

@@ -15,7 +15,7 @@ use super::caches::Caches;
 use super::reliant::ReliantObjects;
 use crate::api::kinds::Kinds;
 use crate::crd::unknown_fields::UnknownFields;
-use crate::holders::Rotations;
+use crate::credential::holders::Rotations;
 
 /// The cluster, the stores and the settings.
 pub(crate) struct View {

@@ -18,8 +18,8 @@ use super::refusal::named;
 use super::target::{self, Wanted};
 use crate::api::denial::without_rendered_text;
 use crate::context::shared::FIELD_MANAGER;
+use crate::credential::act::issue::Delivery;
 use crate::generated::{Generation, Location, Stored};
-use crate::generator::Delivery;
 use crate::internal::{self, replaced};
 
 impl Controller {

@@ -13,10 +13,10 @@ use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::end::{End, failed};
-use super::login::{Accepted, Change, LoginContext, Pause, Probe};
 use super::machine::Ending;
+use crate::credential::ledger;
+use crate::credential::observe::login::{Accepted, Change, LoginContext, Pause, Probe};
 use crate::generated::writer;
-use crate::generator;
 
 /// The pause after the first failure. It triples with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -149,7 +149,8 @@ struct Delay {
 
 /// The longest `deliveryDelay` of the `changes`. An emergency has none, because it would delay the revocation.
 fn delay_of(object: &ExternalSecret, spec: &Spec, changes: &[Change]) -> Option<Delay> {
-    if changes.iter().flat_map(|it| &it.present_state).any(|it| generator::is_leaked(object, it)) {
+    if changes.iter().flat_map(|it| &it.present_state).any(|it| ledger::leaked(object).any(|name| name == it))
+    {
         return None;
     }
     let mut delayed = Vec::new();

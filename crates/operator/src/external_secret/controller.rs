@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use coffer_model::annotations::history::Trigger;
+use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -15,17 +17,18 @@ use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
-use super::failing::Failing;
-use super::holder_search::Visit;
 use super::indexes::Indexes;
-use super::login::{Accepted, Checks, Pause};
 use super::status;
 use super::target::Own;
 use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::context::watches::Watches;
-use crate::generator::{Run, Undelivered};
-use crate::generator_state::Holder;
-use crate::rotation_status::Mirror;
+use crate::credential::act::issue::{Run, Undelivered};
+use crate::credential::act::searches::Searches;
+use crate::credential::act::undo::TargetWriter;
+use crate::credential::ledger::record::Destination;
+use crate::credential::observe::login::{Accepted, Checks, Pause};
+use crate::credential::plan::failing::Failing;
+use crate::credential::report::mirror::Mirror;
 
 pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/externalsecret-cleanup";
 
@@ -41,6 +44,7 @@ pub(crate) struct Controller {
     /// The queue of [`crate::sweeper`].
     pub(crate) sweeps: Arc<WorkQueue<ObjectKey, ()>>,
     pub(crate) mirror: Arc<Mirror>,
+    pub(super) searches: Searches,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
 }
@@ -86,8 +90,6 @@ pub(super) struct Memory {
     pub(super) has_credentials: bool,
     /// What caused the last delivery, until the history has it.
     pub(super) trigger: Trigger,
-    /// The restarts and searches of its rotation.
-    pub(super) visit: Option<Box<Visit>>,
 }
 
 /// The version of the Secret that was last read or written.
@@ -119,6 +121,7 @@ impl Controller {
                     .with_pause(watches.shared.idle.subscribe()),
             ),
             mirror: Mirror::new(watches.shared.clone()),
+            searches: Searches::new(queue.clone(), watches.stop.clone()),
             shared: watches.shared.clone(),
             watches,
             queue,
@@ -206,7 +209,9 @@ impl Controller {
     /// Has the credentials revoked that were issued for `object` and never delivered.
     pub(super) async fn discard_undelivered(&self, object: &ExternalSecret) {
         if let Some(undelivered) = self.remember(object, |memory| memory.undelivered.take()) {
-            Run::new(&self.shared, object.reference(), Holder::target_of(object)).give_up(*undelivered).await;
+            Run::new(&self.shared, object.reference(), Destination::target_of(object))
+                .give_up(*undelivered)
+                .await;
         }
     }
 
@@ -227,6 +232,18 @@ impl Controller {
         message: impl Into<String>,
     ) {
         self.shared.recorder.record(&object.reference(), severity, reason, message);
+    }
+}
+
+#[async_trait]
+impl TargetWriter for Controller {
+    async fn before_undo(&self, object: &ExternalSecret) {
+        self.discard_undelivered(object).await;
+        self.remember(object, |memory| (memory.own, memory.secret) = (None, None));
+    }
+
+    fn after_undo(&self, object: &ExternalSecret, target: &Secret, keys: Box<[String]>) {
+        self.remember(object, |memory| memory.own = Some(Own::of(target, keys)));
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{self, REVOKE};
+use coffer_model::annotations::{self, rotation};
 use coffer_model::eso::external_secret::Manifest;
+use coffer_model::hash;
 use coffer_model::secret::Secret;
-use coffer_model::{annotations, hash};
 use coffer_resolver::render::{TemplateSources, source_resource};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::{Error, ErrorKind};
@@ -16,6 +16,7 @@ use super::controller::Controller;
 use super::machine::{self, Snapshot, Why};
 use super::standing::CredentialStatus;
 use super::{generic, observe, target};
+use crate::credential::ledger;
 use crate::generated::{Stored, provenance};
 
 pub(super) enum Due {
@@ -89,10 +90,9 @@ impl Controller {
         }
         let caches = &self.shared.caches;
         let has_target = spec.target.manifest.is_some() || caches.secrets.get(&object.target()).is_some();
-        let mut leaked = object.annotations.get(REVOKE).into_iter().flat_map(|names| names.split(','));
-        let is_valid = |name: &str| {
-            caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name.trim())).is_some()
-        };
+        let mut leaked = ledger::leaked(object);
+        let is_valid =
+            |name: &str| caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some();
         has_target && !object.status.synced.is_empty() && !leaked.any(is_valid)
     }
 

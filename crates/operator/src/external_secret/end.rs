@@ -8,7 +8,7 @@ use coffer_types::time::Timestamp;
 use super::machine::{self, Ending, Next};
 use super::refusal::Refusal;
 use crate::api::denial::without_rendered_text;
-use crate::generator::Delivery;
+use crate::credential::act::issue::Delivery;
 use crate::internal;
 
 /// How one refresh ended, and what of it is told.

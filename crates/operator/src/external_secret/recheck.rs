@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use coffer_model::hash;
 use coffer_model::secret::Secret;
-use coffer_model::{Object, hash};
 use coffer_providers::contract::Relation;
 use coffer_providers::login::Outcome;
 use coffer_resolver::managed;
@@ -16,12 +16,12 @@ use serde_json::json;
 use super::check::MAX_PAUSE;
 use super::controller::Controller;
 use super::end::End;
-use super::login::{Checks, Probe, Setting};
 use super::machine::{self, Ending};
 use crate::context::schedule;
+use crate::credential::ledger;
+use crate::credential::observe::login::{Checks, Probe, Setting};
 use crate::generated::{Entry, Stored};
 use crate::generator::{self, Resolved};
-use crate::generator_state::GENERATOR_STATES;
 
 /// One rejection can come from a replica that lags.
 const REJECTIONS: u32 = 2;
@@ -151,9 +151,11 @@ impl Controller {
             return Ok(None);
         };
         let key = ObjectKey::new(&object.key.namespace, &credential.state);
-        let state = self.shared.api.get::<Object>(&GENERATOR_STATES, &key).await?;
+        let state = ledger::get(&self.shared, &key).await?;
         match state {
-            Some(state) => Box::pin(crate::credential::generator_of(&self.shared, &key, &state)).await,
+            Some(state) => {
+                Box::pin(crate::credential::observe::identity::generator_of(&self.shared, &key, &state)).await
+            }
             None => Ok(None),
         }
     }

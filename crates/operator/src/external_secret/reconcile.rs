@@ -57,6 +57,7 @@ impl Controller {
             self.shared.metrics.forget(&key.name, &key.namespace);
             self.shared.probes.forget(EXTERNAL_SECRETS.kind, key);
             self.memory.lock().remove(key);
+            self.searches.end(key);
             return Outcome::Done;
         };
         let object = Box::pin(self.shared.resolver.with_random_texts(&object)).await.map_or(object, Arc::new);
@@ -91,7 +92,7 @@ impl Controller {
 
     async fn maintain(&self, object: &ExternalSecret, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {
         if !self.shared.manages(object) {
-            self.remember(object, |memory| memory.visit = None);
+            self.searches.end(&object.key);
             return Ok(self.ignore(object));
         }
         // That edit queues the object again.
@@ -139,7 +140,7 @@ impl Controller {
 
     /// Deletes the target if the policy says so, then removes the finalizer. No store is called.
     async fn finalize(&self, object: &ExternalSecret) -> Result<Outcome, ApiError> {
-        self.remember(object, |memory| memory.visit = None);
+        self.searches.end(&object.key);
         self.discard_undelivered(object).await;
         let left: Vec<&String> =
             object.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).collect();
@@ -172,7 +173,7 @@ impl Controller {
             return Ok(Outcome::Done);
         }
         if !orphans {
-            Box::pin(credential::note_copies(&self.shared, object)).await?;
+            Box::pin(credential::act::notes::note_copies(&self.shared, object)).await?;
         }
         Box::pin(self.record_deletion(object)).await?;
         self.release(object).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::login::Checked;
 use coffer_model::hash;
+use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget::Budget;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::fetch::Fetched;
@@ -21,18 +22,22 @@ use super::decide::{Action, Decision, decide};
 use super::due::Due;
 use super::end::{End, failed, fetch_failed, refused};
 use super::indexes::Link;
-use super::login::Change;
 use super::machine::{self, Ending, Step, Why};
 use super::observe::{self, Observed, Target};
 use super::produce::{self, Product};
 use super::refusal::{Hold, named};
 use super::standing::CredentialStatus;
-use super::{generic, restored, rotation, target};
+use super::{generic, restored, target};
 use crate::api::conditions::LACKS_ENTRIES;
 use crate::api::denial::is_denial;
+use crate::credential::act::issue::{Delivery, Issuer, Run};
+use crate::credential::act::undo::keep_original;
+use crate::credential::ledger::companion;
+use crate::credential::ledger::record::{Destination, Retirement};
+use crate::credential::observe::login::Change;
+use crate::credential::plan::by_age::Reserved;
 use crate::generated::{Class, Entry, NextGeneration, Stored, Trigger, writer};
-use crate::generator::{self, Delivery, Issuer, Reserved, Resolved, Run};
-use crate::generator_state::Holder;
+use crate::generator::{self, Resolved};
 use crate::internal;
 
 /// A refresh that is due.
@@ -234,7 +239,7 @@ impl Refresh<'_> {
     /// Prepares the generators. The tokens that a failed attempt has issued are used again.
     async fn start(self, next: &NextGeneration) -> Run {
         let Self { controller, object, spec, why, standing, .. } = self;
-        let mut run = Run::new(&controller.shared, object.reference(), Holder::target_of(object));
+        let mut run = Run::new(&controller.shared, object.reference(), Destination::target_of(object));
         run.labels = controller.shared.own_labels_for(object);
         if spec.target.manifest.is_none() && !spec.target.creation.keeps_foreign_keys() {
             run.replace_all();
@@ -242,9 +247,7 @@ impl Refresh<'_> {
         if spec.is_periodic() {
             run.spare(spec.interval, why == Why::Due);
         }
-        if standing.is_traced {
-            run.trace();
-        }
+        run.retirement = standing.retirement;
         // Nothing replaces the pods of a token that was issued once, so a rename and its undoing must not end it.
         let is_moved =
             !spec.is_periodic() && spec.target.manifest.is_none() && object.previous_target().is_some();
@@ -316,7 +319,11 @@ impl Refresh<'_> {
         let delivery = match &end {
             None => Delivery::NotWanted,
             // A revocation wakes a rotation, and that would issue the next credential at once.
-            Some(Ok(end)) if end.delivery != Delivery::NotWanted || !standing.is_traced => end.delivery,
+            Some(Ok(end))
+                if end.delivery != Delivery::NotWanted || standing.retirement == Retirement::ByAge =>
+            {
+                end.delivery
+            }
             Some(_) => Delivery::Rejected,
         };
         match run.finish(delivery).await {
@@ -373,12 +380,14 @@ impl Refresh<'_> {
         });
         let is_put_back = product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
         if let Some(original) = stored.target.as_ref().filter(|_| run.has_original && !object.is_bound())
-            && let Err(error) = controller.keep_original((object, spec), original, &product).boxed().await
+            && let Err(error) =
+                keep_original(shared, object, replaced_values(spec, original, &product)).boxed().await
         {
             return Ok(failed(Ending::WriteFailed, error.message));
         }
         let written = self.write(stored, &product, target, generators).boxed().await;
-        controller.remember(object, |memory| memory.trigger = rotation::trigger(self.why, product.trigger));
+        controller
+            .remember(object, |memory| memory.trigger = super::standing::trigger(self.why, product.trigger));
         let mut end = written.unwrap_or_else(|error| failed(Ending::WriteFailed, error.message));
         if let Some(generation) = product.generation.as_ref().filter(|_| end.delivery == Delivery::Complete) {
             end.since = (generation.interval.is_some() || !spec.is_periodic()).then_some(generation.since);
@@ -457,7 +466,7 @@ impl Refresh<'_> {
         observed.undone = standing.undone.as_ref().filter(|it| {
             matches!(why, Why::Due | Why::Expiring)
                 || why != Why::NeverSynced
-                    && super::requests::is_served(&rotation::request_digest(object), &it.request)
+                    && crate::api::requests::is_served(&companion::request_digest(object), &it.request)
         });
         let (decision, target) = (decide(&observed, product), observed.target);
         let mut decision = match decision {
@@ -489,7 +498,11 @@ impl Refresh<'_> {
                 Action::WriteGeneric(_) => None,
                 _ => continue,
             };
-            changes.extend(wanted.as_ref().and_then(|it| Change::annotated(object, existing, it)));
+            changes.extend(
+                wanted
+                    .as_ref()
+                    .and_then(|it| Change::annotated(object, existing, (&it.secret, &it.own.keys))),
+            );
             let checked = controller.check_logins((object, spec), changes).await?;
             if let Some((checked, wanted)) = checked.zip(wanted) {
                 // A repair replaces an edit by hand, not the value that the pods have.
@@ -512,4 +525,12 @@ impl Refresh<'_> {
         keys.retain(|key| spec.target.manifest.is_none() && *key != object.target() && is_controlled(key));
         keys
     }
+}
+
+/// The values of `target` that the delivery of `product` replaces.
+fn replaced_values(spec: &Spec, target: &Secret, product: &Product) -> SecretMap {
+    let is_written = |key: &String| product.generation.iter().any(|it| it.hashes.contains_key(key));
+    let mut values = target.data.clone();
+    values.retain(|key, _| !spec.target.creation.keeps_foreign_keys() || is_written(key));
+    values
 }

@@ -17,6 +17,7 @@ use super::decide::Controlled;
 use super::observe::Target;
 use super::target;
 use crate::api::cascade::Propagation;
+use crate::api::object::controller_reference;
 use crate::context::caches::is_anchor;
 use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Stored, writer};
@@ -68,7 +69,7 @@ impl Controller {
             successor.as_ref().filter(|it| it.creation().is_none_or(|it| it == CreationPolicy::Owner))
         {
             // The Secret goes with a successor that never syncs. A controller reference would pass for its first write.
-            references.push(OwnerReference { controller: None, ..target::controller_reference(successor) });
+            references.push(OwnerReference { controller: None, ..controller_reference(successor) });
             labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&key.namespace, &successor.key.name));
         }
         if !is_collected || successor.is_some() {

@@ -14,12 +14,12 @@ use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
 use super::end::End;
-use super::failing::Failing;
-use super::holder_search::shortened;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot};
 use super::status;
 use crate::api::conditions::set_condition;
 use crate::api::denial::{is_denial, without_rendered_text};
+use crate::credential::plan::failing::Failing;
+use crate::credential::plan::findings::shortened;
 
 impl Controller {
     /// An earlier failure may say more, so it stays.
@@ -102,7 +102,7 @@ impl Controller {
         let (spec, started) = (object.spec.as_deref().ok(), end.since.unwrap_or(started));
         let conclusion = conclusion_of(object, end.ending);
         let mut new = match has_expired
-            && end.delivery != crate::generator::Delivery::Complete
+            && end.delivery != crate::credential::act::issue::Delivery::Complete
             && matches!(end.ending, Ending::Synced | Ending::ImmutableKept | Ending::Retained)
         {
             true => self.status_after(object, &Ending::Expired.into()),

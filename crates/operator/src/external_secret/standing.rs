@@ -5,18 +5,26 @@ use std::time::Duration;
 
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
-use coffer_model::annotations::rotation::{PAUSED, RETIRE, Rotation, Undone, WHEN_UNUSED};
+use coffer_model::annotations::history::Trigger;
+use coffer_model::annotations::rotation::{RETIRE, Rotation, Undone};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
-use super::login::Setting;
-use super::rotation::{self, Step};
+use super::machine::Why;
 use crate::context::schedule;
-use crate::expiry::{self, Share};
-use crate::generator::{Reserved, Run};
+use crate::credential::act::issue::Run;
+use crate::credential::ledger::companion;
+use crate::credential::ledger::owner::{Owner, Policy};
+use crate::credential::ledger::record::Retirement;
+use crate::credential::observe::login::Setting;
+use crate::credential::plan::by_age::Reserved;
+use crate::credential::plan::expiry::{self, Share};
+use crate::credential::plan::when_unused::Refreshes;
+use crate::credential::rotation::{Rotator, Step};
+use crate::generated;
 
 /// The time until a companion that could not be written is tried again.
 const BLOCKED_RETRY: Duration = Duration::from_secs(60);
@@ -29,8 +37,8 @@ pub(super) struct CredentialStatus {
     pub(super) expires: Option<Timestamp>,
     /// When its rotation becomes urgent or stuck.
     deadlines: Vec<Timestamp>,
-    /// Whether the credentials are retired when unused.
-    pub(super) is_traced: bool,
+    /// The policy of the credentials that a refresh issues.
+    pub(super) retirement: Retirement,
     /// The name of the companion, or "".
     companion: String,
     /// Why no refresh may replace the values, unless they are about to expire.
@@ -95,45 +103,30 @@ impl CredentialStatus {
     }
 }
 
-/// Whether `object` asks for its credentials to be retired when unused.
-fn is_traced(object: &ExternalSecret, spec: &Spec) -> Result<bool, String> {
-    let is_rotatable = spec.target.manifest.is_none()
-        && !spec.target.immutable
-        && spec.target.creation != CreationPolicy::None;
-    match object.annotations.get(RETIRE) {
-        None => Ok(false),
-        Some(value) if value != WHEN_UNUSED => Err(format!("the annotation {RETIRE} must be {WHEN_UNUSED}")),
-        Some(_) if is_rotatable => Ok(true),
-        Some(_) => Err(format!(
-            "the annotation {RETIRE} needs a target that is a Secret, is written and is not immutable"
-        )),
-    }
-}
-
 impl Controller {
     /// Takes the next step of a rotation, and reads the terms. Without credentials or a rotation, it sends no request.
     pub(super) async fn standing(&self, object: &ExternalSecret) -> Result<CredentialStatus, ApiError> {
         let Ok(spec) = &object.spec else {
-            self.remember(object, |memory| memory.visit = None);
+            self.searches.end(&object.key);
             self.show_unrecorded(object);
             return Ok(CredentialStatus::default());
         };
-        let (traced, share) = (is_traced(object, spec), Share::of(&object.annotations));
-        let invalid =
-            traced.as_ref().err().or(share.as_ref().err()).cloned().or_else(|| Setting::of(object).err());
-        let invalid =
-            invalid.or_else(|| Some(rotation::retire_after(&object.annotations).err()?.to_string()));
-        let pause = object.annotations.get(PAUSED).filter(|it| it.parse::<bool>().is_err());
-        let invalid = invalid.or(pause.map(|_| format!("the annotation {PAUSED} must be true or false")));
+        let policy = Policy::of(object, spec);
+        let share = Share::of(&object.annotations);
+        let invalid = policy
+            .invalid
+            .map(|it| it.to_string())
+            .or(share.clone().err())
+            .or_else(|| Setting::of(object).err());
         let mut standing =
-            CredentialStatus { is_traced: traced == Ok(true), invalid, ..CredentialStatus::default() };
+            CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
         let secrets = &self.shared.caches.secrets;
         let has_companion =
-            secrets.get(&rotation::companion_key(object)).is_some_and(|it| it.controller == object.uid);
+            secrets.get(&companion::key(object)).is_some_and(|it| it.controller == object.uid);
         let has_credentials = secrets.get(&object.target()).is_some_and(|it| it.has_credentials);
         let was_exported = self.remember(object, |memory| memory.has_credentials);
         if spec.target.manifest.is_some()
-            || !(standing.is_traced || has_companion || has_credentials || was_exported)
+            || !(policy.rotates() || has_companion || has_credentials || was_exported)
         {
             self.show_unrecorded(object);
             return Ok(standing);
@@ -144,22 +137,31 @@ impl Controller {
             && spec.is_periodic()
             && !(spec.has_generators() || spec.target.immutable)
             && spec.target.creation == CreationPolicy::Orphan
-            && !(standing.is_traced || has_companion)
+            && !(policy.rotates() || has_companion)
             && target.as_ref().is_some_and(|it| it.annotation(HASH_ANNOTATION).is_none());
         if has_lost_lease {
             standing.due.insert(STORES.to_owned(), self.shared.clock.now());
             return Ok(standing);
         }
-        let step = match standing.is_traced || has_companion {
-            true => Box::pin(self.rotate(object, spec, target, standing.is_traced)).await?,
-            false => self.without_rotation(object, target).await?,
+        let mut rotator = Rotator {
+            owner: Owner { shared: &self.shared, object, spec, policy: &policy },
+            searches: &self.searches,
+            writer: self,
+            refreshes: self.refreshes(object, spec, target.as_ref()),
         };
+        let step = match policy.rotates() || has_companion {
+            true => Box::pin(rotator.rotate(target)).await?,
+            false => rotator.without_rotation(target).await?,
+        };
+        if step.record.is_some() {
+            self.remember(object, |memory| memory.trigger = Trigger::Unknown);
+        }
         let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, reserved } = step;
         (standing.deadlines, standing.undone, standing.reserved) = (deadlines, undone, reserved);
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         (standing.hold, standing.is_blocked) = (hold, is_blocked);
-        if standing.is_traced || record.is_some() {
-            standing.companion = rotation::companion_key(object).name;
+        if policy.rotates() || record.is_some() {
+            standing.companion = companion::key(object).name;
         }
         let mut blocked = Rotation::default();
         blocked.stuck = true;
@@ -168,11 +170,25 @@ impl Controller {
         self.remember(object, |memory| {
             memory.has_credentials = standing.expires.is_some() || record.is_some()
         });
-        match record.is_some() || has_companion && !standing.is_traced {
+        match record.is_some() || has_companion && !policy.rotates() {
             true => self.mirror.set(&object.key, record.filter(|_| object.annotations.contains_key(RETIRE))),
             false => self.show_unrecorded(object),
         }
         Ok(standing)
+    }
+
+    fn refreshes(&self, object: &ExternalSecret, spec: &Spec, target: Option<&Secret>) -> Refreshes {
+        let own = self.remember(object, |memory| memory.own.clone());
+        let is_intact = target.is_some_and(|it| super::target::is_intact(object, spec, it, own.as_ref()));
+        let last = self.last_refresh(object);
+        self.remember(object, |memory| Refreshes {
+            is_intact,
+            last,
+            trigger: memory.trigger,
+            failing: memory.failing.clone(),
+            undelivered: memory.undelivered.as_ref().map(|it| it.states()).unwrap_or_default(),
+            withheld: memory.undelivered.as_ref().map(|it| it.withheld()).unwrap_or_default(),
+        })
     }
 
     /// Updates the Rotation object of an ExternalSecret without a record, such as one whose first issue fails.
@@ -182,5 +198,18 @@ impl Controller {
         } else if self.mirror.shows(&object.key) {
             self.mirror.set(&object.key, None);
         }
+    }
+}
+
+/// The cause of a refresh. `replaced` is that for which it has replaced its generated values.
+pub(super) fn trigger(why: Why, replaced: Option<generated::Trigger>) -> Trigger {
+    match (replaced, why) {
+        (Some(generated::Trigger::Due), _) => Trigger::Schedule,
+        (Some(generated::Trigger::Requested), _) | (None, Why::Changed | Why::NeverSynced) => {
+            Trigger::Request
+        }
+        (Some(generated::Trigger::TargetDeleted), _) | (None, Why::Drifted) => Trigger::Repair,
+        (None, Why::Expiring) => Trigger::Expiry,
+        (None, Why::Due) => Trigger::Source,
     }
 }

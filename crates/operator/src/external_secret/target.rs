@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
-use coffer_model::eso::{API_VERSION, GROUP};
+use coffer_model::eso::GROUP;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
@@ -14,6 +14,7 @@ use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::refusal::Refusal;
+use crate::api::object::controller_reference;
 use crate::context::caches::is_anchor;
 use crate::generated::provenance::{self, Provenance};
 
@@ -321,17 +322,6 @@ fn take_ownership(
         metadata.owner_references = None;
     }
     Ok(())
-}
-
-pub(super) fn controller_reference(owner: &ExternalSecret) -> OwnerReference {
-    OwnerReference {
-        api_version: API_VERSION.to_owned(),
-        kind: "ExternalSecret".to_owned(),
-        name: owner.key.name.clone(),
-        uid: owner.uid.clone(),
-        controller: Some(true),
-        block_owner_deletion: Some(true),
-    }
 }
 
 /// Rejects a Secret whose controller rules out any write, so that no generator has to run to find that out.

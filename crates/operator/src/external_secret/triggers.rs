@@ -5,7 +5,6 @@ use std::sync::Arc;
 use coffer_model::Object;
 use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::annotations::rotation::RETIRE;
-
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
@@ -18,10 +17,10 @@ use super::machine;
 use crate::api::object::requests_refresh;
 use crate::api::wire;
 use crate::context::caches::{NamespaceMeta, SecretMeta};
+use crate::credential::ledger::record::{Destination, Record, Retirement};
+use crate::credential::ledger::saved;
 use crate::generated::writer;
-use crate::generator_state::{Holder, State};
 use crate::internal::{self, GENERATED, Lifetime};
-use crate::saved;
 
 impl Controller {
     /// An ExternalSecret changed. Its own status does not count.
@@ -127,13 +126,13 @@ impl Controller {
     }
 
     /// A lease was renewed, or a credential that a rotation tracks has gone.
-    pub(crate) fn state_changed(&self, Change { key, old, new }: &Change<'_, State>) {
+    pub(crate) fn state_changed(&self, Change { key, old, new }: &Change<'_, Record>) {
         let Some(state) = new.as_ref().or(old.as_ref()) else { return };
         if new.is_none() {
             self.sweeps.add(saved::key(key), (), Urgency::Fresh);
         }
-        let writers = match &state.holder {
-            Some(Holder::Secret(name)) => self.indexes.lock().get(&key.namespace, &Link::Secret(name)),
+        let writers = match &state.destination {
+            Some(Destination::Secret(name)) => self.indexes.lock().get(&key.namespace, &Link::Secret(name)),
             _ => Vec::new(),
         };
         let owner = state.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
@@ -148,7 +147,7 @@ impl Controller {
         };
         for key in writers.into_iter().chain(owner).filter(|_| is_news) {
             if let Some(object) = self.shared.caches.external_secrets.get(&key)
-                && (state.is_traced || object.annotations.contains_key(RETIRE))
+                && (state.retirement == Retirement::WhenUnused || object.annotations.contains_key(RETIRE))
             {
                 self.queue.add(key, object.lane(), Urgency::Fresh);
             }

@@ -7,8 +7,8 @@ use coffer_runtime::api::ApiError;
 
 use super::controller::Controller;
 use super::end::End;
+use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Record};
 use crate::generated::Stored;
-use crate::generator_state::{GENERATOR_STATES, Holder, State};
 
 /// On a Secret, the UID of the ExternalSecret for which a person has found its tokens valid. No restore keeps a UID.
 const VERIFIED: &str = "coffer.dev/token-verified";
@@ -41,7 +41,8 @@ impl Controller {
     /// Whether the GeneratorStates of the tokens in `secret` still exist, and nobody has ordered their revocation.
     async fn has_live_tokens(&self, object: &ExternalSecret, secret: &Secret) -> Result<bool, ApiError> {
         let states = self.shared.list(GENERATOR_STATES.path(&object.key.namespace, "", "")).await?;
-        let states = states.iter().map(|it| (it.metadata.name.as_deref().unwrap_or_default(), State::of(it)));
+        let states =
+            states.iter().map(|it| (it.metadata.name.as_deref().unwrap_or_default(), Record::of(it)));
         let live = Vec::from_iter(states.filter(|(_, state)| !state.is_copy && state.deadline.is_none()));
         // A rename leaves the records of the earlier names.
         let issued = |record: &Credentials| record.entries.values().map(|it| it.since).max();
@@ -51,8 +52,10 @@ impl Controller {
         let named = Vec::from_iter(named.filter(|it| !it.state.is_empty() && it.lease.is_none()));
         if named.is_empty() {
             // An earlier release has not named them.
-            let holder = Some(Holder::target_of(object));
-            return Ok(live.iter().any(|(_, state)| state.holder == holder && state.issuer() != object.uid));
+            let holder = Some(Destination::target_of(object));
+            return Ok(live
+                .iter()
+                .any(|(_, state)| state.destination == holder && state.owner_uid() != object.uid));
         }
         Ok(named.iter().all(|credential| live.iter().any(|(name, _)| *name == credential.state)))
     }

@@ -29,7 +29,8 @@ use super::provenance::Provenance;
 use super::{opaque, probe, triggers, writer};
 use crate::api::object::FORCE_SYNC;
 use crate::context::view::View;
-use crate::{generator, generator_state};
+use crate::credential::ledger::record;
+use crate::generator;
 
 /// A target with values to import, and the conclusions from its [`Evidence`].
 pub(super) struct Import<'a> {
@@ -179,9 +180,8 @@ impl<'a> Import<'a> {
             None if !view.settings.generator_state => false,
             None => {
                 // An earlier generator of this entry may have left some.
-                let states = view
-                    .list(generator_state::list_path(&owner.reference(), &source.index.to_string()))
-                    .await?;
+                let states =
+                    view.list(record::list_path(&owner.reference(), &source.index.to_string())).await?;
                 states.iter().any(|it| it.spec["resource"]["kind"] == kind)
             }
         };

@@ -1,43 +1,50 @@
-//! Generators: resolving a `generatorRef` and running it.
+//! Generators: resolving a `generatorRef`.
 
 mod cluster;
 mod entries;
-pub(crate) mod readers;
-mod run;
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use coffer_model::annotations::credentials::{Credential, Term};
-use coffer_model::annotations::rotation::REVOKE;
-use coffer_model::eso::generator::{GROUP, GeneratorRef, OWN_GROUP, VERSION, group_of};
+use coffer_model::eso::generator::{GROUP, GeneratorRef, VERSION, group_of};
 use coffer_model::{Object, eso};
-use coffer_providers::contract::{Author, Generator, ProviderContext, ProviderError, Relation, SecretMap};
+use coffer_providers::contract::{Author, Cause, Generator, ProviderContext, Relation, SecretMap};
 use coffer_providers::login::Outcome;
-use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
-use coffer_runtime::events::Reference;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::context::shared::Shared;
+pub(crate) use self::entries::{Generators, resolve_all};
 use crate::context::view::View;
-use crate::generator_state::{self, GeneratorName, Holder, Note, State, UNCONFIRMED};
-
-pub(crate) use self::entries::{Generators, Issuer, resolve_all};
-pub(crate) use self::run::{Delivery, Reserved, Run, Undelivered, observe};
 
 pub(crate) const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
+
+/// A generator of the state's namespace, or a ClusterGenerator.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct GeneratorName {
+    pub(crate) kind: String,
+    pub(crate) name: String,
+}
+
+impl From<GeneratorName> for GeneratorRef {
+    fn from(generator: GeneratorName) -> Self {
+        let mut reference = Self::default();
+        reference.kind = generator.kind;
+        reference.name = generator.name;
+        reference
+    }
+}
 
 /// A generator resource and its implementation.
 #[derive(Clone)]
 pub(crate) struct Resolved {
     generator: Arc<dyn Generator>,
     /// Has `apiVersion`, `kind` and `spec`, as a GeneratorState stores it.
-    resource: Json,
+    pub(crate) resource: Json,
     /// The object that it was read from. `None` if it is from a GeneratorState.
-    name: Option<GeneratorName>,
+    pub(crate) name: Option<GeneratorName>,
     /// Whether its references can name other namespaces. Only [`cluster`] sets this.
     shares_administrator: bool,
     /// Whether its spec is known to be that of a ClusterGenerator, which an administrator wrote.
@@ -79,11 +86,6 @@ impl Resolved {
         }
     }
 
-    /// Whether its credentials are [`crate::saved`]. A manifest that ESO could run too gets no further Secret.
-    pub(crate) fn is_saved(&self, is_traced: bool) -> bool {
-        is_traced || group_of(self.kind()) == OWN_GROUP
-    }
-
     /// For a ClusterGenerator, the kind that it wraps.
     pub(crate) fn kind(&self) -> &'static str {
         self.generator.kind()
@@ -117,57 +119,16 @@ impl Resolved {
         checked.unwrap_or_else(|error| Some(Outcome::Unreachable(error.to_string())))
     }
 
-    pub(crate) async fn release(
-        &self,
-        state: &Json,
-        is_urgent: bool,
-        context: &ProviderContext,
-    ) -> Result<(), ProviderError> {
-        let context = &self.context(context);
-        match is_urgent {
-            true => self.generator.cleanup_urgently(self.spec(), state, context).await,
-            false => self.generator.cleanup(self.spec(), state, context).await,
-        }
-    }
-
     /// Whether its controller class lets this operator use it.
     pub(crate) fn is_ours(&self, view: &View) -> bool {
         let class = self.resource["spec"]["controller"].as_str().unwrap_or_default();
         view.resolver.accepts_class(class)
-    }
-
-    /// The GeneratorState for a delivered lease that was issued without one.
-    pub(crate) fn adoption(
-        &self,
-        owner: &Reference,
-        holder: Holder,
-        key: &str,
-        credential: &Credential,
-    ) -> Option<Json> {
-        let note = Note { issued: credential.since.to_string(), traced: true, ..Note::new(holder) };
-        let mut state =
-            generator_state::manifest(owner, key, &note, &self.resource, credential.lease.as_ref()?);
-        state["metadata"]["name"] = credential.state.as_str().into();
-        state["metadata"]["annotations"].as_object_mut()?.remove(UNCONFIRMED);
-        Some(generator_state::with_term(state, Term::new(credential.term?.expires, None, None)))
     }
 }
 
 /// Whether a generator of this kind makes its values without a service.
 pub(crate) fn is_local(kind: &str) -> bool {
     ["Fake", "MFA", "Password", "SSHKey", "UUID"].contains(&kind)
-}
-
-/// Whether the ExternalSecret that owns the GeneratorState `key` names it in an emergency.
-pub(crate) fn is_emergency(shared: &Shared, key: &ObjectKey, state: &State) -> bool {
-    let owner = state.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
-    let owner = owner.and_then(|owner| shared.caches.external_secrets.get(&owner));
-    owner.is_some_and(|owner| is_leaked(&owner, &key.name))
-}
-
-/// Whether an emergency of `owner` names the GeneratorState `state`.
-pub(crate) fn is_leaked(owner: &ExternalSecret, state: &str) -> bool {
-    owner.annotations.get(REVOKE).is_some_and(|names| names.split(',').any(|name| name.trim() == state))
 }
 
 /// Why a `generatorRef` cannot be used.
@@ -246,4 +207,21 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
         }
         Err(error) => Err(Unresolved::Api(error)),
     }
+}
+
+/// The last cause that a generator has reported.
+#[derive(Clone, Default)]
+pub(crate) struct LastCause(Arc<Mutex<Option<Cause>>>);
+
+impl LastCause {
+    pub(crate) fn is(&self, cause: Cause) -> bool {
+        *self.0.lock() == Some(cause)
+    }
+}
+
+/// A context like `context`, and what is reported to it.
+pub(crate) fn with_last_cause(context: &ProviderContext) -> (ProviderContext, LastCause) {
+    let last = LastCause::default();
+    let writer = last.clone();
+    (context.with_cause_observer(move |cause| *writer.0.lock() = Some(cause)), last)
 }

@@ -26,7 +26,7 @@ use crate::context::caches::{keep_namespace, keep_secret, keep_store};
 use crate::context::metrics::Metrics;
 pub use crate::context::reliant::ReliantObject;
 use crate::context::view::View;
-use crate::external_secret::login;
+use crate::credential::observe::login;
 pub use crate::push_secret::planned::{Action, Effect, PushEntry};
 use crate::{OperatorConfig, Options, cluster, options};
 

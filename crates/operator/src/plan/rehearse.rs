@@ -20,12 +20,13 @@ use tokio::sync::OnceCell;
 
 use super::{Entry, Verdict, difference};
 use crate::context::view::View;
+use crate::credential::ledger::companion;
 use crate::external_secret::decide::{Action, Decision, decide};
 use crate::external_secret::machine::{self, Ending, Snapshot, Why};
 use crate::external_secret::observe::{self, Observed, Target};
 use crate::external_secret::produce::{self, Product};
 use crate::external_secret::refusal::{Hold, Refusal, named};
-use crate::external_secret::{generic, restored, rotation, target};
+use crate::external_secret::{generic, restored, target};
 use crate::generated::{NextGeneration, probe, writer};
 use crate::generator::{self, Generators, Unresolved};
 
@@ -119,12 +120,12 @@ impl<'a> Rehearsal<'a> {
 
     async fn undone(&self, object: &ExternalSecret, target: &Target) -> Result<Option<Undone>, ApiError> {
         let Some(target) = &target.secret else { return Ok(None) };
-        let key = rotation::companion_key(object);
+        let key = companion::key(object);
         if self.view.caches.secrets.get(&key).is_none() {
             return Ok(None);
         }
         let companion = self.view.api.get::<Secret>(&SECRETS, &key).await?;
-        Ok(companion.and_then(|it| rotation::undo_in_force(object, &it, target)))
+        Ok(companion.and_then(|it| companion::undo_in_force(object, &it, target)))
     }
 
     /// The next refresh, with the generated values that are stored. Their replacement at the interval is no change.

@@ -80,7 +80,9 @@ impl GenerationStamp {
     pub(crate) fn of_record(stored: &generated::Generation) -> Self {
         let entry = stored.entries.first();
         let expiring = entry.and_then(|it| it.credential.as_ref()).and_then(|it| Some((it, it.term?)));
-        let due = expiring.and_then(|(it, term)| crate::expiry::replacement(it, term, Default::default()));
+        let due = expiring.and_then(|(it, term)| {
+            crate::credential::plan::expiry::replacement(it, term, Default::default())
+        });
         Self {
             id: stored.id,
             generator: entry.map(|it| it.source.generator.clone()).unwrap_or_default(),

@@ -3,7 +3,6 @@
 //! The parents and the credentials read these too, so they lie below the controllers.
 
 pub(crate) mod address;
-pub(crate) mod copies;
 pub(crate) mod entries;
 pub(crate) mod error;
 pub(crate) mod generation;

@@ -14,9 +14,10 @@ use super::remote::Remote;
 use super::status::StatusWriter;
 use super::stores::Stores;
 use super::values::{GENERATOR_STATE_KEY, subject};
-use crate::generator::Run;
+use crate::credential::act::issue::Run;
+use crate::credential::act::notes;
+use crate::credential::observe::pushed;
 use crate::push_record::address::grouped;
-use crate::push_record::copies;
 use crate::push_record::error::{Error, Refusal};
 use crate::push_record::generation::GenerationStamp;
 use crate::push_record::ledger::{Ownership, Receipt, Tokens};
@@ -108,7 +109,7 @@ impl Actor<'_, '_> {
             // Without a time, unknown credentials would include all later ones.
             let unknown = || Tokens::unknown(&self.stores.object, self.stores.view.clock.now());
             receipt.tokens = match prior {
-                Some(prior) => prior.tokens.clone().or_else(|| copies::is_copy(next).then(unknown)),
+                Some(prior) => prior.tokens.clone().or_else(|| pushed::is_copy(next).then(unknown)),
                 None => Some(Tokens::default()),
             };
             receipt.generation =
@@ -324,7 +325,7 @@ impl Actor<'_, '_> {
         if self.status.current.meta.generation != object.meta.generation {
             return Err(Error::Edited);
         }
-        copies::note_readers(self.stores.view, object, receipts)
+        notes::note_readers(self.stores.view, object, receipts)
             .await
             .map_err(Error::api("record the readers of a generated credential"))
     }
@@ -386,7 +387,7 @@ impl Actor<'_, '_> {
     }
 
     async fn keep_copied_tokens(&self, receipts: &[&Receipt]) -> Result<(), Error> {
-        copies::leave(self.stores.view, &self.stores.object, receipts)
+        notes::leave(self.stores.view, &self.stores.object, receipts)
             .await
             .map_err(Error::api("update the generator states of its source"))
     }

@@ -34,7 +34,7 @@ use crate::context::metrics::KindMetrics;
 use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::context::watches::Watches;
 use crate::context::{schedule, shutdown};
-use crate::push_record::copies;
+use crate::credential::act::notes;
 use crate::push_record::error::Error;
 use crate::push_record::ledger::Ledger;
 use crate::push_record::object::{ERRORED, FINALIZER, PUSH_SECRETS, PushSecret, SOURCE_DELETED};
@@ -339,7 +339,7 @@ impl Controller {
             false => Cascade::Orphans,
         };
         if cascade == Cascade::Orphans {
-            copies::leave(&self.shared, &object, &Vec::from_iter(object.ledger.receipts())).await?;
+            notes::leave(&self.shared, &object, &Vec::from_iter(object.ledger.receipts())).await?;
         } else {
             if cluster::make_way(&self.shared, &PUSH_SECRETS, &meta.key(), &meta.uid, FINALIZER).await? {
                 return Ok(Outcome::Done);

@@ -15,10 +15,10 @@ use super::observed::{Observed, Occasion, Value};
 use super::queue::PushSecrets;
 use super::status::StatusWriter;
 use super::stores::Stores;
-use crate::generator::{Delivery, Run};
-use crate::generator_state::Holder;
+use crate::credential::act::issue::{Delivery, Run};
+use crate::credential::ledger::record::Destination;
+use crate::credential::observe::pushed;
 use crate::internal;
-use crate::push_record::copies;
 use crate::push_record::error::Error;
 use crate::push_record::object::{ERRORED, PUSH_SECRETS, PushSecret};
 
@@ -115,7 +115,7 @@ impl<'a> Reconcile<'a> {
     async fn store_values(&mut self, observed: Observed) -> Result<Observed, Error> {
         let (view, object, values) = (self.observer.stores.view, &observed.object, &mut self.observer.values);
         if !object.is_synced() {
-            self.run.former_places = copies::places_of(view, object, object.ledger.receipts());
+            self.run.former_places = pushed::places_of(view, object, object.ledger.receipts());
         }
         self.run.spare(
             object.interval,
@@ -211,7 +211,7 @@ impl<'a> Reconcile<'a> {
 }
 
 fn new_run(all: &PushSecrets, object: &PushSecret) -> Run {
-    let mut run = Run::new(&all.shared, object.meta.reference(&PUSH_SECRETS), Holder::Stores);
+    let mut run = Run::new(&all.shared, object.meta.reference(&PUSH_SECRETS), Destination::Stores);
     run.labels = all.shared.own_labels(&object.meta.labels);
     run
 }

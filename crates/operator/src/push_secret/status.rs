@@ -10,7 +10,7 @@ use super::observed::Want;
 use super::queue::PushSecrets;
 use crate::api::object::merge_diff;
 use crate::context::shared::FIELD_MANAGER;
-use crate::push_record::copies;
+use crate::credential::observe::pushed;
 use crate::push_record::generation::GenerationStamp;
 use crate::push_record::ledger::{Input, Ledger, Ownership, Receipt};
 use crate::push_record::object::{FINALIZER, PUSH_SECRETS, PushSecret};
@@ -65,7 +65,7 @@ impl<'a> StatusWriter<'a> {
             object.meta.has_finalizer(FINALIZER)
                 && object.spec.as_ref().is_ok_and(|spec| spec.selector.secret.is_some())
         };
-        let is_needed = object.deletes() || object.ledger.receipts().any(copies::is_copy);
+        let is_needed = object.deletes() || object.ledger.receipts().any(pushed::is_copy);
         self.set_finalizer(is_needed || has_tokens.unwrap_or_else(may_have_tokens)).await
     }
 
@@ -115,7 +115,7 @@ impl<'a> StatusWriter<'a> {
             }
         }
         let mut writer = Self::new(self.all, heir.clone());
-        if heir.deletes() || copies::is_copy(receipt) {
+        if heir.deletes() || pushed::is_copy(receipt) {
             writer.set_finalizer(true).await?;
         }
         // A conflict is not retried here, because the heir may no longer be one.

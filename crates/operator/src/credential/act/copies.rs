@@ -1,0 +1,94 @@
+//! Brings the copies of a rotated Secret along: it refreshes those that this operator syncs, and chooses those whose
+//! consumers are restarted.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::annotations::rotation::{self, RETIRE};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::ObjectKey;
+
+use crate::api::refresh;
+use crate::context::shared::Shared;
+use crate::credential::holders::{Inquiry, StaleCopy};
+
+/// The shortest pause between two searches of [`Follower::hurry`].
+const PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct Follower {
+    shared: Arc<Shared>,
+    /// How many searches have found each copy without the value.
+    lags: HashMap<ObjectKey, u64>,
+}
+
+impl Follower {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, lags: HashMap::new() }
+    }
+
+    /// The copies that have the value, in the namespaces of rotations. One with its own rotation or pause keeps to that.
+    pub(crate) fn restartable(&self, copies: &[StaleCopy]) -> Vec<ObjectKey> {
+        let has_own_rule = |it: &Arc<ExternalSecret>| {
+            it.annotations.contains_key(RETIRE) || rotation::is_paused(&it.annotations)
+        };
+        let current = copies.iter().filter(|it| !it.lacks_value).map(|it| &it.secret);
+        current
+            .filter(|it| self.shared.rotations_in(&it.namespace).is_some())
+            .filter(|it| !self.writers(it).iter().any(has_own_rule))
+            .cloned()
+            .collect()
+    }
+
+    /// Requests the refreshes that are due, and returns whether there was one. A store can get the value late or
+    /// never, so a request is repeated after the second search, the fourth, the eighth and so on.
+    pub(crate) async fn refresh(&mut self, copies: &[StaleCopy]) -> bool {
+        let mut due = Vec::new();
+        for copy in copies.iter().filter(|it| it.lacks_value) {
+            let searches = self.lags.entry(copy.secret.clone()).or_default();
+            *searches += 1;
+            if searches.is_power_of_two() {
+                due.extend(self.writers(&copy.secret));
+            }
+        }
+
+        let now = self.shared.clock.now();
+        due.retain(|it| {
+            self.shared.manages(it) && it.spec.as_ref().is_ok_and(|it| refresh::may_refresh(it, now))
+        });
+        for writer in &due {
+            if let Err(error) = refresh::request_refresh(&self.shared, writer).await {
+                tracing::warn!(external_secret = %writer.key, %error, "cannot request the refresh of a copy");
+            }
+        }
+        !due.is_empty()
+    }
+
+    /// Follows the copies with its own searches until none is behind. That runs beside the target's restarts when
+    /// the earlier credential has ended.
+    pub(crate) async fn hurry(mut self, inquiry: &Inquiry) {
+        let Some(rotations) = &self.shared.settings.rotations else { return };
+        let mut inspection = rotations.holders.inspect(inquiry.clone());
+        let begun = self.shared.clock.monotonic();
+        loop {
+            inspection.search().await;
+            let copies = inspection.stale_copies();
+            if copies.is_empty() {
+                return;
+            }
+            self.refresh(&copies).await;
+            inspection.restart_copies(self.restartable(&copies)).await;
+
+            let clock = &self.shared.clock;
+            clock.sleep(PAUSE.max(clock.monotonic().saturating_sub(begun) / 10)).await;
+        }
+    }
+
+    fn writers(&self, secret: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
+        let cache = &self.shared.caches.external_secrets;
+        cache.select(&secret.namespace, |_, it| {
+            (it.targets_secret(secret) && !it.deleting).then(|| it.clone())
+        })
+    }
+}

@@ -1,0 +1,571 @@
+//! The generators of one refresh: issue, record, deliver, and only then retire.
+//!
+//! | delivery | the new credential | older ones |
+//! |---|---|---|
+//! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a PushSecret or another ExternalSecret has copied |
+//! | rejected or uncertain | kept for the next attempt | stay |
+//! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
+
+mod earlier;
+mod error;
+mod issuer;
+mod original;
+mod prepared;
+mod room;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::{Credential, Term};
+use coffer_model::{Labels, Object};
+use coffer_providers::contract::{self, Cause, ProviderError, SecretMap};
+use coffer_resolver::stores::Recording;
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::events::Reference;
+use coffer_types::time::Timestamp;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
+
+use self::error::Error;
+pub(crate) use self::issuer::Issuer;
+use crate::context::schedule;
+use crate::context::shared::Shared;
+use crate::credential::ledger::record::{self, Destination, Note, Record, Retirement};
+use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::{self, Edit, Ledger};
+use crate::credential::observe::readers::Place;
+use crate::credential::plan::by_age::Reserved;
+use crate::credential::plan::expiry::{self, Share};
+use crate::credential::plan::{self, Action, Hold, Observed, Occasion, Presence, Seen};
+use crate::generator::{Resolved, with_last_cause};
+
+/// What became of the values of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// Every destination has them.
+    Complete,
+    /// Some destination has them, or may have.
+    Uncertain,
+    /// No destination took them, and the attempt will be repeated.
+    Rejected,
+    /// No destination took them, and none will.
+    NotWanted,
+}
+
+/// Generated values that wait for their delivery. A retry uses them instead of issuing more.
+#[derive(Default)]
+pub(crate) struct Undelivered {
+    /// The UID and version of the owner that they were generated for.
+    version: String,
+    issued: BTreeMap<String, Issued>,
+    /// A generator that has lost a valid credential, with its error. It does not run again until an edit or a request.
+    faulty: Option<(Json, ProviderError)>,
+    /// The GeneratorStates of the prepared credentials whose issue is logged. Each attempt activates them again.
+    activated: BTreeSet<String>,
+}
+
+impl Undelivered {
+    /// The names of their GeneratorStates.
+    pub(crate) fn states(&self) -> Vec<String> {
+        self.issued.values().map(|issued| issued.credential.state.clone()).collect()
+    }
+
+    /// Those of [`Self::states`] that no destination can have had.
+    pub(crate) fn withheld(&self) -> Vec<String> {
+        self.issued.values().filter(|it| !it.exposed).map(|it| it.credential.state.clone()).collect()
+    }
+}
+
+struct Issued {
+    by: Resolved,
+    data: SecretMap,
+    at: Timestamp,
+    /// What the destination records about it.
+    credential: Credential,
+    /// The GeneratorState, if the credential has to be revoked.
+    state: Option<Json>,
+    recorded: bool,
+    /// Whether a destination may have it.
+    exposed: bool,
+    /// Whether its revocation was requested. A request that failed may still have taken effect.
+    maybe_revoked: bool,
+}
+
+/// Runs generators for one ExternalSecret or PushSecret. End it with [`Run::finish`].
+pub(crate) struct Run {
+    shared: Arc<Shared>,
+    owner: Reference,
+    destination: Destination,
+    undelivered: Undelivered,
+    /// Values that the destination already has, with the time of their issue.
+    kept: BTreeMap<String, (Timestamp, SecretMap)>,
+    /// What the destination has recorded about them.
+    kept_credentials: BTreeMap<String, Credential>,
+    /// The policy of the new credentials. Only a rotation records leases.
+    pub(crate) retirement: Retirement,
+    pub(crate) reserved: Reserved,
+    /// For the Secrets that it writes.
+    pub(crate) labels: Labels,
+    /// Whether it has recorded a credential that the team has put into the target.
+    pub(crate) has_original: bool,
+    /// The keys whose values are credentials that get revoked.
+    revocable: BTreeSet<String>,
+    /// The keys whose older credentials a complete delivery retires.
+    superseded: Vec<String>,
+    /// Whether a delivery replaces all that the holder has, including the credentials of deleted owners.
+    replaces_all: bool,
+    /// How long a credential stays valid after the issue of its successor.
+    spared: Duration,
+    /// Where a PushSecret had delivered before this run. After an edit, only they show its earlier readers.
+    pub(crate) former_places: Vec<Place>,
+    /// Locked from the request for a credential until it is recorded.
+    issuing: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Run {
+    pub(crate) fn new(shared: &Arc<Shared>, owner: Reference, destination: Destination) -> Self {
+        Self {
+            shared: shared.clone(),
+            owner,
+            destination,
+            undelivered: Undelivered::default(),
+            kept: BTreeMap::new(),
+            kept_credentials: BTreeMap::new(),
+            retirement: Retirement::ByAge,
+            reserved: Reserved::default(),
+            labels: Labels::new(),
+            has_original: false,
+            former_places: Vec::new(),
+            revocable: BTreeSet::new(),
+            superseded: Vec::new(),
+            replaces_all: false,
+            spared: Duration::ZERO,
+            issuing: Arc::default(),
+        }
+    }
+
+    /// Takes over the values of a failed attempt, unless the owner was edited or they are due to be replaced.
+    pub(crate) async fn resume(&mut self, earlier: Undelivered, version: &str, interval: Option<Duration>) {
+        let now = self.shared.clock.now();
+        let owner = ObjectKey::new(&self.owner.namespace, &self.owner.name);
+        // The owner's own schedule decides, or a value could be delivered and then replaced at once.
+        let is_due = |issued: &Issued| {
+            let period = interval.map(|interval| schedule::period(&owner, interval, issued.at));
+            period
+                .and_then(|period| issued.at.checked_add(period).ok())
+                .into_iter()
+                .chain(issued.due())
+                .any(|due| due <= now)
+        };
+        let version = format!("{} {version}", self.owner.uid);
+        self.undelivered = earlier;
+        if self.undelivered.version != version || self.undelivered.issued.values().any(is_due) {
+            self.discard_all().await;
+        }
+        if self.undelivered.version != version {
+            self.undelivered.faulty = None;
+        }
+        self.undelivered.version = version;
+    }
+
+    /// Makes [`Run::generate`] return `data`, which the destination has had since `issued`.
+    pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap, revocable: bool) {
+        self.revocable.extend(revocable.then(|| key.clone()));
+        self.kept.insert(key, (issued, data));
+    }
+
+    /// Makes [`Run::credentials`] return `credential` for a value that is kept.
+    pub(crate) fn keep_credential(&mut self, key: String, credential: Credential) {
+        self.kept_credentials.insert(key, credential);
+    }
+
+    /// Gives up on what a failed attempt has issued for the values that are kept.
+    pub(crate) async fn discard_kept(&mut self) {
+        for key in Vec::from_iter(self.kept.keys().cloned()) {
+            if let Some(unused) = self.undelivered.issued.remove(&key) {
+                self.discard(&unused).await;
+            }
+        }
+    }
+
+    /// Keeps a replaced credential for the `interval` of a periodic owner, so that no edit or repair brings its
+    /// revocation forward. Only a refresh that `is_due` ends that time as early as the schedule does.
+    pub(crate) fn spare(&mut self, interval: Duration, is_due: bool) {
+        self.spared = if is_due { schedule::shortest_period(interval) } else { interval };
+    }
+
+    /// The values that expire or get revoked, by key. `None` if the GeneratorState of a kept one is not known.
+    pub(crate) fn credentials(&self) -> Option<BTreeMap<String, Credential>> {
+        let is_named =
+            |key: &String| !self.revocable.contains(key) || self.kept_credentials.contains_key(key);
+        let mut all = self.kept_credentials.clone();
+        all.extend(
+            self.undelivered.issued.iter().map(|(key, issued)| (key.clone(), issued.credential.clone())),
+        );
+        all.retain(|_, credential| credential.term.is_some() || !credential.state.is_empty());
+        self.kept.keys().all(is_named).then_some(all)
+    }
+
+    /// Makes the credentials that deleted owners left in the holder retire like older ones of this owner.
+    pub(crate) fn replace_all(&mut self) {
+        self.replaces_all = true;
+    }
+
+    /// Ends after `cancelled`, but never between the request for a credential and its record.
+    pub(crate) fn interruption(&self, cancelled: &CancellationToken) -> impl Future<Output = ()> + use<> {
+        let (cancelled, issuing) = (cancelled.clone(), self.issuing.clone());
+        async move {
+            cancelled.cancelled().await;
+            drop(issuing.lock().await);
+        }
+    }
+
+    /// The values of the generator entry `key`. A credential is recorded before it is returned.
+    pub(crate) async fn generate(&mut self, resolved: &Resolved, key: &str) -> Result<SecretMap, String> {
+        if let Some((_, data)) = self.kept.get(key) {
+            if let Some(unused) = self.undelivered.issued.remove(key) {
+                self.discard(&unused).await;
+            }
+            return Ok(data.clone());
+        }
+        Box::pin(self.require_own_account(resolved)).await.map_err(|error| error.to_string())?;
+        let _issuing = self.issuing.clone().lock_owned().await;
+        let generated = match resolved.generator().prepares(resolved.spec()) {
+            true => Box::pin(self.generate_prepared(resolved, key)).await,
+            false => self.generate_directly(resolved, key).await,
+        };
+        let result = match generated {
+            Ok(values) => Box::pin(self.record_original(resolved, key)).await.map(|()| values),
+            Err(full @ (Error::Held(_) | Error::Foreign)) => {
+                Box::pin(self.inherit(resolved, key)).await.and_then(|it| it.ok_or(full))
+            }
+            Err(error) => Err(error),
+        };
+        result.map_err(|error| error.to_string())
+    }
+
+    /// For a generator whose values are known only once they are valid.
+    async fn generate_directly(&mut self, resolved: &Resolved, key: &str) -> Result<SecretMap, Error> {
+        let mut issued = match self.undelivered.issued.remove(key) {
+            Some(earlier) if earlier.by.resource == resolved.resource => earlier,
+            earlier => {
+                if let Some(earlier) = earlier {
+                    self.discard(&earlier).await;
+                }
+                self.issue(resolved, key).await?
+            }
+        };
+        let mut recorded = self.record(&mut issued).await;
+        if recorded.is_ok() && issued.maybe_revoked {
+            self.discard(&issued).await;
+            issued = self.issue(resolved, key).await?;
+            recorded = self.record(&mut issued).await;
+        }
+        issued.maybe_revoked = recorded.is_err();
+        self.revocable.extend(issued.state.is_some().then(|| key.to_owned()));
+        let result = recorded.map(|()| issued.data.clone()).map_err(Error::Unrecorded);
+        // Without a record, only this process knows of the credential.
+        if result.is_ok() || !self.try_discard(&issued).await {
+            self.undelivered.issued.insert(key.to_owned(), issued);
+        }
+        self.supersede(key);
+        result
+    }
+
+    /// Continues the delivery of a credential that an earlier attempt has issued and stored.
+    pub(crate) fn continue_delivery(&mut self, by: &Resolved, key: &str, credential: Credential) {
+        let is_recorded = !credential.state.is_empty() && credential.lease.is_none();
+        let issued = Issued {
+            by: by.clone(),
+            data: SecretMap::new(),
+            at: credential.since,
+            state: is_recorded.then(|| json!({"metadata": {"name": credential.state}})),
+            credential,
+            recorded: true,
+            exposed: true,
+            maybe_revoked: false,
+        };
+        self.undelivered.issued.insert(key.to_owned(), issued);
+        self.supersede(key);
+    }
+
+    /// Makes a complete delivery retire the older credentials of `key`.
+    pub(crate) fn supersede(&mut self, key: &str) {
+        if self.retirement == Retirement::ByAge && !self.shared.caches.generator_states.is_empty() {
+            self.superseded.push(key.to_owned());
+        }
+    }
+
+    /// The keys whose values are credentials that get revoked.
+    pub(crate) fn revocable(&self) -> &BTreeSet<String> {
+        &self.revocable
+    }
+
+    /// When the oldest value was issued. The next refresh counts from then, because credentials expire.
+    pub(crate) fn oldest(&self) -> Option<Timestamp> {
+        let issued = self.undelivered.issued.values().map(|issued| issued.at);
+        issued.chain(self.kept.values().map(|(at, _)| *at)).min()
+    }
+
+    /// Applies the table of this module, and returns what the next attempt needs.
+    pub(crate) async fn finish(mut self, delivery: Delivery) -> Result<Option<Undelivered>, String> {
+        match delivery {
+            Delivery::Complete => {
+                let retired = self.confirm_and_retire().await;
+                return retired
+                    .map(|postponed| self.retire_later(postponed))
+                    .map(|()| None)
+                    .map_err(|error| format!("error committing generator state: {error}"));
+            }
+            Delivery::Uncertain => {
+                self.undelivered.issued.values_mut().for_each(|issued| issued.exposed = true)
+            }
+            Delivery::Rejected => {}
+            Delivery::NotWanted => self.discard_all().await,
+        }
+        let is_needed = !self.undelivered.issued.is_empty() || self.undelivered.faulty.is_some();
+        Ok(is_needed.then_some(self.undelivered))
+    }
+
+    /// Discards the values of a failed attempt whose owner is going away.
+    pub(crate) async fn give_up(mut self, undelivered: Undelivered) {
+        self.undelivered = undelivered;
+        self.discard_all().await;
+    }
+
+    /// Has the credentials of `key` revoked now, or once their readers have let go. The caller has recorded those, and
+    /// removed the credentials from all destinations.
+    pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
+        let ledger = self.pushed_earlier(key).await?;
+        let seen = |record: &Record| Seen {
+            holder: (!record.readers.is_empty()).then_some(Hold::Readers),
+            ..Seen::default()
+        };
+        let credentials = ledger.records.iter().map(|(name, record)| (name.clone(), seen(record))).collect();
+        for (name, action) in self.plan(&ledger, Occasion::Withdrawal, credentials) {
+            self.edit(&name, action.edits()).await?;
+        }
+        Ok(())
+    }
+
+    /// Exempts the earlier credentials of `key` from retirement, because a former destination keeps one.
+    pub(crate) async fn leave(&self, key: &str) -> Result<(), ApiError> {
+        for name in self.pushed_earlier(key).await?.records.keys() {
+            self.edit(name, &[Edit::LeftInStore]).await?;
+        }
+        Ok(())
+    }
+
+    /// The states of `key` that the owner has, read past the cache, which may not have the newest one yet.
+    pub(crate) async fn states(&self, key: &str) -> Result<Vec<Object>, ApiError> {
+        let mut states = self.list(record::list_path(&self.owner, key)).await?;
+        states.retain(|state| {
+            state.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid)
+        });
+        Ok(states)
+    }
+
+    async fn list(&self, path: String) -> Result<Vec<Object>, ApiError> {
+        #[derive(Deserialize)]
+        struct List {
+            items: Vec<Object>,
+        }
+        if !self.shared.settings.generator_state {
+            return Ok(Vec::new());
+        }
+        let request = http::Request::get(path).body(Vec::new());
+        let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
+        Ok(match self.shared.api.request::<List>(request).await {
+            // The CRD is optional.
+            Err(error) if error.is_not_found() && self.shared.caches.generator_states.is_empty() => {
+                Vec::new()
+            }
+            result => result?.items,
+        })
+    }
+
+    /// The credentials of `key` that are neither this run's, nor left in a store, nor already retired.
+    async fn pushed_earlier(&self, key: &str) -> Result<Ledger, ApiError> {
+        let mut ledger = Ledger::of(&self.states(key).await?);
+        let own =
+            self.undelivered.issued.get(key).filter(|issued| !issued.exposed).and_then(Issued::state_name);
+        let owner_key = record::owner_key(&self.owner, key);
+        ledger.records.retain(|name, it| {
+            it.owner_key == owner_key && !it.left && it.deadline.is_none() && Some(name.as_str()) != own
+        });
+        Ok(ledger)
+    }
+
+    async fn issue(&mut self, resolved: &Resolved, key: &str) -> Result<Issued, Error> {
+        if let Some((_, why)) = self.undelivered.faulty.as_ref().filter(|(it, _)| *it == resolved.resource) {
+            return Err(Error::Lost(why.clone()));
+        }
+        let at = self.shared.clock.now();
+        let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
+        let (context, cause) = with_last_cause(&resolved.context(&context));
+        let mut result = resolved.generator().issue(resolved.spec(), &context).await;
+        if cause.is(Cause::ServerFull) {
+            Box::pin(self.make_room_on(resolved, key, &context)).await?;
+            result = resolved.generator().issue(resolved.spec(), &context).await;
+        }
+        match result {
+            Ok(issued) => {
+                let issued = self.describe(resolved, key, (issued, at), &recording);
+                if self.retirement == Retirement::WhenUnused || issued.state.is_some() {
+                    self.log_issue(resolved, &issued.credential.state);
+                }
+                Ok(issued)
+            }
+            Err(error) if cause.is(Cause::CredentialLost) => {
+                self.undelivered.faulty = Some((resolved.resource.clone(), error.clone()));
+                Err(Error::Lost(error))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn log_issue(&self, by: &Resolved, state: &str) {
+        let Reference { namespace, name, .. } = &self.owner;
+        tracing::info!(namespace, name, generator = by.kind(), state, "credential issued");
+    }
+
+    /// Adds what is recorded about a credential. `recording` has the objects that its generator has read.
+    fn describe(
+        &self,
+        resolved: &Resolved,
+        key: &str,
+        (issued, at): (contract::Issued, Timestamp),
+        recording: &Recording,
+    ) -> Issued {
+        let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } = issued;
+        let note = Note {
+            issued: at.to_string(),
+            logins: recording
+                .secrets()
+                .into_iter()
+                .filter(|it| it.namespace == self.owner.namespace)
+                .map(|it| it.name)
+                .collect(),
+            retirement: self.retirement,
+            generator: resolved.name.clone(),
+            ..Note::new(self.destination.clone())
+        };
+        let manifest = |state: &Json| record::manifest(&self.owner, key, &note, &resolved.resource, state);
+        // A service whose clock is so far behind says nothing about the lifetime.
+        let lifetime = lifetime.filter(|lifetime| at < lifetime.expires);
+        let mut credential = Credential::new(at, lifetime.map(|it| Term::until(it.expires)));
+        let mut state = generated.state.as_ref().map(manifest);
+        let name = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let records = self.shared.settings.generator_state;
+        match lease.zip(lifetime).filter(|_| state.is_none() && records) {
+            Some((lease, lifetime)) if self.retirement == Retirement::WhenUnused => {
+                let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
+                state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
+            }
+            Some((lease, _)) => {
+                credential.owner.clone_from(&self.owner.uid);
+                (credential.state, credential.lease) = (name(&manifest(&lease)), Some(lease));
+            }
+            None => {}
+        }
+        credential.fixed = has_fixed_expiry;
+        credential.state = state.as_ref().filter(|_| records).map_or(credential.state, name);
+        Issued {
+            by: resolved.clone(),
+            data: generated.data,
+            at,
+            credential,
+            state,
+            recorded: false,
+            exposed: false,
+            maybe_revoked: false,
+        }
+    }
+
+    async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {
+        let wanted = self.shared.settings.generator_state && !issued.recorded;
+        let Some(state) = issued.state.as_ref().filter(|_| wanted) else { return Ok(()) };
+        let api = &self.shared.api;
+        let key = ObjectKey::new(&self.owner.namespace, &issued.credential.state);
+        let is_saved = self.retirement.saves_values_of(&issued.by);
+        let created = match ledger::create(api, &key, state).await {
+            Err(error) if error.is_already_exists() && is_saved => ledger::get(&self.shared, &key).await?,
+            Err(error) if error.is_already_exists() => None,
+            created => Some(created?),
+        };
+
+        if let Some(uid) = created.and_then(|it| it.metadata.uid).filter(|_| is_saved) {
+            self.save(&key, &uid, &issued.data).await?;
+        }
+        issued.recorded = true;
+        Ok(())
+    }
+
+    /// Saves the `values` of an unconfirmed GeneratorState, or notes in it that they are not saved.
+    async fn save(&self, state: &ObjectKey, uid: &str, values: &SecretMap) -> Result<(), ApiError> {
+        let saved = Saved { values: values.clone(), ..Saved::default() };
+        match saved.write(&self.shared.api, state, uid, None, &self.labels).await {
+            true => Ok(()),
+            false => self.edit(&state.name, &[Edit::Unsaved]).await,
+        }
+    }
+
+    /// Gives up on a value. If a destination may have it, its record stays until a successor is delivered.
+    async fn discard(&self, issued: &Issued) {
+        if !self.try_discard(issued).await {
+            let Reference { name, namespace, .. } = &self.owner;
+            tracing::warn!(name, namespace, "cannot schedule the cleanup of an unused credential");
+        }
+    }
+
+    /// Returns false if the credential should end, and neither its record nor its server has taken the request.
+    async fn try_discard(&self, issued: &Issued) -> bool {
+        let Some(state) = &issued.state else { return true };
+        let name = issued.state_name().unwrap_or_default();
+        let ledger = Ledger::new([(name.to_owned(), Record::default())]);
+        let seen = Seen { presence: Presence::delivered_if(issued.exposed), ..Seen::default() };
+        let occasion = Occasion::Discard { is_recorded: issued.recorded };
+        match self.plan(&ledger, occasion, [(name.to_owned(), seen)].into()).remove(name) {
+            Some(Action::Revoke(proof)) => {
+                let (_, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
+                super::revoke::request(&issued.by, &state["spec"]["state"], false, &context, &proof)
+                    .await
+                    .is_ok()
+            }
+            Some(action) => self.edit(name, action.edits()).await.is_ok(),
+            None => true,
+        }
+    }
+
+    fn plan(
+        &self,
+        ledger: &Ledger,
+        occasion: Occasion<'_>,
+        credentials: BTreeMap<String, Seen>,
+    ) -> BTreeMap<String, Action> {
+        plan::plan(ledger, &Observed { occasion, credentials }, self.shared.clock.now()).actions
+    }
+
+    async fn edit(&self, name: &str, edits: &[Edit]) -> Result<(), ApiError> {
+        ledger::write(&self.shared.api, &ObjectKey::new(&self.owner.namespace, name), edits).await
+    }
+
+    async fn discard_all(&mut self) {
+        for issued in std::mem::take(&mut self.undelivered.issued).values() {
+            self.discard(issued).await;
+        }
+    }
+}
+
+impl Issued {
+    /// When it has to be replaced, if it expires and is not renewed.
+    fn due(&self) -> Option<Timestamp> {
+        expiry::replacement(&self.credential, self.credential.term?, Share::default())
+    }
+
+    fn state_name(&self) -> Option<&str> {
+        self.state.as_ref().filter(|_| self.recorded)?["metadata"]["name"].as_str()
+    }
+}

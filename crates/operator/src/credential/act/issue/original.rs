@@ -1,0 +1,43 @@
+//! Records the credential that a target has had before Coffer issued one, so that the first rotation retires it.
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::secret::Secret;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_types::time::Timestamp;
+
+use super::Run;
+use super::error::Error;
+use crate::credential::ledger::record::Retirement;
+use crate::credential::ledger::{self, Edit};
+use crate::generator::Resolved;
+
+impl Run {
+    /// Call it between the issue of the successor and its delivery. A repeated call writes the same state.
+    pub(super) async fn record_original(&mut self, by: &Resolved, key: &str) -> Result<(), Error> {
+        // Only a rotation searches for the holders of a value.
+        let Some(name) = self
+            .destination
+            .secret()
+            .filter(|_| self.retirement == Retirement::WhenUnused && self.revocable.contains(key))
+        else {
+            return Ok(());
+        };
+        let target = ObjectKey::new(&self.owner.namespace, name);
+        let Some(target) = self.shared.api.get::<Secret>(&SECRETS, &target).await? else { return Ok(()) };
+        if Credentials::all(&target.metadata).any(|it| it.entries.contains_key(key)) {
+            return Ok(());
+        }
+
+        let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
+        let Some(original) = by.generator().original(by.spec(), &target.data, &by.context(&context)).await?
+        else {
+            return Ok(());
+        };
+        let since = target.metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |it| it.0);
+        let mut issued = self.describe(by, key, (original.into(), since), &recording);
+        issued.state = issued.state.map(|it| ledger::edited(it, &[Edit::Confirm, Edit::Original]));
+        self.record(&mut issued).await?;
+        self.has_original = true;
+        Ok(())
+    }
+}

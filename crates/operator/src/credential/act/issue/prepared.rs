@@ -1,0 +1,183 @@
+//! Issues the credentials of a generator that chooses its values beforehand, so that none is lost.
+//!
+//! The values go into the Secret `OWNER.prepared-HASH`, then the GeneratorState is created, and only then does the
+//! service change. Until the destination has that credential, every attempt continues with it, also after a kill.
+
+use coffer_model::annotations::credentials::{Credential, Credentials};
+use coffer_model::secret::Secret;
+use coffer_providers::contract::{Cause, Claim, Generated, Prepared, ProviderContext, SecretMap};
+use coffer_providers::login::Outcome;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::events::Severity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use serde_json::json;
+
+use super::error::Error;
+use super::{Issued, Run};
+use crate::credential::ledger;
+use crate::credential::ledger::record::{self, Destination, Record, Retirement};
+use crate::credential::ledger::saved::Saved;
+use crate::generator::{Resolved, with_last_cause};
+use crate::internal::{self, STATE};
+
+/// The value of the Secret's label.
+const PREPARED: &str = "prepared";
+
+impl Run {
+    pub(super) async fn generate_prepared(
+        &mut self,
+        resolved: &Resolved,
+        key: &str,
+    ) -> Result<SecretMap, Error> {
+        if !self.shared.settings.generator_state {
+            return Err(Error::Unrecordable);
+        }
+        let suffix = format!("{PREPARED}-{:.8}", record::owner_key(&self.owner, key));
+        let place = internal::key(&ObjectKey::new(&self.owner.namespace, &self.owner.name), &suffix);
+        let secret = internal::read(&self.shared.api, &place, PREPARED).await?;
+        let mut secret = secret.unwrap_or_else(|| internal::new(&place, PREPARED));
+        let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
+        resolved.remember(&self.shared);
+        let context = resolved.context(&context).with_warning_observer(self.warning_observer());
+        let issued = match (self.unfinished(resolved, &secret).await?, self.undelivered.issued.remove(key)) {
+            (Some(stored), Some(known)) if stored.credential.state == known.credential.state => {
+                Issued { exposed: known.exposed, ..stored }
+            }
+            (Some(stored), _) => stored,
+            (None, known) => {
+                if let Some(known) = known {
+                    self.discard(&known).await;
+                }
+                let prepared = self.prepare(resolved, key, &context).await?;
+                let mut issued =
+                    self.describe(resolved, key, (prepared.into(), self.shared.clock.now()), &recording);
+                secret.data = issued.data.clone();
+                secret.metadata.annotations =
+                    Some([(STATE.to_owned(), issued.credential.state.clone())].into());
+                secret.metadata.owner_references = Some(vec![OwnerReference {
+                    api_version: self.owner.api_version.clone(),
+                    kind: self.owner.kind.clone(),
+                    name: self.owner.name.clone(),
+                    uid: self.owner.uid.clone(),
+                    ..OwnerReference::default()
+                }]);
+                internal::label(&mut secret, &self.labels);
+                internal::write(&self.shared.api, &place, &secret).await?;
+                self.record(&mut issued).await?;
+                issued
+            }
+        };
+        let state = issued.state.as_ref().map(|it| it["spec"]["state"].clone());
+        let prepared = Generated { data: issued.data.clone(), state };
+        let name = issued.credential.state.clone();
+        self.undelivered.issued.insert(key.to_owned(), issued);
+        self.revocable.insert(key.to_owned());
+        self.supersede(key);
+
+        let (context, cause) = with_last_cause(&context);
+        let activated = resolved.generator().activate(resolved.spec(), &prepared, &context).await;
+        // Its values do not work, so nobody can need them, and the next attempt prepares others.
+        if cause.is(Cause::NameTaken)
+            && let Some(useless) = self.undelivered.issued.remove(key)
+        {
+            self.discard(&Issued { exposed: false, ..useless }).await;
+        }
+        activated?;
+        if self.undelivered.activated.insert(name.clone()) {
+            self.log_issue(resolved, &name);
+        }
+
+        // An ExternalSecret makes this check itself.
+        if self.destination == Destination::Stores
+            && let Some(Outcome::Rejected(why) | Outcome::Unreachable(why)) =
+                resolved.check(&prepared.data, &context).await
+        {
+            return Err(Error::Untried(why));
+        }
+        Ok(prepared.data)
+    }
+
+    /// Reports a generator's warning as an event of the owner, and in the log, which outlasts the event.
+    fn warning_observer(&self) -> impl Fn(&str) + Send + Sync + use<> {
+        let recorder = self.shared.recorder.clone();
+        let owner = self.owner.clone();
+        move |warning| {
+            tracing::warn!(kind = owner.kind, namespace = owner.namespace, name = owner.name, "{warning}");
+            recorder.record(&owner, Severity::Warning, "GeneratorWarning", warning);
+        }
+    }
+
+    /// The credential in `secret`, if it is recorded, is still wanted, and is not in the destination.
+    async fn unfinished(&self, resolved: &Resolved, secret: &Secret) -> Result<Option<Issued>, ApiError> {
+        let Some(name) = secret.annotation(STATE) else { return Ok(None) };
+        let key = ObjectKey::new(&self.owner.namespace, name);
+        let Some(object) = ledger::get(&self.shared, &key).await? else {
+            return Ok(None);
+        };
+        let state = Record::of(&object);
+        let is_same = state.owner_uid() == self.owner.uid
+            && state.destination.as_ref() == Some(&self.destination)
+            && object.spec["resource"] == resolved.resource;
+        let is_ending =
+            state.deleting || state.deadline.is_some() || ledger::is_leaked(&self.shared, &key, &state);
+        if !is_same || is_ending || self.is_in_secret(name, &state).await?.unwrap_or(state.confirmed) {
+            return Ok(None);
+        }
+        // A kill can come between the record and the saving.
+        let needs_saving = !state.confirmed && self.retirement.saves_values_of(resolved);
+        if needs_saving && Saved::read(&self.shared.api, &key).await?.is_none() {
+            self.save(&key, &state.uid, &secret.data).await?;
+        }
+
+        let mut credential = Credential::new(self.shared.clock.now(), None);
+        credential.state = name.to_owned();
+        Ok(Some(Issued {
+            by: resolved.clone(),
+            data: secret.data.clone(),
+            at: credential.since,
+            credential,
+            state: Some(json!({"metadata": {"name": name}, "spec": object.spec})),
+            recorded: true,
+            exposed: true,
+            maybe_revoked: false,
+        }))
+    }
+
+    /// Whether its destination has the credential of the GeneratorState `name` now. `None` unless that is a Secret.
+    pub(super) async fn is_in_secret(&self, name: &str, state: &Record) -> Result<Option<bool>, ApiError> {
+        let Some(Destination::Secret(target)) = &state.destination else { return Ok(None) };
+        let target =
+            self.shared.api.get::<Secret>(&SECRETS, &ObjectKey::new(&self.owner.namespace, target)).await?;
+        let writer = state.owner.as_ref().map_or(&self.owner.name, |(name, _)| name);
+        let credentials = target.and_then(|it| Credentials::of(&it.metadata, writer));
+        Ok(Some(credentials.is_some_and(|it| it.states().any(|it| it == name))))
+    }
+
+    async fn prepare(
+        &self,
+        resolved: &Resolved,
+        key: &str,
+        context: &ProviderContext,
+    ) -> Result<Generated, Error> {
+        if self.retirement == Retirement::ByAge {
+            self.keep_to_capacity(resolved, key).await?;
+        }
+
+        let owner = format!("{}/{}", self.owner.kind, self.owner.name);
+        let target = match &self.destination {
+            Destination::Secret(name) => format!("Secret/{name}"),
+            Destination::Object { kind, name, .. } => format!("{kind}/{name}"),
+            Destination::Stores => owner.clone(),
+        };
+        let claim = Claim::new(owner, target);
+        let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
+            Prepared::Ready(prepared) => return Ok(prepared),
+            Prepared::Full(valid) => self.make_room(key, &valid).await?,
+            _ => return Err(Error::Foreign),
+        };
+        match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
+            Prepared::Ready(prepared) => Ok(prepared),
+            _ => Err(Error::Held(released)),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Frees a place for a new credential, where a server or an owner can have only a few.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::Credential;
+use coffer_providers::contract::{ProviderContext, Relation, SecretMap};
+use coffer_runtime::api::ObjectKey;
+use serde_json::Value as Json;
+
+use super::Run;
+use super::error::Error;
+use crate::credential::ledger::record::{self, GENERATOR_STATES, Record, Retirement};
+use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::{self, Edit, Ledger};
+use crate::credential::observe::pushed::Copies;
+use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
+use crate::credential::report;
+use crate::generated::writer;
+use crate::generator::Resolved;
+
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
+const REVOCATION_POLL: Duration = Duration::from_millis(250);
+
+impl Run {
+    /// Two owners of one account would take one of its two places each, and then neither could rotate.
+    pub(super) async fn require_own_account(&self, by: &Resolved) -> Result<(), Error> {
+        let Some(account) = by.generator().account(by.spec()) else { return Ok(()) };
+        let mut rival = None;
+        for object in self.list(GENERATOR_STATES.path(&self.owner.namespace, "", "")).await? {
+            let state = Record::of(&object);
+            let is_same = Resolved::recorded(&self.shared, &object.spec["resource"])
+                .is_some_and(|it| it.spec() == by.spec());
+            let is_kept = !state.deleting && !state.is_copy && state.deadline.is_none();
+            match state.owner.filter(|_| is_same && is_kept) {
+                Some((_, uid)) if uid == self.owner.uid => return Ok(()),
+                // With the same target, it is a predecessor.
+                Some((name, _)) if state.destination.as_ref() != Some(&self.destination) => {
+                    rival = Some(name)
+                }
+                _ => {}
+            }
+        }
+        rival.map_or(Ok(()), |owner| Err(Error::Taken { owner, account }))
+    }
+
+    /// Makes room on a server that has refused an issue because it is full.
+    pub(super) async fn make_room_on(
+        &self,
+        by: &Resolved,
+        key: &str,
+        context: &ProviderContext,
+    ) -> Result<(), Error> {
+        let valid = by.generator().survey(by.spec(), &Json::Null, context).await?.unwrap_or_default();
+        self.make_room(key, &Vec::from_iter(valid.into_iter().map(|it| it.state))).await.map(drop)
+    }
+
+    /// Gives a new owner the latest credential of its deleted predecessor, because the server has no room for another.
+    /// Nothing is retired before a delivery, so waiting would free no place.
+    pub(super) async fn inherit(&mut self, by: &Resolved, key: &str) -> Result<Option<SecretMap>, Error> {
+        let namespace = &self.owner.namespace;
+        let owner = self.shared.caches.external_secrets.get(&ObjectKey::new(namespace, &self.owner.name));
+        if self.retirement == Retirement::ByAge || owner.is_none_or(|it| writer::has_synced(&it)) {
+            return Ok(None);
+        }
+
+        let mut objects = self.list(GENERATOR_STATES.path(namespace, "", "")).await?;
+        objects.retain(|object| {
+            let state = Record::of(object);
+            let is_left = state.is_left_in(&self.destination);
+            let is_usable = state.deadline.is_none() && !state.is_copy && !state.is_original;
+            is_left && is_usable && object.spec["resource"] == by.resource
+        });
+        let latest = objects.into_iter().max_by_key(|it| Record::of(it).issued);
+        let Some(name) = latest.and_then(|it| it.metadata.name) else { return Ok(None) };
+        let saved = Saved::read(&self.shared.api, &ObjectKey::new(namespace, &name)).await?;
+        let Some((saved, _)) = saved.filter(|(it, _)| !it.is_rendered) else { return Ok(None) };
+
+        let mut credential = Credential::new(self.shared.clock.now(), None);
+        credential.state = name;
+        self.continue_delivery(by, key, credential);
+        self.undelivered.issued.entry(key.to_owned()).and_modify(|it| it.data = saved.values.clone());
+        self.revocable.insert(key.to_owned());
+        Ok(Some(saved.values))
+    }
+
+    /// Without a rotation, an owner has no more credentials than its generator's capacity.
+    pub(super) async fn keep_to_capacity(&self, resolved: &Resolved, key: &str) -> Result<(), Error> {
+        let owner_key = record::owner_key(&self.owner, key);
+        let mut objects = self.list(record::list_path(&self.owner, key)).await?;
+        objects.retain(|object| {
+            let state = Record::of(object);
+            let issuer = Resolved::recorded(&self.shared, &object.spec["resource"]);
+            let is_kept = state.confirmed && !state.is_copy && state.deadline.is_none();
+            let is_same_server = issuer.is_some_and(|it| it.relation(resolved) == Relation::SameServer);
+            state.owner_key == owner_key && is_kept && is_same_server
+        });
+        let capacity = resolved.generator().capacity().unwrap_or(usize::MAX);
+        if objects.len() < capacity {
+            return Ok(());
+        }
+
+        let valid = Vec::from_iter(objects.iter().map(|it| it.spec["state"].clone()));
+        let own = objects.iter().filter(|it| Record::of(it).owner_uid() == self.owner.uid).count();
+        match self.make_room(key, &valid).await {
+            // What a predecessor has left must not withhold a delivery.
+            Err(Error::Held(_)) if own < capacity => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    /// Has the oldest of the `valid` credentials revoked before its successor is delivered, instead of afterwards, and
+    /// returns the name of its GeneratorState.
+    pub(super) async fn make_room(&self, key: &str, valid: &[Json]) -> Result<String, Error> {
+        let namespace = &self.owner.namespace;
+        let objects = self.list(GENERATOR_STATES.path(namespace, "", "")).await?;
+        let recorded = Vec::from_iter(valid.iter().filter_map(|credential| {
+            objects.iter().find(|it| it.spec["state"] == *credential && !Record::of(it).is_copy)
+        }));
+        let has_leftover = recorded.len() < valid.len();
+        let ledger = Ledger::of(recorded);
+
+        let copies = Copies::read(&self.shared, namespace).await?;
+        let mut credentials = BTreeMap::new();
+        for (name, record) in &ledger.records {
+            if has_leftover && record.leftovers.is_empty() {
+                self.edit(name, &[Edit::SurveyWanted]).await?;
+            }
+            let state = ObjectKey::new(namespace, name);
+            let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
+            let seen = Seen {
+                presence: Presence::delivered_if(self.is_in_secret(name, record).await? == Some(true)),
+                is_leaked: ledger::is_leaked(&self.shared, &state, record),
+                holder: self.readers(&copies, secret, &record.readers).holder(
+                    &self.shared,
+                    &copies,
+                    (&state, record),
+                    secret,
+                ),
+                ..Seen::default()
+            };
+            credentials.insert(name.clone(), seen);
+        }
+
+        let occasion = Occasion::FullServer { issue: &self.facts(key), has_leftover };
+        let (name, action) = self.plan(&ledger, occasion, credentials).pop_first().ok_or(Error::Foreign)?;
+        self.edit(&name, action.edits()).await?;
+        report::events::revocation_waits(&self.shared, &self.owner, &name, &action);
+        match action {
+            Action::Order(_) => self.await_revocation(&ObjectKey::new(namespace, &name)).await.map(|()| name),
+            Action::Keep(Hold::Current, _) if self.retirement == Retirement::WhenUnused => Err(Error::Shared),
+            _ => Err(Error::Held(name)),
+        }
+    }
+
+    /// Gives the controller of the GeneratorState `key` the time to free its place.
+    async fn await_revocation(&self, key: &ObjectKey) -> Result<(), Error> {
+        let end = self.shared.clock.monotonic() + REVOCATION_TIMEOUT;
+        while let Some(state) = ledger::get(&self.shared, key).await? {
+            if let Some(failure) = Record::of(&state).failure {
+                return Err(Error::Unrevoked(key.name.clone(), failure.message));
+            }
+            if end <= self.shared.clock.monotonic() {
+                return Err(Error::Revoking(key.name.clone()));
+            }
+            self.shared.clock.sleep(REVOCATION_POLL).await;
+        }
+        Ok(())
+    }
+}

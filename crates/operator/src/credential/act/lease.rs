@@ -1,0 +1,100 @@
+//! Renews a lease for as long as its state is kept. Only its service can say that it has ended, because a clock may
+//! be wrong.
+
+use std::time::Duration;
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::Term;
+use coffer_providers::contract::{Lifetime, ProviderError};
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions};
+use coffer_runtime::outage::Cause;
+use coffer_types::time::Timestamp;
+
+use crate::context::shared::Shared;
+use crate::credential::ledger::record::GENERATOR_STATES;
+use crate::credential::ledger::stored::StoredState;
+use crate::credential::ledger::{Edit, ended};
+use crate::credential::observe::identity;
+use crate::credential::plan::expiry;
+use crate::generator::Resolved;
+
+pub(crate) enum Renewal {
+    /// The state was changed, and its event continues the work.
+    Written,
+    /// With the time until the next attempt, if it is a lease.
+    Wait(Option<Duration>),
+}
+
+/// Whether the service says that the lease of the GeneratorState `object` has ended, which is then recorded.
+pub(crate) async fn is_lost(shared: &Shared, key: &ObjectKey, object: &Object) -> Result<bool, ApiError> {
+    let stored = StoredState::new(shared, key, object);
+    let Some((term, issuer)) = lease(&stored) else { return Ok(false) };
+    if !matches!(extend(&stored, term, &issuer).await, Ok(None)) {
+        return Ok(false);
+    }
+    stored.edit(&[Edit::Term(expired(shared.clock.now()))]).await.map(|()| true)
+}
+
+/// Renews the lease if that is due.
+pub(crate) async fn renew(stored: &StoredState<'_>) -> Result<Renewal, ApiError> {
+    let Some((term, issuer)) = lease(stored) else { return Ok(Renewal::Wait(None)) };
+    let now = stored.shared.clock.now();
+    let wait = expiry::renewal(term, now);
+    if !wait.is_zero() {
+        return Ok(Renewal::Wait(Some(wait)));
+    }
+    let extended = extend(stored, term, &issuer).await;
+    let subject = crate::context::probes::subject(GENERATOR_STATES.kind, stored.key);
+    match &extended {
+        Ok(_) => stored.shared.probes.renewals.succeeded(&subject),
+        Err(error) => stored.shared.probes.renewals.failed_with(&subject, Cause::Other, &error.to_string()),
+    }
+
+    let new = match extended {
+        Ok(Some(lifetime)) => Term::new(lifetime.expires, lifetime.limit, Some(now)),
+        // A replica that lags does not know a new lease either, so nothing is revoked, and it is asked twice.
+        Ok(None) if now < term.expires => expired(now),
+        Ok(None) => return forget(stored).await.map(|()| Renewal::Written),
+        Err(_) if term.failing => return Ok(Renewal::Wait(Some(expiry::retry(term, now)))),
+        Err(error) => {
+            stored.warn("RenewalFailed", &error.to_string());
+            let mut failing = term;
+            failing.failing = true;
+            failing
+        }
+    };
+    stored.edit(&[Edit::Term(new)]).await.map(|()| Renewal::Written)
+}
+
+fn expired(now: Timestamp) -> Term {
+    Term::new(now, Some(now), Some(now))
+}
+
+/// `None` unless the state is that of a lease which this operator renews.
+fn lease(stored: &StoredState<'_>) -> Option<(Term, Resolved)> {
+    stored.record.term.zip(stored.issuer().filter(|it| it.is_ours(stored.shared)))
+}
+
+/// `None` if the service no longer has the lease.
+async fn extend(
+    stored: &StoredState<'_>,
+    term: Term,
+    issuer: &Resolved,
+) -> Result<Option<Lifetime>, ProviderError> {
+    let (_, context) = stored.shared.resolver.connections.generator_context(&stored.key.namespace);
+    let known = Lifetime::new(term.expires, term.limit);
+    let result = match identity::permitted_login(stored, issuer.clone()).await {
+        Ok(Ok(by)) => by.generator().renew(by.spec(), &stored.spec.state, known, &by.context(&context)).await,
+        Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
+        Err(error) => Err(ProviderError::Retryable(error.to_string())),
+    };
+    result.inspect_err(|error| tracing::debug!(state = %stored.key, %error, "cannot renew a lease"))
+}
+
+/// Deletes the record of a lease that has ended.
+async fn forget(stored: &StoredState<'_>) -> Result<(), ApiError> {
+    ended::note_revoked(stored).await?;
+    stored.set_finalizer(false).await?;
+    let same = Preconditions { uid: &stored.record.uid, resource_version: "" };
+    stored.delete(same).await
+}

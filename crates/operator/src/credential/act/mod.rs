@@ -1,0 +1,12 @@
+//! Changes things outside the operator: issues, renews and revokes credentials, restarts their holders, and undoes.
+
+pub(crate) mod copies;
+pub(crate) mod follow;
+pub(crate) mod issue;
+pub(crate) mod lease;
+pub(crate) mod notes;
+pub(crate) mod restart;
+pub(crate) mod revoke;
+pub(crate) mod searches;
+pub(crate) mod undo;
+pub(crate) mod upkeep;

@@ -1,0 +1,105 @@
+//! Records who has a credential, just before a deletion removes the only evidence of that.
+
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::{ApiError, ObjectKey};
+
+use crate::context::shared::Shared;
+use crate::context::view::View;
+use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Record, Retirement};
+use crate::credential::ledger::{self, Edit};
+use crate::credential::observe::pushed::{Copies, is_copy, may_have, places_of};
+use crate::credential::observe::readers::Readers;
+use crate::push_record::ledger::Receipt;
+use crate::push_record::object::PushSecret;
+
+/// Notes the copies of the target of `owner`, which is being deleted. A mirror goes with its source, and no later
+/// search would find its pods.
+pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Result<(), ApiError> {
+    let target = owner.target();
+    let states = shared.caches.generator_states.select(&target.namespace, |key, state| {
+        (state.retirement == Retirement::WhenUnused && state.owner_uid() == owner.uid).then(|| key.clone())
+    });
+    let has_target = shared.caches.secrets.get(&target).is_some();
+    let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| has_target && !states.is_empty())
+    else {
+        return Ok(());
+    };
+    let copies = rotations.holders.copies(&target).await?;
+    if copies.is_empty() {
+        return Ok(());
+    }
+
+    let edits = [Edit::Copies(copies)];
+    for key in &states {
+        ledger::write(&shared.api, key, &edits).await?;
+    }
+    Ok(())
+}
+
+/// Makes the stores the holder of the credentials that they may have at `receipts`, which `object` is about to drop.
+/// Nothing else would show those copies afterwards. A rotation has its own search for copies.
+///
+/// The API server must already show `receipts` as stale or `object` as being deleted. Otherwise two PushSecrets that
+/// give up one address could each rely on the other.
+pub(crate) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt]) -> Result<(), ApiError> {
+    if !view.settings.generator_state || !receipts.iter().any(|receipt| is_copy(receipt)) {
+        return Ok(());
+    }
+    let namespace = &object.meta.namespace;
+    let copies = Copies::read(view, namespace).await?;
+    for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
+        let (state, name) = (Record::of(&found), found.metadata.name.as_deref().unwrap_or_default());
+        let (Some(Destination::Secret(secret)), Some(note)) = (&state.destination, Note::of(&found)) else {
+            continue;
+        };
+        let holds = |receipt: &&Receipt| {
+            receipt.source() == Some(secret)
+                && may_have(object, receipt, name, &state)
+                && !copies.has_heir(object, receipt, name)
+        };
+        if state.retirement == Retirement::ByAge && receipts.iter().any(holds) {
+            let edits = [Edit::Note(Note { destination: Destination::Stores, ..note }), Edit::LeftInStore];
+            let version = found.metadata.resource_version.as_deref();
+            ledger::write_unchanged(&view.api, &ObjectKey::new(namespace, name), version, &edits).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Records who has read credentials from the addresses of `receipts`, whose values `object` is about to delete.
+/// Nothing else would show those readers afterwards.
+pub(crate) async fn note_readers(
+    view: &View,
+    object: &PushSecret,
+    receipts: &[&Receipt],
+) -> Result<(), ApiError> {
+    let is_generated = |receipt: &Receipt| object.has_generator() || receipt.generation.is_some();
+    if !view.settings.generator_state
+        || view.caches.generator_states.is_empty()
+        || !receipts.iter().any(|receipt| is_generated(receipt) || is_copy(receipt))
+    {
+        return Ok(());
+    }
+    let namespace = &object.meta.namespace;
+    for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
+        let (state, name) = (Record::of(&found), found.metadata.name.as_deref().unwrap_or_default());
+        let holds = |receipt: &&Receipt| match &state.destination {
+            Some(Destination::Secret(secret)) => {
+                receipt.source() == Some(secret) && may_have(object, receipt, name, &state)
+            }
+            _ => state.owner_uid() == object.meta.uid,
+        };
+        let places = places_of(view, object, receipts.iter().copied().filter(holds));
+        if places.is_empty() || state.retirement == Retirement::WhenUnused || state.deadline.is_some() {
+            continue;
+        }
+        let key = ObjectKey::new(namespace, name);
+        let readers = Readers::of(view, &places, (namespace, state.owner_uid()), &state.readers);
+        let ids = &readers.ids(Some(&state)) | &state.readers;
+        if ids != state.readers {
+            let version = found.metadata.resource_version.as_deref();
+            ledger::write_unchanged(&view.api, &key, version, &[Edit::Readers(ids)]).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Sends the request that revokes a credential, and asks the server whether it has worked.
+
+use coffer_model::secret::SecretMap;
+use coffer_providers::contract::{Cause, ProviderContext, ProviderError, Relation};
+use coffer_providers::login::Outcome;
+use coffer_runtime::api::ApiError;
+use serde_json::Value as Json;
+
+use crate::credential::ledger;
+use crate::credential::ledger::record::Destination;
+use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::stored::StoredState;
+use crate::credential::observe::identity;
+use crate::credential::plan::Revocable;
+use crate::credential::plan::revocation::{Attempt, Evidence};
+use crate::generator::{Resolved, with_last_cause};
+
+/// `has_passed` says whether the credential has passed its check since its revocation began, and is kept current.
+pub(crate) async fn attempt(
+    stored: &StoredState<'_>,
+    saved: Option<&Saved>,
+    has_passed: &mut bool,
+    proof: Revocable,
+) -> Result<Attempt, ApiError> {
+    let Some(issuer) = stored.issuer() else {
+        let error = Some(format!("could not get generator: unknown kind {}", stored.spec.resource["kind"]));
+        return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: false });
+    };
+    let issuer = match identity::permitted_login(stored, issuer).await? {
+        Ok(issuer) => issuer,
+        Err(unknown) => {
+            // Waiting for the generator gains nothing after the lease's term, so its end is reported as unconfirmed.
+            let has_expired = stored.record.term.is_some_and(|it| it.expires <= stored.shared.clock.now());
+            let evidence = if has_expired { Evidence::StaysValid } else { Evidence::Response };
+            return Ok(Attempt {
+                error: Some(unknown.to_string()),
+                evidence,
+                former_error: None,
+                lacks_login: true,
+            });
+        }
+    };
+    // The present spec has the corrections and the moves since the issue.
+    let (by, former) = match stored.present(&issuer).await? {
+        Some((Relation::Moved, present)) => (present, Some(issuer)),
+        Some((_, present)) => (present, None),
+        None => (issuer, None),
+    };
+    let (recording, context) = stored.shared.resolver.connections.cleanup_context(&stored.key.namespace);
+    saved.inspect(|it| recording.fall_back_on(&it.login));
+
+    let needs_confirmation = by.generator().needs_confirmation();
+    let values = saved.filter(|it| needs_confirmation && !it.is_rendered).map(|it| &it.values);
+    if let Some(values) = values.filter(|_| !*has_passed) {
+        *has_passed = check(&by, values, &context).await == Outcome::Accepted;
+    }
+
+    stored.shared.caches.external_secrets.wait_synced().await;
+    let is_urgent = ledger::is_leaked(stored.shared, stored.key, &stored.record);
+    let (observed, cause) = with_last_cause(&context);
+    let error = request(&by, &stored.spec.state, is_urgent, &observed, &proof).await.err();
+    let lacks_login = error.as_ref().is_some_and(|it| recording.explains(it));
+    let former_error = match former {
+        Some(former) => request(&former, &stored.spec.state, is_urgent, &context, &proof).await.err(),
+        None => None,
+    };
+
+    let evidence = match values {
+        // The command that revokes a leftover takes the end of its state, which has no holder, for a revocation.
+        _ if cause.is(Cause::StaysValid) && stored.destination.is_some() => match saved {
+            Some(saved)
+                if confirm(stored, &by, &saved.values, false, &context).await? == Evidence::Refused =>
+            {
+                Evidence::Refused
+            }
+            _ => Evidence::StaysValid,
+        },
+        // A token that was never delivered and fails its check would fail it with or without a revocation.
+        Some(_) if !stored.record.confirmed && !*has_passed => Evidence::Response,
+        Some(values) => confirm(stored, &by, values, *has_passed, &context).await?,
+        None if needs_confirmation => Evidence::NoValues,
+        None => Evidence::Response,
+    };
+    let [error, former_error] = [error, former_error].map(|it| it.map(|it| it.to_string()));
+    Ok(Attempt { error, evidence, former_error, lacks_login })
+}
+
+/// The operator's only call that revokes a credential. An urgent one also ends its sessions.
+pub(super) async fn request(
+    by: &Resolved,
+    state: &Json,
+    is_urgent: bool,
+    context: &ProviderContext,
+    _: &Revocable,
+) -> Result<(), ProviderError> {
+    let context = &by.context(context);
+    match is_urgent {
+        true => by.generator().cleanup_urgently(by.spec(), state, context).await,
+        false => by.generator().cleanup(by.spec(), state, context).await,
+    }
+}
+
+/// A service can refuse every token, so a refusal counts only if the same check passes the successor, or has just
+/// passed this credential.
+async fn confirm(
+    stored: &StoredState<'_>,
+    by: &Resolved,
+    values: &SecretMap,
+    has_passed: bool,
+    context: &ProviderContext,
+) -> Result<Evidence, ApiError> {
+    let inconclusive = |why: &str| Evidence::Inconclusive(format!("its revocation is not confirmed: {why}"));
+    match check(by, values, context).await {
+        Outcome::Accepted => return Ok(Evidence::Accepted),
+        Outcome::Rejected(_) => {}
+        Outcome::Unreachable(why) => return Ok(inconclusive(&why)),
+        _ => return Ok(inconclusive("its check has no result")),
+    }
+    let check_works = match successor(stored, by).await? {
+        Some(values) => check(by, &values, context).await == Outcome::Accepted,
+        None => has_passed,
+    };
+    Ok(if check_works {
+        Evidence::Refused
+    } else {
+        inconclusive("no credential passes the check that refuses it")
+    })
+}
+
+async fn check(by: &Resolved, values: &SecretMap, context: &ProviderContext) -> Outcome {
+    by.check(values, context)
+        .await
+        .unwrap_or_else(|| Outcome::Unreachable("its generator has no check".to_owned()))
+}
+
+/// The values of the latest credential in the same destination. That of another service is never sent to this one.
+async fn successor(stored: &StoredState<'_>, by: &Resolved) -> Result<Option<SecretMap>, ApiError> {
+    let shared = stored.shared;
+    let mut candidates = shared.caches.generator_states.select(&stored.key.namespace, |key, state| {
+        let is_kept = state.confirmed && !state.deleting && state.deadline.is_none() && key != stored.key;
+        let has_same_target =
+            state.destination == stored.destination && stored.destination != Some(Destination::Stores);
+        (is_kept && (has_same_target || state.owner_key == stored.record.owner_key))
+            .then(|| (state.issued, key.clone()))
+    });
+    candidates.sort();
+
+    for (_, key) in candidates.iter().rev() {
+        let state = ledger::get(shared, key).await?;
+        let issuer = state.and_then(|it| Resolved::recorded(shared, &it.spec["resource"]));
+        if issuer.is_some_and(|it| it.relation(by) == Relation::SameServer) {
+            let saved = Saved::read(&shared.api, key).await?;
+            return Ok(saved.filter(|(it, _)| !it.is_rendered).map(|(it, _)| it.values));
+        }
+    }
+    Ok(None)
+}

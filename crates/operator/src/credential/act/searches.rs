@@ -1,0 +1,121 @@
+//! Keeps one task of restarts and searches running for each rotation that needs one.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, Rotation};
+use coffer_model::secret::SecretMap;
+use coffer_runtime::api::ObjectKey;
+use coffer_runtime::queue::{Urgency, WorkQueue};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::copies::Follower;
+use super::restart::{Visit, Visitor};
+use crate::credential::holders::{Inquiry, Rotations};
+use crate::credential::ledger::owner::Owner;
+use crate::credential::plan::findings::Report;
+use crate::credential::plan::when_unused::urgency;
+
+pub(crate) const UNCOVERED: &str = "the operator's --rotation-namespaces does not include this namespace, and no --rotation-namespace-selector matches it";
+
+pub(crate) struct Searches {
+    /// The queue of ExternalSecrets, which a task wakes when its report changes.
+    queue: Arc<WorkQueue<ObjectKey, u64>>,
+    stop: CancellationToken,
+    running: Mutex<HashMap<ObjectKey, Visit>>,
+}
+
+/// The number of the current generation, and what is searched for. A task ends when either changes.
+pub(crate) type Subject = (u64, Inquiry);
+
+impl Searches {
+    pub(crate) fn new(queue: Arc<WorkQueue<ObjectKey, u64>>, stop: CancellationToken) -> Self {
+        Self { queue, stop, running: Mutex::default() }
+    }
+
+    pub(crate) fn end(&self, owner: &ObjectKey) {
+        self.running.lock().remove(owner);
+    }
+
+    /// The UIDs of the workloads that were restarted for the current generation of `record`.
+    pub(crate) fn restarted(&self, owner: &ObjectKey, record: &Rotation) -> BTreeSet<String> {
+        let number = record.current().map(|it| it.number);
+        let running = self.running.lock();
+        let visit = running.get(owner).filter(|it| Some(it.subject.0) == number);
+        visit.map(|it| it.restarted.lock().clone()).unwrap_or_default()
+    }
+
+    /// The findings about `subject`, or why there can be none. A task for another subject is ended.
+    pub(crate) fn report(
+        &self,
+        owner: Owner<'_>,
+        record: &Rotation,
+        subject: Option<&Subject>,
+    ) -> Result<Report, String> {
+        settings(owner)?;
+        if owner.policy.pauses(record) {
+            return Ok(Report {
+                obstacle: format!("the annotation {PAUSED} pauses it"),
+                ..Report::default()
+            });
+        }
+        let mut running = self.running.lock();
+        let visit = running.get(&owner.object.key).filter(|it| Some(&it.subject) == subject);
+        Ok(visit.and_then(|it| it.report(owner.shared.clock.monotonic())).unwrap_or_else(|| {
+            running.remove(&owner.object.key);
+            Report::waiting()
+        }))
+    }
+
+    /// Keeps a task running for `subject`, or for nothing.
+    pub(crate) fn run(&self, owner: Owner<'_>, record: &Rotation, subject: Option<Subject>) {
+        let Owner { shared, object, .. } = owner;
+        let (Some(subject), Ok(rotations)) = (subject, settings(owner)) else { return self.end(&object.key) };
+        if self.running.lock().contains_key(&object.key) {
+            return;
+        }
+
+        let (_, inquiry) = &subject;
+        let replaces_values = !record.previous().is_empty() || !inquiry.issued.is_empty();
+        let visitor = Visitor {
+            follower: replaces_values.then(|| Follower::new(shared.clone())),
+            inspection: rotations
+                .holders
+                .inspect(Inquiry { known: record.holders.clone(), ..inquiry.clone() }),
+            clock: shared.clock.clone(),
+            settling_time: rotations.settling_time,
+            halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty() && !inquiry.is_urgent),
+        };
+        let (queue, key, lane) = (self.queue.clone(), object.key.clone(), object.lane());
+        let wake = move || queue.add(key.clone(), lane, Urgency::Fresh);
+        let (mut idle, stop) = (shared.idle.subscribe(), self.stop.clone());
+        let interruption = async move { drop(stop.run_until_cancelled(idle.wait_for(|idle| *idle)).await) };
+        let visit = Visit::start(subject, visitor, shared.recorder.clone(), wake, interruption);
+        self.running.lock().insert(object.key.clone(), visit);
+    }
+}
+
+fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
+    if !owner.policy.rotates() {
+        return Err(format!("the annotation {RETIRE} was removed or is invalid"));
+    }
+    owner.shared.rotations_in(&owner.object.key.namespace).ok_or_else(|| UNCOVERED.to_owned())
+}
+
+/// `unlisted` has the earlier values that the companion lacks.
+pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, unlisted: &[SecretMap]) -> Option<Subject> {
+    let current = record.current()?;
+    let is_emergency = record.previous().iter().any(|it| owner.policy.has_leaked(it));
+    let inquiry = Inquiry {
+        secret: owner.object.target(),
+        since: current.delivered,
+        known: Vec::new(),
+        issued: unlisted.to_vec(),
+        is_deleted: false,
+        is_cut_over: current.cut_over,
+        rereads_files: rotation::rereads_files(&owner.object.annotations),
+        is_urgent: is_emergency || urgency(record).is_some_and(|time| time <= owner.shared.clock.now()),
+    };
+    Some((current.number, inquiry))
+}

@@ -1,0 +1,178 @@
+//! Puts the values of an earlier generation back into the target.
+
+use async_trait::async_trait;
+use coffer_model::annotations::credentials::{self, Credentials};
+use coffer_model::annotations::login::Checked;
+use coffer_model::annotations::rotation::Generation;
+use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
+use coffer_model::hash;
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_providers::login::Outcome;
+use coffer_resolver::managed;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_runtime::events::Severity;
+
+use crate::context::shared::Shared;
+use crate::credential::ledger;
+use crate::credential::ledger::companion::{Companion, Delivered, Failure};
+use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::record::Record;
+use crate::credential::observe::login::{LoginContext, Setting};
+use crate::generated::provenance::{self, Provenance};
+use crate::generated::writer;
+use crate::generator;
+
+/// The proof that a generation is still valid, and that the companion has the values which it replaces.
+struct Restorable<'a> {
+    generation: &'a Generation,
+    values: &'a SecretMap,
+    replaced: &'a SecretMap,
+    has_logged_in: bool,
+}
+
+/// The controller that otherwise writes the target.
+#[async_trait]
+pub(crate) trait TargetWriter: Sync {
+    /// Gives up the values that wait for their delivery, and forgets what the target has.
+    async fn before_undo(&self, object: &ExternalSecret);
+
+    /// Takes these `keys` of `target` for its own write, so that it does not repair them.
+    fn after_undo(&self, object: &ExternalSecret, target: &Secret, keys: Box<[String]>);
+}
+
+/// Makes the `values` that a team has put into the target the first generation, so that the first delivery can be undone.
+pub(crate) async fn keep_original(
+    shared: &Shared,
+    object: &ExternalSecret,
+    values: SecretMap,
+) -> Result<(), ApiError> {
+    let mut companion = Companion::default();
+    let original = Delivered { values, states: Vec::new(), annotations: Default::default(), checked: None };
+    companion.follow(original, shared.clock.now());
+    match companion.store(shared, object, None).await {
+        Err(Failure::Passing(error)) if !error.is_already_exists() => Err(error),
+        // The rotation reports a companion that cannot be written.
+        _ => Ok(()),
+    }
+}
+
+impl Owner<'_> {
+    /// Restores the generation that `request` names, if that is possible. `target` has the companion's current values.
+    /// Returns the new target.
+    pub(crate) async fn undo(
+        &self,
+        writer: &dyn TargetWriter,
+        (companion, request): (&Companion, &str),
+        target: &Secret,
+    ) -> Result<Option<Secret>, ApiError> {
+        let number = request.parse::<u64>().ok();
+        if number.is_some() && companion.record.current().is_some_and(|it| it.restores == number) {
+            return Ok(None);
+        }
+        let Some(proof) = self.prove_restorable(companion, number).await? else {
+            let text = "the requested generation was not restored, because it has failed, expired, been revoked or cannot log in";
+            self.event(Severity::Warning, "UndoRefused", text);
+            return Ok(None);
+        };
+        writer.before_undo(self.object).await;
+        let restored = self.restore(&proof, target).await?;
+        writer.after_undo(self.object, &restored, proof.values.keys().cloned().collect());
+        Ok(Some(restored))
+    }
+
+    async fn prove_restorable<'a>(
+        &self,
+        companion: &'a Companion,
+        number: Option<u64>,
+    ) -> Result<Option<Restorable<'a>>, ApiError> {
+        let (record, now) = (&companion.record, self.shared.clock.now());
+        let generation =
+            record.previous().iter().find(|it| Some(it.number) == number && it.is_restorable(now));
+        let Some(generation) = generation else { return Ok(None) };
+        for name in &generation.states {
+            let key = self.beside(name);
+            let Some(object) = ledger::get(self.shared, &key).await? else {
+                return Ok(None);
+            };
+            let Record { deadline, term, .. } = Record::of(&object);
+            // A service that cannot be asked must not prolong the outage that the undo is to end.
+            if deadline.is_some()
+                || term.is_some_and(|term| term.expires <= now)
+                || Box::pin(super::lease::is_lost(self.shared, &key, &object)).await?
+            {
+                return Ok(None);
+            }
+        }
+        let values = companion.values(generation).filter(|values| !values.is_empty());
+        let replaced = record.current().and_then(|current| companion.values(current));
+        let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
+        let outcomes = Box::pin(self.try_earlier(generation, values)).await;
+        if outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_))) {
+            return Ok(None);
+        }
+        let has_logged_in = !outcomes.is_empty() && outcomes.iter().all(|it| *it == Outcome::Accepted);
+        Ok(Some(Restorable { generation, values, replaced, has_logged_in }))
+    }
+
+    /// Runs the annotation's check, and that of each generator whose output the `values` contain.
+    async fn try_earlier(&self, generation: &Generation, values: &SecretMap) -> Vec<Outcome> {
+        let Self { object, spec, .. } = *self;
+        let context = LoginContext::new(self.shared, object);
+        let mut outcomes = Vec::new();
+        if let Ok(Some(setting)) = Setting::of(object)
+            && let Ok(login) = setting.login(values)
+        {
+            outcomes.push(setting.try_login(&login, &context).await);
+        }
+        let mut earlier = Secret::new(&object.key.namespace, &object.target().name);
+        (earlier.data, earlier.metadata.annotations) = (values.clone(), Some(generation.annotations.clone()));
+        let Some(provenance) = Provenance::of(&earlier, object) else { return outcomes };
+        let generators = generator::resolve_all(self.shared, object, spec).await.unwrap_or_default();
+        for source in writer::sources(spec) {
+            if let Some(Ok(by)) = generators.get(&source.index)
+                && let Some((generated, _)) = provenance.recover(&source, &earlier)
+            {
+                outcomes.extend(by.check(&generated, &context.provider).await);
+            }
+        }
+        outcomes
+    }
+
+    async fn restore(
+        &self,
+        Restorable { generation, values, replaced, has_logged_in }: &Restorable<'_>,
+        target: &Secret,
+    ) -> Result<Secret, ApiError> {
+        let Self { object, spec, .. } = *self;
+        let (mut wanted, now, name) = (target.clone(), self.shared.clock.now(), &object.key.name);
+        wanted.data.retain(|key, _| !replaced.contains_key(key));
+        wanted.data.extend(SecretMap::clone(values));
+        let annotations = wanted.metadata.annotations.get_or_insert_default();
+        annotations
+            .retain(|key, _| *key != provenance::annotation(object) && *key != credentials::annotation(name));
+        annotations.extend(generation.annotations.clone());
+        annotations.insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&wanted.data));
+        if *has_logged_in {
+            Checked::Accepted.write(&mut wanted.metadata);
+        }
+        // The next refresh counts from now, or it would end the undo at once.
+        // The import accepts only a later write than the recorded one, and a clock can go back.
+        let last = Provenance::of(target, object).and_then(|it| it.time()).max(object.status.refresh_time);
+        let later = last
+            .and_then(|it| it.checked_add(std::time::Duration::from_nanos(1)).ok())
+            .map_or(now, |it| it.max(now));
+        Provenance::restate(object, spec, values, later, &mut wanted);
+        let mut record = Credentials::of(&wanted.metadata, name).unwrap_or_default();
+        record.entries.values_mut().for_each(|credential| credential.since = now);
+        record.write(&mut wanted.metadata, name);
+        if self.shared.settings.record_key_changes {
+            key_changes::record(target, &mut wanted, now);
+        }
+        let manager = managed::field_manager(object, Some(target));
+        let stored = self.shared.api.update(&SECRETS, &object.target(), &wanted, &manager).await?;
+        let text = format!("the values of generation {} were restored", generation.number);
+        self.event(Severity::Normal, "RotationUndone", text);
+        Ok(stored)
+    }
+}

@@ -1,0 +1,141 @@
+//! Keeps what is [`Saved`] for a credential complete and current.
+
+use std::time::Duration;
+
+use coffer_model::annotations::rotation::{self, Rotation};
+use coffer_model::secret::Secret;
+use coffer_resolver::stores::SavedLogin;
+use coffer_runtime::api::{ApiError, CONFIG_MAPS, SECRETS};
+use k8s_openapi::api::core::v1::ConfigMap;
+use serde_json::Value as Json;
+
+use crate::context::schedule;
+use crate::credential::ledger::record::{Destination, Note};
+use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::stored::StoredState;
+use crate::generated::provenance::Provenance;
+use crate::generated::{Record, writer};
+use crate::internal;
+
+/// How often the copy of the administrator's login is brought up to date.
+const LOGIN_REFRESH: Duration = Duration::from_secs(300);
+
+/// Returns what is saved, if the values of the credential are known.
+pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
+    let Some(note) = Note::of(stored.object) else { return Ok(None) };
+    // The generators that save nothing have only this copy in memory.
+    for name in &note.logins {
+        stored.shared.resolver.connections.remember_credential(&stored.beside(name)).await;
+    }
+    if !is_wanted(stored) {
+        return Ok(None);
+    }
+
+    let (mut saved, secret) = match Saved::read(&stored.shared.api, stored.key).await? {
+        Some((saved, secret)) => (saved, Some(secret)),
+        None => match recover(stored).await? {
+            Some(saved) => (saved, None),
+            None => return Ok(None),
+        },
+    };
+    copy_login(stored, &note, &mut saved.login).await?;
+    let owner = stored
+        .record
+        .owner
+        .as_ref()
+        .and_then(|(name, _)| stored.shared.caches.external_secrets.get(&stored.beside(name)));
+    let labels = owner.map(|it| stored.shared.own_labels_for(&it)).unwrap_or_default();
+    saved.write(&stored.shared.api, stored.key, &stored.record.uid, secret.as_ref(), &labels).await;
+    Ok(Some(saved))
+}
+
+/// The time until [`save`] has to run again.
+pub(crate) fn next(stored: &StoredState<'_>, note: &Note, is_saved: bool) -> Option<Duration> {
+    if is_wanted(stored) && !is_saved {
+        // No event of the state tells when the companion has its values.
+        let created = stored.object.metadata.creation_timestamp.as_ref()?.0;
+        return Some(
+            schedule::span(created, stored.shared.clock.now()).clamp(Duration::from_secs(1), LOGIN_REFRESH),
+        );
+    }
+    (!note.logins.is_empty()).then_some(LOGIN_REFRESH)
+}
+
+fn is_wanted(stored: &StoredState<'_>) -> bool {
+    !stored.record.is_copy
+        && stored
+            .issuer()
+            .is_some_and(|it| it.is_ours(stored.shared) && stored.record.retirement.saves_values_of(&it))
+}
+
+/// An object that has been deleted keeps its last copy.
+async fn copy_login(stored: &StoredState<'_>, note: &Note, login: &mut SavedLogin) -> Result<(), ApiError> {
+    let api = &stored.shared.api;
+    for name in &note.logins {
+        if let Some(secret) = api.get::<Secret>(&SECRETS, &stored.beside(name)).await? {
+            let mut copy = Secret::new(&stored.key.namespace, name);
+            copy.data = secret.data;
+            copy.metadata.labels = secret.metadata.labels;
+            login.secrets.insert(name.clone(), copy);
+        }
+    }
+    for name in authorities(&stored.spec.resource) {
+        if let Some(map) = api.get::<ConfigMap>(&CONFIG_MAPS, &stored.beside(name)).await? {
+            login.config_maps.insert(name.to_owned(), map.data.unwrap_or_default());
+        }
+    }
+    Ok(())
+}
+
+/// The names of the ConfigMaps that a generator takes a CA from.
+fn authorities(generator: &Json) -> Vec<&str> {
+    let provider = &generator["caProvider"];
+    let own = provider["name"].as_str().filter(|_| provider["type"] == CONFIG_MAPS.kind);
+    generator.as_object().into_iter().flat_map(|it| it.values()).flat_map(authorities).chain(own).collect()
+}
+
+/// Recovers the values that were not saved at their issue, such as those of an earlier release or an adopted lease.
+async fn recover(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
+    let Some(Destination::Secret(target)) = &stored.destination else { return Ok(None) };
+    let sections = match Record::read(&stored.shared.api, &stored.beside(target)).await {
+        Err(internal::Error::Api(_, error)) => return Err(error),
+        record => record.map(|it| it.sections).unwrap_or_default(),
+    };
+    let own = sections.into_values().filter_map(|it| it.current).flat_map(|it| it.entries).find(|entry| {
+        !entry.opaque && entry.credential.as_ref().is_some_and(|it| it.state == stored.key.name)
+    });
+    match own {
+        Some(entry) => Ok(Some(Saved { values: entry.values, ..Saved::default() })),
+        None => from_companion(stored).await,
+    }
+}
+
+/// The record of a target has only its current values.
+async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
+    let Some((owner, _)) = &stored.record.owner else { return Ok(None) };
+    let companion =
+        stored.shared.api.get::<Secret>(&SECRETS, &stored.beside(&rotation::companion(owner))).await?;
+    let Some(companion) = companion else { return Ok(None) };
+    let generations = Rotation::of(&companion.metadata).unwrap_or_default().generations;
+    let Some(generation) = generations.iter().rfind(|it| it.states.contains(&stored.key.name)) else {
+        return Ok(None);
+    };
+
+    let mut target = Secret::new(&stored.key.namespace, owner);
+    target.data = generation.values(&companion.data);
+    target.metadata.annotations = Some(generation.annotations.clone());
+    let issued = || {
+        let owner = stored.shared.caches.external_secrets.get(&stored.beside(owner))?;
+        let (index, _) =
+            generation.credentials()?.entries.into_iter().find(|(_, it)| it.state == stored.key.name)?;
+        let sources = writer::sources(owner.spec.as_deref().ok()?);
+        let source = sources.iter().find(|it| it.index.to_string() == index)?;
+        Provenance::of(&target, &owner)?.recover(source, &target)
+    };
+    // A key that has none of the issued values unchanged may have one in another form, which a search must not miss.
+    let saved = match issued().filter(|(_, keys)| target.data.keys().all(|it| keys.contains(it))) {
+        Some((values, _)) => Saved { values, ..Saved::default() },
+        None => Saved { values: target.data, is_rendered: true, ..Saved::default() },
+    };
+    Ok(Some(saved).filter(|it| !it.values.is_empty()))
+}

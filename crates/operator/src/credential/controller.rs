@@ -1,0 +1,119 @@
+//! The GeneratorState controller, which keeps a credential valid and then ends it.
+//!
+//! While a state exists, this renews its lease, saves what its revocation will need, and surveys its server. A state is
+//! deleted with its owner or its namespace, or at the deadline that the plan or a person has set. `ending` then takes over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::hash;
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions};
+use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
+
+use super::act::lease::{self, Renewal};
+use super::act::upkeep;
+use super::ending;
+use super::ledger::record::{GENERATOR_STATES, Note, Record};
+use super::ledger::stored::StoredState;
+use super::ledger::{self, Edit};
+use super::observe::identity;
+use super::observe::survey::Surveys;
+use crate::api::object;
+use crate::context::shared::Shared;
+
+pub(crate) struct Controller {
+    shared: Arc<Shared>,
+    queue: Arc<WorkQueue<ObjectKey, u64>>,
+    surveys: Surveys,
+}
+
+impl Controller {
+    pub(crate) fn new(shared: Arc<Shared>, queue: Arc<WorkQueue<ObjectKey, u64>>) -> Arc<Self> {
+        Arc::new(Self { shared, queue, surveys: Surveys::default() })
+    }
+
+    pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
+        let result = work.cancelled.run_until_cancelled(Box::pin(self.step(&work.key))).await;
+        result
+            .unwrap_or(Ok(Outcome::Done))
+            .inspect(|_| object::updated(&self.shared, GENERATOR_STATES.kind, &work.key))
+            .unwrap_or_else(|error| {
+                let state = self.shared.caches.generator_states.get(&work.key);
+                let uid = state.as_ref().map_or("", |it| &it.uid);
+                object::retry(&self.shared, &object::reference(&GENERATOR_STATES, &work.key, uid), &error)
+            })
+    }
+
+    pub(crate) fn changed(&self, key: ObjectKey) {
+        let lane = hash::digest(&key.namespace);
+        self.queue.add(key, lane, Urgency::Fresh);
+    }
+
+    pub(crate) fn removed(&self, key: &ObjectKey, state: &Record) {
+        self.queue.forget(key);
+        self.shared.metrics.rotations.forget_leftovers(key);
+        self.surveys.forget(|it| it == key);
+
+        // A state without a destination has revoked a leftover, which its neighbours still list.
+        if state.destination.is_none() {
+            for neighbour in self.surveys.forget(|it| it.namespace == key.namespace) {
+                self.changed(neighbour);
+            }
+        }
+    }
+
+    async fn step(&self, key: &ObjectKey) -> Result<Outcome, ApiError> {
+        let Some(object) = ledger::get(&self.shared, key).await? else {
+            return Ok(Outcome::Done);
+        };
+        let stored = StoredState::new(&self.shared, key, &object);
+        match (stored.record.deleting, stored.has_finalizer()) {
+            (true, false) => Ok(Outcome::Done),
+            (false, false) => stored.set_finalizer(true).await,
+            (false, true) => self.maintain(&stored).await,
+            (true, true) => Box::pin(ending::step(&stored, &self.surveys)).await,
+        }
+    }
+
+    async fn maintain(&self, stored: &StoredState<'_>) -> Result<Outcome, ApiError> {
+        // A lease is renewed without its signature too, for as long as its generator exists.
+        let signed = Box::pin(identity::sign(stored)).await;
+        match &signed {
+            Ok(true) => return Ok(Outcome::Done),
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(state = %stored.key, code = error.code, "cannot sign a GeneratorState")
+            }
+        }
+        let left = stored.time_left();
+        if left == Some(Duration::ZERO) {
+            let resource_version = stored.object.metadata.resource_version.as_deref().unwrap_or_default();
+            let unchanged = Preconditions { uid: "", resource_version };
+            stored.delete(unchanged).await?;
+            return Ok(Outcome::Done);
+        }
+
+        // Once the owner is gone, nothing else says where it delivered the credential.
+        let Some(mut note) = Note::of(stored.object).or_else(|| stored.destination.clone().map(Note::new))
+        else {
+            return Ok(left.map_or(Outcome::Done, Outcome::After));
+        };
+        if note.uid.is_empty() {
+            note.uid.clone_from(&stored.record.uid);
+            // Its event brings the state back with the new version.
+            return stored.edit(&[Edit::Note(note)]).await.map(|()| Outcome::Done);
+        }
+
+        let Renewal::Wait(renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
+        let saved = upkeep::save(stored).await?;
+        let survey = self.surveys.run(stored).await?;
+        let waits = [
+            left,
+            renewal,
+            upkeep::next(stored, &note, saved.is_some()),
+            survey,
+            signed.err().map(|_| identity::RETRY),
+        ];
+        Ok(waits.into_iter().flatten().min().map_or(Outcome::Done, Outcome::After))
+    }
+}

@@ -1,0 +1,280 @@
+//! The content of a companion Secret: the record of a rotation, and the values of each generation.
+//!
+//! It has the current values too, so that they are still known after the target was overwritten or deleted.
+
+use std::collections::BTreeMap;
+
+use coffer_model::annotations::NOTIFIED;
+use coffer_model::annotations::login::Checked;
+use coffer_model::annotations::rotation::{
+    self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, UNDO, Undone,
+};
+use coffer_model::hash;
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_providers::budget;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_types::time::Timestamp;
+use serde::de::IgnoredAny;
+
+use super::owner::Owner;
+use crate::api::denial::{is_denial, without_rendered_text};
+use crate::api::object::{controller_reference, is_no_request};
+use crate::api::requests;
+use crate::context::shared::{FIELD_MANAGER, Shared};
+use crate::internal;
+
+/// The API server's limit for the data of a Secret.
+const MAX_BYTES: usize = 1 << 20;
+/// Beyond this, the oldest generations without a credential to revoke are forgotten.
+const MAX_GENERATIONS: usize = 8;
+/// For more keys, the record does not say which were replaced.
+const MAX_COMPARED: usize = 64;
+
+pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
+    ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
+}
+
+/// Changes with each edit of `owner` that asks for undone values. A label, a setting or a deployment tool does not.
+pub(crate) fn request_digest(owner: &ExternalSecret) -> String {
+    let mut annotations = owner.annotations.clone();
+    annotations.retain(|name, _| !is_no_request(name) && name != NOTIFIED);
+    requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
+}
+
+/// The undo that keeps values out of `target`, unless an edit of `owner` has asked for them since.
+pub(crate) fn undo_in_force(owner: &ExternalSecret, companion: &Secret, target: &Secret) -> Option<Undone> {
+    let undone = Companion::read(companion).ok()?.undone(target).cloned();
+    undone.filter(|it| requests::is_served(&request_digest(owner), &it.request))
+}
+
+/// The undo that a companion requests, also if its record cannot be read.
+pub(crate) fn undo_request(companion: &Secret) -> Option<String> {
+    companion.annotation(UNDO).map(str::to_owned)
+}
+
+/// Deletes the companion, unless it has changed since it was read as `existing`.
+pub(crate) async fn delete(owner: Owner<'_>, existing: Option<&Secret>) -> Result<(), ApiError> {
+    let resource_version = existing.map(Secret::resource_version).unwrap_or_default();
+    owner
+        .shared
+        .api
+        .delete(&SECRETS, &key(owner.object), Preconditions { uid: "", resource_version })
+        .await
+        .map(drop)
+}
+
+/// Why the present values could not be recorded.
+pub(crate) enum Failure {
+    /// The next attempt may succeed.
+    Passing(ApiError),
+    Lasting(String),
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        if is_denial(&error) {
+            Self::Lasting(without_rendered_text(&error.message))
+        } else {
+            Self::Passing(error)
+        }
+    }
+}
+
+/// What the target has now.
+pub(crate) struct Delivered {
+    pub(crate) values: SecretMap,
+    pub(crate) states: Vec<String>,
+    pub(crate) annotations: BTreeMap<String, String>,
+    pub(crate) checked: Option<Checked>,
+}
+
+#[derive(Default)]
+pub(crate) struct Companion {
+    pub(crate) record: Rotation,
+    /// By the number of their generation.
+    values: BTreeMap<u64, SecretMap>,
+    /// The generation that `coffer rotate --undo` has requested, until the request is carried out or refused.
+    pub(crate) undo: Option<String>,
+}
+
+impl Companion {
+    /// Fails for a Secret that must not be overwritten.
+    pub(crate) fn read(secret: &Secret) -> Result<Self, &'static str> {
+        if secret.secret_type.as_deref() != Some(COMPANION_TYPE) {
+            return Err("it belongs to somebody else; rename it, or the ExternalSecret");
+        }
+        let record =
+            Rotation::of(&secret.metadata).or_else(|| secret.data.is_empty().then(Rotation::default));
+        let record =
+            record.ok_or("it has lost its annotation coffer.dev/rotation; restore that, or delete it")?;
+        let values = record.generations.iter().map(|it| (it.number, it.values(&secret.data))).collect();
+        Ok(Self { record, values, undo: undo_request(secret) })
+    }
+
+    pub(crate) fn values(&self, generation: &Generation) -> Option<&SecretMap> {
+        self.values.get(&generation.number)
+    }
+
+    pub(crate) fn current_values(&self) -> Option<&SecretMap> {
+        self.values(self.record.current()?)
+    }
+
+    /// The undo that is in force. A target that has lost the restored values needs any.
+    pub(crate) fn undone(&self, target: &Secret) -> Option<&Undone> {
+        let has_values =
+            self.current_values()?.iter().all(|(key, value)| target.data.get(key) == Some(value));
+        self.record.previous().last()?.undone.as_ref().filter(|_| has_values)
+    }
+
+    /// Makes what the target has the current generation.
+    pub(crate) fn follow(
+        &mut self,
+        Delivered { values, states, annotations, checked }: Delivered,
+        now: Timestamp,
+    ) {
+        let (verified, Self { record, values: all, .. }) = (self.record.verified, self);
+        let is_same = |it: &Generation| it.states == states && all.get(&it.number) == Some(&values);
+        if let Some(current) = record.generations.last_mut().filter(|it| is_same(it)) {
+            current.annotations = annotations;
+            return;
+        }
+        let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
+        let restored =
+            record.generations.iter().rfind(|it| (it.fate == Fate::Kept || it.spare) && is_same(it));
+        new.restores = restored.map(|it| it.number);
+        new.restored_from = restored.and_then(Generation::created);
+        (new.logged_in, new.cut_over) = (checked.is_some(), checked == Some(Checked::CutOver));
+        record.generations.iter_mut().for_each(|it| it.spare = false);
+        let was_rolling =
+            record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
+        if let Some(replaced) = record.generations.last_mut() {
+            replaced.replaces.clear();
+            let earlier =
+                all.get(&replaced.number).filter(|it| it.len() <= MAX_COMPARED).into_iter().flatten();
+            new.replaces =
+                earlier.filter_map(|(key, old)| Some((key.clone(), values.get(key)? != old))).collect();
+            replaced.replaced = Some(new.delivered);
+            replaced.interrupted = was_rolling;
+            replaced.fate = Fate::Kept;
+            replaced.failed |= new.restores.is_some();
+        }
+        record.generations.retain(|it| !is_settled(it, verified) && Some(it.number) != new.restores);
+        (new.states, new.annotations) = (states, annotations);
+        all.insert(new.number, values);
+        record.generations.push(new);
+        record.halt.clear();
+        record.unconfirmed.clear();
+    }
+
+    /// Notes what was undone, if the current generation restores the one that `request` names.
+    pub(crate) fn note_undo(&mut self, owner: &ExternalSecret, request: &str) {
+        if let [.., replaced, current] = self.record.generations.as_mut_slice()
+            && current.restores.is_some_and(|number| request.parse() == Ok(number))
+            && let Some((undone, restored)) =
+                self.values.get(&replaced.number).zip(self.values.get(&current.number))
+        {
+            replaced.undone = Undone::new(undone, restored, request_digest(owner));
+        }
+    }
+
+    /// Writes the Secret if it differs from `existing`.
+    pub(crate) async fn store(
+        &mut self,
+        shared: &Shared,
+        owner: &ExternalSecret,
+        existing: Option<&Secret>,
+    ) -> Result<(), Failure> {
+        let mut wanted = self.write(owner, existing).map_err(|why| Failure::Lasting(why.to_owned()))?;
+        internal::label(&mut wanted, &shared.own_labels_for(owner));
+        if self.undo.is_none() {
+            wanted.metadata.annotations.get_or_insert_default().remove(UNDO);
+        }
+        let _: IgnoredAny = match existing {
+            Some(existing) if *existing == wanted => return Ok(()),
+            Some(_) => shared.api.update(&SECRETS, &key(owner), &wanted, FIELD_MANAGER).await?,
+            None => shared.api.create(&SECRETS, &key(owner), "", &wanted, FIELD_MANAGER).await?,
+        };
+        Ok(())
+    }
+
+    /// `existing`, or a new Secret, with this content.
+    fn write(&mut self, owner: &ExternalSecret, existing: Option<&Secret>) -> Result<Secret, &'static str> {
+        let mut data = self.data();
+        while MAX_BYTES < budget::size(&data) || MAX_GENERATIONS < self.record.generations.len() {
+            let is_dispensable = |it: &Generation| it.states.is_empty() || it.fate == Fate::Revoked;
+            // The latest predecessor is the one that somebody is about to revoke.
+            let older = self.record.previous().split_last().map_or(&[][..], |(_, older)| older);
+            // Its holders may have worked with no other, so it goes last.
+            let fallback = fallback(&self.record);
+            let dispensable = older.iter().enumerate().filter(|(_, it)| is_dispensable(it));
+            match dispensable.min_by_key(|(_, it)| Some(it.number) == fallback) {
+                Some((index, _)) => drop(self.record.generations.remove(index)),
+                None if MAX_BYTES < budget::size(&data) => return Err("its values would exceed 1 MiB"),
+                None => break,
+            }
+            data = self.data();
+        }
+        let key = key(owner);
+        let mut secret = existing.cloned().unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
+        (secret.data, secret.secret_type) = (data, Some(COMPANION_TYPE.to_owned()));
+        secret.metadata.owner_references = Some(vec![controller_reference(owner)]);
+        let record = serde_json::to_string(&self.record).unwrap_or_default();
+        secret.metadata.annotations.get_or_insert_default().insert(RECORD.to_owned(), record);
+        Ok(secret)
+    }
+
+    /// The values of the latest good predecessor also have their own keys, for programs that accept two passwords.
+    fn data(&self) -> SecretMap {
+        let held = self.record.generations.iter().filter(|it| !is_settled(it, self.record.verified));
+        let held = Vec::from_iter(held.filter_map(|it| Some((it, self.values(it)?))));
+        let kept = held.iter().filter(|(it, _)| it.fate == Fate::Kept);
+        let previous = kept.max_by_key(|(it, _)| (!it.failed, !it.interrupted));
+        let mut data = previous.map(|(_, values)| SecretMap::clone(values)).unwrap_or_default();
+        data.retain(|key, _| !key.starts_with("generation-"));
+        for (generation, values) in held {
+            data.extend(values.iter().map(|(key, value)| (generation.prefix() + key, value.clone())));
+        }
+        data
+    }
+}
+
+/// The number of the oldest good generation that is kept.
+pub(crate) fn fallback(record: &Rotation) -> Option<u64> {
+    record.previous().iter().find(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number)
+}
+
+/// Whether a generation has the credential of the GeneratorState `state`.
+pub(crate) fn is_listed(record: &Rotation, state: &String) -> bool {
+    record.generations.iter().any(|it| it.states.contains(state))
+}
+
+/// Whether nobody holds it, and nothing is left to revoke or to restore.
+fn is_settled(generation: &Generation, verified: u64) -> bool {
+    generation.fate.has_ended() && generation.number < verified && !generation.spare
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn passwords_that_never_worked_do_not_displace_the_one_in_use() {
+        let owner = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": {}})).unwrap();
+        let (mut companion, mut secret) = (Companion::default(), None);
+        for number in 1..=20 {
+            let values = SecretMap::from([("password".to_owned(), number.to_string().into())]);
+            let delivered =
+                Delivered { values, states: Vec::new(), annotations: BTreeMap::new(), checked: None };
+            companion.follow(delivered, Timestamp::UNIX_EPOCH);
+            companion.record.stage = Stage::Rolling;
+            secret = Some(companion.write(&owner, None).unwrap());
+        }
+        let numbers = Vec::from_iter(companion.record.generations.iter().map(|it| it.number));
+        assert_eq!(numbers, [1, 14, 15, 16, 17, 18, 19, 20]);
+        let data = secret.unwrap().data;
+        assert!(["generation-1.password", "password"].iter().all(|key| data[*key] == "1".to_owned().into()));
+    }
+}

@@ -1,0 +1,98 @@
+//! What is recorded about credentials. No other code of the operator parses or writes these records.
+//!
+//! | Object | Content | Module |
+//! |---|---|---|
+//! | a GeneratorState | one credential, from its issue until it has ended | `record`, `edit`, `stored` |
+//! | the Secret `STATE.credential` | its values, and the administrator's login | `saved` |
+//! | the Secret `OWNER.previous` | the generations of a target, and the progress of its rotation | `companion`, `ended` |
+//! | the ExternalSecret's annotations | the policy | `owner` |
+
+pub(crate) mod companion;
+mod edit;
+pub(crate) mod ended;
+pub(crate) mod owner;
+pub(crate) mod record;
+pub(crate) mod saved;
+pub(crate) mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::{Credentials, Term};
+use coffer_runtime::api::{ApiError, ObjectKey};
+
+use self::companion::Companion;
+pub(crate) use self::edit::{Edit, create, edited, write, write_unchanged};
+use self::owner::Owner;
+pub(crate) use self::owner::{is_leaked, leaked};
+use self::record::{Destination, GENERATOR_STATES, Record};
+use crate::context::view::View;
+
+/// The credentials of one owner, living or deleted.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// By the names of their GeneratorStates.
+    pub(crate) records: BTreeMap<String, Arc<Record>>,
+    /// It is empty unless a rotation has read the ledger.
+    pub(crate) companion: Companion,
+}
+
+impl Ledger {
+    pub(crate) fn new(records: impl IntoIterator<Item = (String, Record)>) -> Self {
+        Self {
+            records: records.into_iter().map(|(name, it)| (name, Arc::new(it))).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The ledger of these GeneratorStates.
+    pub(crate) fn of<'a>(states: impl IntoIterator<Item = &'a Object>) -> Self {
+        Self::new(states.into_iter().filter_map(|it| Some((it.metadata.name.clone()?, Record::of(it)))))
+    }
+
+    /// The credentials of `owner`, and those that a deleted predecessor has left in a target that is now its own.
+    /// `named` is what that target records.
+    pub(crate) async fn read(
+        owner: Owner<'_>,
+        companion: Companion,
+        named: Option<&Credentials>,
+    ) -> Result<Self, ApiError> {
+        let Owner { shared, object, spec, .. } = owner;
+        let destination = Destination::target_of(object);
+        let inherits = !spec.target.creation.keeps_foreign_keys();
+        let mut names = shared.caches.generator_states.select(&object.key.namespace, |key, record| {
+            let is_inherited = inherits && record.is_left_in(&destination);
+            (record.owner_uid() == object.uid || is_inherited).then(|| key.name.clone())
+        });
+        let live = companion.record.generations.iter().filter(|it| !it.fate.has_ended());
+        names.extend(live.flat_map(|it| it.states.clone()));
+        names.extend(named.into_iter().flat_map(Credentials::states).map(str::to_owned));
+        Ok(Self { companion, ..Self::read_named(owner, BTreeSet::from_iter(names)).await? })
+    }
+
+    /// Reads past the cache where that lacks a state or its confirmation. An absent state counts as ended, and an
+    /// undelivered credential is revoked without a search for its values.
+    pub(crate) async fn read_named(owner: Owner<'_>, names: BTreeSet<String>) -> Result<Self, ApiError> {
+        let mut ledger = Self::default();
+        for name in names.into_iter().filter(|it| !it.is_empty()) {
+            let key = owner.beside(&name);
+            let record = match owner.shared.caches.generator_states.get(&key) {
+                Some(cached) if !cached.awaits_confirmation() => Some(cached),
+                _ => get(owner.shared, &key).await?.map(|it| Arc::new(Record::of(&it))),
+            };
+            ledger.records.extend(record.map(|it| (name, it)));
+        }
+        Ok(ledger)
+    }
+
+    /// The lifetimes of its leases.
+    pub(crate) fn terms(&self) -> BTreeMap<String, Term> {
+        self.records.iter().filter_map(|(name, record)| Some((name.clone(), record.term?))).collect()
+    }
+}
+
+/// Reads one GeneratorState past the cache.
+pub(crate) async fn get(view: &View, key: &ObjectKey) -> Result<Option<Object>, ApiError> {
+    view.api.get(&GENERATOR_STATES, key).await
+}

@@ -1,0 +1,312 @@
+//! A GeneratorState: the durable record of one credential that has to be revoked.
+
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::credentials::{self, FailedRevocation, Leftover, Term};
+use coffer_model::eso::external_secret::Manifest;
+use coffer_model::eso::generator::{GROUP, OWN_GROUP, StateSpec, VERSION, group_of};
+use coffer_model::rotation_status::ListedLeftover;
+use coffer_model::{Object, eso, hash};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::Resource;
+use coffer_runtime::events::Reference;
+use coffer_runtime::informer::Kept;
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use crate::api::wire;
+use crate::generator::{GeneratorName, Resolved};
+
+pub(crate) const GENERATOR_STATES: Resource =
+    Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
+pub(super) const FINALIZER: &str = credentials::STATE_FINALIZER;
+const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
+/// Holds a [`Note`].
+pub(super) const NOTE: &str = credentials::NOTE;
+/// Present until the credential is known to have reached every destination.
+pub(super) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
+/// Its value while the credential cannot be delivered before its values are saved. Otherwise that is "true".
+pub(super) const SAVING: &str = "saving";
+/// Present if a store that no longer gets new values may still have the credential.
+pub(super) const LEFT: &str = "coffer.dev/left-in-store";
+/// Present if Coffer has not issued the credential. No target names it, so only its values show where it is.
+pub(super) const ORIGINAL: &str = "coffer.dev/original";
+/// Earlier releases set this if a search found no copy of the credential just before its Secret was deleted.
+pub(super) const UNCOPIED: &str = "coffer.dev/uncopied";
+/// Identifies the targets that were written from a destination while the credential was valid, with commas between them.
+pub(super) const READERS: &str = "coffer.dev/readers";
+/// Since when no destination has the credential, if other ExternalSecrets may have read it from one.
+pub(super) const WITHDRAWN: &str = "coffer.dev/withdrawn";
+/// The [`Term`] of a lease, which the operator renews.
+pub(super) const TERM: &str = "coffer.dev/term";
+/// As the value of [`credentials::LEFTOVERS`], it asks for a new list at once.
+pub(super) const SURVEY_WANTED: &str = "[]";
+/// The copies that the target had when its ExternalSecret was deleted, with commas between them.
+pub(super) const COPIES: &str = "coffer.dev/copies";
+/// Holds the progress of a deleted state.
+pub(super) const PROGRESS: &str = "coffer.dev/ending";
+/// The signatures of a state, from the newest, with commas between them.
+pub(super) const SIGNATURES: &str = "coffer.dev/generator-signatures";
+/// The API server shortens a `generateName` to this length too.
+const PREFIX_LENGTH: usize = 58;
+
+/// The policy under which a credential was issued. It says when the credential ends after it was replaced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "bool", into = "bool")]
+pub(crate) enum Retirement {
+    /// Nothing looks at pods, so it ends when its successor has been in use for a refresh interval.
+    #[default]
+    ByAge,
+    /// A rotation restarts its holders, and it ends when a search finds none.
+    WhenUnused,
+}
+
+impl Retirement {
+    fn is_by_age(&self) -> bool {
+        *self == Self::ByAge
+    }
+
+    /// Whether the values that `by` issues get a Secret of their own. A manifest that ESO could run too gets none.
+    pub(crate) fn saves_values_of(self, by: &Resolved) -> bool {
+        self == Self::WhenUnused || group_of(by.kind()) == OWN_GROUP
+    }
+}
+
+impl From<bool> for Retirement {
+    fn from(traced: bool) -> Self {
+        if traced { Self::WhenUnused } else { Self::ByAge }
+    }
+}
+
+impl From<Retirement> for bool {
+    fn from(retirement: Retirement) -> Self {
+        retirement == Retirement::WhenUnused
+    }
+}
+
+/// Where a credential is delivered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum Destination {
+    /// The Secret of this name.
+    Secret(String),
+    /// A generic target.
+    Object { api_version: String, kind: String, name: String },
+    /// The stores of a PushSecret.
+    Stores,
+}
+
+impl Destination {
+    /// The name of the Secret, if it is one.
+    pub(crate) fn secret(&self) -> Option<&str> {
+        match self {
+            Self::Secret(name) => Some(name),
+            Self::Object { .. } | Self::Stores => None,
+        }
+    }
+
+    pub(crate) fn target_of(object: &ExternalSecret) -> Self {
+        let name = object.target().name;
+        match object.spec.as_ref().ok().and_then(|spec| spec.target.manifest.as_deref().cloned()) {
+            Some(Manifest { api_version, kind, .. }) => Self::Object { api_version, kind, name },
+            None => Self::Secret(name),
+        }
+    }
+}
+
+/// What Coffer adds to a GeneratorState. Those of ESO and of earlier releases have none.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Note {
+    #[serde(rename = "holder")]
+    pub(crate) destination: Destination,
+    /// The UID of the state that this was written on. A copy or a restored state has another.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) uid: String,
+    /// Orders credentials more finely than `creationTimestamp`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) issued: String,
+    /// The Secrets that the generator logged in with.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) logins: Vec<String>,
+    #[serde(default, rename = "traced", skip_serializing_if = "Retirement::is_by_age")]
+    pub(crate) retirement: Retirement,
+    /// Where the corrections of the generator's spec are found once the owner has gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) generator: Option<GeneratorName>,
+}
+
+impl Note {
+    pub(crate) fn new(destination: Destination) -> Self {
+        Self {
+            destination,
+            uid: String::new(),
+            issued: String::new(),
+            logins: Vec::new(),
+            retirement: Retirement::ByAge,
+            generator: None,
+        }
+    }
+
+    pub(crate) fn of(object: &Object) -> Option<Self> {
+        serde_json::from_str(object.metadata.annotations.as_ref()?.get(NOTE)?).ok()
+    }
+}
+
+/// What one pass over a deleted GeneratorState has to tell the next, also across a restart. The times are Unix times.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Progress {
+    /// The holders that the last search has named. The pods of a copy keep the value when the copy is deleted.
+    pub(crate) holders: Vec<String>,
+    /// Since when the namespace has been waiting although no pod has the credential.
+    pub(crate) namespace_waits_since: Option<i64>,
+    pub(crate) first_attempt: Option<i64>,
+    /// Whether the credential has passed its check since the first attempt began.
+    pub(crate) has_passed: bool,
+    /// When the condition was last written.
+    pub(crate) reported: Option<i64>,
+}
+
+/// What a GeneratorState says about its credential. The cache holds this.
+#[derive(Clone, Default)]
+pub(crate) struct Record {
+    pub(crate) uid: String,
+    /// The label that the credentials of one generator entry share.
+    pub(crate) owner_key: String,
+    pub(crate) issued: Option<Timestamp>,
+    /// Whether the credential is known to have reached its destination.
+    pub(crate) confirmed: bool,
+    /// Whether its values are saved before any delivery, so that their absence shows an interrupted issue.
+    pub(crate) is_saved_first: bool,
+    /// See [`LEFT`].
+    pub(crate) left: bool,
+    /// See [`READERS`].
+    pub(crate) readers: BTreeSet<String>,
+    /// See [`WITHDRAWN`].
+    pub(crate) withdrawn: Option<Timestamp>,
+    /// Whether the GeneratorState is being deleted: with its owner or its namespace, or at its deadline.
+    pub(crate) deleting: bool,
+    /// `None` for a state that ESO has written, and for one that only revokes a leftover.
+    pub(crate) destination: Option<Destination>,
+    /// `spec.garbageCollectionDeadline`. The plan or a person sets it to order the revocation.
+    pub(crate) deadline: Option<Timestamp>,
+    /// The name and UID of its owner.
+    pub(crate) owner: Option<(String, String)>,
+    /// The lifetime of a lease.
+    pub(crate) term: Option<Term>,
+    pub(crate) retirement: Retirement,
+    /// Whether it is retired when unused, and only a search with its values can rule out copies.
+    pub(crate) needs_search: bool,
+    /// Whether it was copied or restored.
+    pub(crate) is_copy: bool,
+    /// See [`ORIGINAL`].
+    pub(crate) is_original: bool,
+    pub(crate) failure: Option<FailedRevocation>,
+    pub(crate) leftovers: Vec<ListedLeftover>,
+}
+
+impl Record {
+    pub(crate) fn of(object: &Object) -> Self {
+        let (metadata, note) = (&object.metadata, Note::of(object));
+        let spec: StateSpec = eso::decode_partly(&object.spec);
+        let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
+        let text = |key: &str| metadata.annotations.as_ref()?.get(key);
+        let has = |key: &str| text(key).is_some();
+        let term = text(TERM).and_then(|text| serde_json::from_str(text).ok());
+        let retirement = note.as_ref().map(|note| note.retirement).unwrap_or_default();
+        let owner = metadata.owner_references.iter().flatten().next();
+        Self {
+            uid: metadata.uid.clone().unwrap_or_default(),
+            term,
+            owner: owner.map(|owner| (owner.name.clone(), owner.uid.clone())),
+            retirement,
+            needs_search: retirement == Retirement::WhenUnused && !has(UNCOPIED),
+            is_copy: credentials::is_copy(metadata),
+            failure: FailedRevocation::of(object),
+            leftovers: Leftover::all(metadata).into_iter().map(Into::into).collect(),
+            is_original: has(ORIGINAL),
+            left: has(LEFT),
+            readers: text(READERS)
+                .iter()
+                .flat_map(|all| all.split_terminator(','))
+                .map(str::to_owned)
+                .collect(),
+            withdrawn: text(WITHDRAWN).and_then(|time| time.parse().ok()),
+            deleting: metadata.deletion_timestamp.is_some(),
+            owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
+            issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),
+            is_saved_first: text(UNCONFIRMED).is_some_and(|it| it == SAVING),
+            confirmed: !has(UNCONFIRMED),
+            destination: note.map(|note| note.destination),
+            deadline: spec.garbage_collection_deadline.and_then(|time| time.parse().ok()),
+        }
+    }
+
+    /// Whether a rotation has yet to find out if the credential was delivered.
+    pub(crate) fn awaits_confirmation(&self) -> bool {
+        self.retirement == Retirement::WhenUnused
+            && !self.confirmed
+            && !self.is_copy
+            && self.deadline.is_none()
+    }
+
+    /// Whether the credential was delivered with the promise that its copies are searched for.
+    pub(crate) fn needs_values(&self) -> bool {
+        self.needs_search && self.confirmed && !self.is_copy
+    }
+
+    /// Whether a deleted ExternalSecret has left the credential in `destination`.
+    pub(crate) fn is_left_in(&self, destination: &Destination) -> bool {
+        (self.deleting || self.owner.is_none()) && self.destination.as_ref() == Some(destination)
+    }
+
+    pub(crate) fn is_past_deadline(&self, now: Timestamp) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// The UID of its owner, or "".
+    pub(crate) fn owner_uid(&self) -> &str {
+        self.owner.as_ref().map_or("", |(_, uid)| uid)
+    }
+}
+
+pub(crate) fn keep(object: Object) -> Option<Kept<Record>> {
+    let state = Record::of(&object);
+    wire::keep(object, state)
+}
+
+/// The label that the states of one generator entry share, as ESO computes it.
+pub(crate) fn owner_key(owner: &Reference, key: &str) -> String {
+    hash::text_hash(&format!("{}-{}-{}-{key}", owner.kind, owner.namespace, owner.name))
+}
+
+/// A new GeneratorState. Its name follows from its content, so a repeated request cannot record a credential twice.
+pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Json, state: &Json) -> Json {
+    let Reference { api_version, kind, name, uid, .. } = owner;
+    let prefix = format!("gen-{}-{name}-", kind.to_lowercase());
+    let digest = hash::text_hash(&json!([uid, key, note.issued, state]).to_string());
+    let name_of_state: String = prefix.chars().take(PREFIX_LENGTH).chain(digest.chars().take(12)).collect();
+    let unconfirmed = if note.retirement == Retirement::WhenUnused { SAVING } else { "true" };
+    let mut spec = StateSpec::default();
+    (spec.resource, spec.state) = (resource.clone(), state.clone());
+    json!({
+        "apiVersion": GENERATOR_STATES.api_version(),
+        "kind": GENERATOR_STATES.kind,
+        "metadata": {
+            "name": name_of_state,
+            "labels": {OWNER_KEY_LABEL: owner_key(owner, key)},
+            "annotations": {NOTE: json!(note).to_string(), UNCONFIRMED: unconfirmed},
+            "finalizers": [FINALIZER],
+            "ownerReferences": [{"apiVersion": api_version, "kind": kind, "name": name, "uid": uid}],
+        },
+        "spec": spec,
+    })
+}
+
+/// The path that lists the states of one generator entry.
+pub(crate) fn list_path(owner: &Reference, key: &str) -> String {
+    let path = GENERATOR_STATES.path(&owner.namespace, "", "");
+    format!("{path}?labelSelector={OWNER_KEY_LABEL}%3D{}", owner_key(owner, key))
+}

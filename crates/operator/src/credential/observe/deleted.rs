@@ -1,0 +1,162 @@
+//! Finds who may still have the credential of a deleted GeneratorState.
+
+use std::collections::BTreeSet;
+
+use coffer_model::eso::external_secret::Manifest;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_runtime::api::{ApiError, SECRETS};
+use serde::de::IgnoredAny;
+
+use super::pushed::Copies;
+use super::readers::{self, Lag, Readers};
+use crate::credential::holders::{Inquiry, MAX_HOLDERS, Sighting};
+use crate::credential::ledger::record::{Destination, Retirement};
+use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::stored::StoredState;
+use crate::credential::plan::{Hold, Seen};
+use crate::push_record::object::PUSH_SECRETS;
+
+/// Looks at the destination, its pods, the whole cluster and the readers, and stops at the first holder.
+///
+/// `known` has the holders that the last search has named, and gets those of this one.
+pub(crate) async fn holders(
+    stored: &StoredState<'_>,
+    saved: Option<&Saved>,
+    known: &mut Vec<String>,
+) -> Result<Seen, ApiError> {
+    // It has no owner, so a person has deleted it.
+    let Some(destination) = &stored.destination else { return Ok(Seen::default()) };
+    let mut holder = of_destination(stored, destination).await?;
+    if let Some(name) = destination.secret()
+        && holder.is_none()
+        && stored.record.retirement == Retirement::WhenUnused
+    {
+        holder = match search(stored, name, saved, known).await {
+            // The search takes time, in which the Secret can have been restored.
+            None => of_destination(stored, destination).await?,
+            found => found,
+        };
+    }
+    match holder {
+        Some(_) => Ok(Seen { holder, ..Seen::default() }),
+        None => of_readers(stored, destination.secret()).await,
+    }
+}
+
+/// Whether the credential is retired when unused, and a pod still uses its Secret. That does not depend on the
+/// namespaces of rotations, because a namespace can lose its label while its pods run. `None` if that is unknown.
+pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
+    match (&stored.shared.settings.rotations, &stored.destination) {
+        (Some(rotations), Some(Destination::Secret(name)))
+            if stored.record.retirement == Retirement::WhenUnused =>
+        {
+            rotations.holders.is_consumed(&stored.beside(name)).await
+        }
+        _ => Some(false),
+    }
+}
+
+async fn of_destination(stored: &StoredState<'_>, holder: &Destination) -> Result<Option<Hold>, ApiError> {
+    let api = &stored.shared.api;
+    if let Err(stale) = stored.shared.caches.require_current() {
+        return Ok(Some(Hold::Stale(stale)));
+    }
+    if stored.writers().await.iter().any(|it| creates(it, holder)) {
+        return Ok(Some(Hold::Successor));
+    }
+    match holder {
+        Destination::Stores if stored.record.withdrawn.is_some() && !stored.record.left => Ok(None),
+        Destination::Stores => Ok(Some(Hold::Stores { is_for_good: is_left_in_stores(stored).await? })),
+        Destination::Secret(name) => {
+            if api.get::<IgnoredAny>(&SECRETS, &stored.beside(name)).await?.is_some() {
+                return Ok(Some(Hold::Target { kind: SECRETS.kind.to_owned(), name: name.clone() }));
+            }
+            match has_pods(stored).await {
+                Some(true) => return Ok(Some(Hold::Pod(name.clone()))),
+                None => return Ok(Some(Hold::UnknownPods)),
+                Some(false) => {}
+            }
+            let copies = Copies::read(stored.shared, &stored.key.namespace).await?;
+            Ok(copies.holder(name, &stored.key.name, &stored.record).map(|it| Hold::Pushed(it.to_owned())))
+        }
+        Destination::Object { api_version, kind, name } => {
+            let found =
+                stored.shared.kinds.get(api, &Manifest::new(api_version, kind), &stored.beside(name)).await;
+            match found {
+                Err(error) if error.is_not_found() => Ok(None),
+                found => Ok(found?.1.map(|_| Hold::Target { kind: kind.clone(), name: name.clone() })),
+            }
+        }
+    }
+}
+
+/// Whether `object` will write `holder` again, so that its readers outlast a gap, as in a rename.
+fn creates(object: &ExternalSecret, holder: &Destination) -> bool {
+    let policy = object.spec.as_deref().ok().map(|spec| spec.target.creation);
+    Destination::target_of(object) == *holder
+        && policy.is_some_and(|it| !matches!(it, CreationPolicy::Merge | CreationPolicy::None))
+}
+
+/// Whether neither a deadline nor a PushSecret is left that could end the credential.
+async fn is_left_in_stores(stored: &StoredState<'_>) -> Result<bool, ApiError> {
+    match &stored.record.owner {
+        _ if stored.record.deadline.is_some() => Ok(false),
+        Some((name, _)) => Ok(stored.shared.look_up(&PUSH_SECRETS, &stored.beside(name)).await?.is_none()),
+        None => Ok(true),
+    }
+}
+
+/// Searches the cluster for the values that the deleted Secret `name` had.
+async fn search(
+    stored: &StoredState<'_>,
+    name: &str,
+    saved: Option<&Saved>,
+    known: &mut Vec<String>,
+) -> Option<Hold> {
+    let Some(saved) = saved else {
+        return (stored.record.needs_search && !stored.record.is_saved_first).then_some(Hold::LostValues);
+    };
+    let Some(rotations) = stored.shared.rotations_in(&stored.key.namespace) else {
+        return Some(Hold::NotSearched);
+    };
+
+    let deleted = stored.object.metadata.deletion_timestamp.as_ref();
+    let mut earlier = BTreeSet::from_iter(known.iter().cloned());
+    earlier.extend(stored.copies());
+    let inquiry = Inquiry {
+        secret: stored.beside(name),
+        since: deleted.map_or(stored.shared.clock.now(), |time| time.0),
+        rereads_files: false,
+        is_urgent: false,
+        is_cut_over: false,
+        known: Vec::from_iter(earlier),
+        issued: vec![saved.values.clone()],
+        is_deleted: true,
+    };
+    match rotations.holders.inspect(inquiry).search().await {
+        Sighting::Nobody { .. } | Sighting::Untried => None,
+        Sighting::Holders { obstacle, mut names } | Sighting::Stuck { obstacle, mut names } => {
+            names.truncate(MAX_HOLDERS);
+            *known = names;
+            Some(Hold::Found(obstacle))
+        }
+    }
+}
+
+/// Looks for the ExternalSecrets that have read the credential, which neither `secret` nor any store has now.
+async fn of_readers(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Seen, ApiError> {
+    let StoredState { shared, key, record, .. } = stored;
+    let copies = Copies::read(shared, &key.namespace).await?;
+    let readers =
+        Readers::find(shared, &copies, (&key.namespace, record.owner_uid()), secret, &[], &record.readers);
+    let holder = match readers.lag(record) {
+        Lag::None => None,
+        Lag::Undated => Some(Hold::Readers),
+        Lag::Behind(reader) => Some(Hold::Reader {
+            target: reader.clone(),
+            who: readers::describe(reader, &key.namespace),
+            outlives_namespace: !shared.is_terminating(&reader.namespace).await,
+        }),
+    };
+    Ok(Seen { holder, readers: Some(&readers.ids(Some(record)) | &record.readers), ..Seen::default() })
+}

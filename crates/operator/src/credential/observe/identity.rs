@@ -1,0 +1,159 @@
+//! Finds the author with whose authority a GeneratorState is renewed, surveyed and revoked.
+//!
+//! A tenant can write a GeneratorState, so the generator that it records proves nothing. It uses the operator's identity
+//! only as a real generator does, and has that generator's author. A policy on generators then covers their states.
+//! A generator is often deleted or edited before its states end, so the operator signs each state that matches one.
+
+use std::time::Duration;
+
+use coffer_model::Object;
+use coffer_model::eso::generator::GeneratorRef;
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_types::SecretBytes;
+use serde_json::json;
+
+use crate::context::shared::Shared;
+use crate::credential::ledger::Edit;
+use crate::credential::ledger::record::Note;
+use crate::credential::ledger::stored::StoredState;
+use crate::generator::{self, CLUSTER_GENERATORS, Resolved, Unresolved};
+
+/// Operators with different keys must not keep replacing each other's.
+const MAX_SIGNATURES: usize = 8;
+/// The pause after a failure to sign.
+pub(crate) const RETRY: Duration = Duration::from_secs(30);
+
+/// Why the recorded generator may not log in.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "its login would send the operator's identity to {server}, and no generator of its owner may do that; restore {generator} with that server{condition}"
+)]
+pub(crate) struct UnknownServer {
+    server: String,
+    generator: String,
+    condition: &'static str,
+}
+
+enum Authority {
+    Granted(Resolved),
+    /// A generator has the recorded spec, and the state does not show that yet.
+    Unsigned(Resolved),
+    Denied(UnknownServer),
+}
+
+/// Signs the state if it needs that. Returns whether it has.
+pub(crate) async fn sign(stored: &StoredState<'_>) -> Result<bool, ApiError> {
+    let Some(issuer) = stored.issuer().filter(|it| it.is_ours(stored.shared)) else { return Ok(false) };
+    let Authority::Unsigned(by) = authority(stored, issuer).await? else { return Ok(false) };
+    let new = signature(stored, by.is_cluster_wide()).await?;
+    let all = Vec::from_iter([new].into_iter().chain(stored.signatures()).take(MAX_SIGNATURES));
+    stored.edit(&[Edit::Signatures(all)]).await.map(|()| true)
+}
+
+/// The generator that may log in for the credential of `issuer`. That is normally `issuer` itself.
+pub(crate) async fn permitted_login(
+    stored: &StoredState<'_>,
+    issuer: Resolved,
+) -> Result<Result<Resolved, UnknownServer>, ApiError> {
+    Ok(match authority(stored, issuer).await? {
+        Authority::Granted(by) | Authority::Unsigned(by) => Ok(by.with_administrator(stored.shared).await?),
+        Authority::Denied(why) => Err(why),
+    })
+}
+
+/// [`permitted_login`] for the GeneratorState `object`. `None` if there is none.
+pub(crate) async fn generator_of(
+    shared: &Shared,
+    key: &ObjectKey,
+    object: &Object,
+) -> Result<Option<Resolved>, ApiError> {
+    let stored = StoredState::new(shared, key, object);
+    let Some(issuer) = stored.issuer() else { return Ok(None) };
+    Ok(permitted_login(&stored, issuer).await?.ok())
+}
+
+async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authority, ApiError> {
+    let namespace = &stored.key.namespace;
+    let recipient = |it: &Resolved| it.generator().identity_recipient(it.spec(), &stored.spec.state);
+    let server = recipient(&issuer);
+    let is_isolated = stored.shared.is_isolated(namespace);
+    let noted = Note::of(stored.object).and_then(|it| it.generator).map(GeneratorRef::from);
+    let may_be_shared = noted.as_ref().is_none_or(|it| it.kind == CLUSTER_GENERATORS.kind);
+    let needs_administrator = is_isolated && may_be_shared && !generator::is_local(issuer.kind());
+    if server.is_none() && !needs_administrator {
+        return Ok(Authority::Granted(issuer));
+    }
+    // While the key cannot be read, a generator that exists still decides.
+    let is_shared = is_signed(stored, true).await;
+    if matches!(is_shared, Ok(true)) {
+        return Ok(Authority::Granted(issuer.cluster_wide()));
+    }
+    if !is_isolated && is_shared.is_ok() && is_signed(stored, false).await? {
+        return Ok(Authority::Granted(issuer));
+    }
+
+    let mut substitute = None;
+    for reference in noted.iter().chain(&candidates(stored).await) {
+        let present = match generator::resolve(stored.shared, namespace, reference).await {
+            Ok(present) if present.is_ours(stored.shared) && present.kind() == issuer.kind() => present,
+            Err(Unresolved::Api(error)) => return Err(error),
+            _ => continue,
+        };
+        let may_use_identity = !is_isolated || present.is_cluster_wide();
+        if may_use_identity && present.spec() == issuer.spec() {
+            return Ok(Authority::Unsigned(present));
+        }
+        // An edited generator acts with its own spec, because a forged path or header could expose the identity too.
+        let can_substitute = match recipient(&present) {
+            Some(named) => may_use_identity && Some(named) == server,
+            // The team has given the generator a login of its own. It rejects the lease of another server.
+            None => noted.as_ref().is_some_and(|it| it.name == reference.name),
+        };
+        substitute = substitute.or(can_substitute.then_some(present));
+    }
+
+    is_shared?;
+
+    // The namespace's own context rejects whatever it may not do.
+    let Some(server) = server else { return Ok(Authority::Granted(issuer)) };
+    let generator = match noted {
+        Some(it) => format!("{} {}", it.kind, it.name),
+        None => format!("its ExternalSecret and its {}", issuer.kind()),
+    };
+    let needs_login = is_isolated && !may_be_shared;
+    let condition = if needs_login { " and a login of the namespace" } else { "" };
+    let unknown = UnknownServer { server: coffer_http::redact_url(&server), generator, condition };
+    Ok(substitute.map_or(Authority::Denied(unknown), Authority::Granted))
+}
+
+/// The generators of its owner. The state that revokes a leftover has none, so it may be of any that is shared.
+async fn candidates(stored: &StoredState<'_>) -> Vec<GeneratorRef> {
+    let mut references = stored.generators().await;
+    if references.is_empty() {
+        let specs = stored
+            .shared
+            .caches
+            .external_secrets
+            .select(&stored.key.namespace, |_, it| it.spec.as_ref().ok().cloned());
+        let all = specs.iter().flat_map(|it| it.generators()).map(|(_, it)| it);
+        references.extend(all.filter(|it| it.kind == CLUSTER_GENERATORS.kind).cloned());
+        references.sort_by(|one, other| one.name.cmp(&other.name));
+        references.dedup_by(|one, other| one.name == other.name);
+    }
+    references
+}
+
+/// It covers the UID, so that it is worth nothing on another state or in another namespace.
+async fn signature(stored: &StoredState<'_>, is_cluster_wide: bool) -> Result<String, ApiError> {
+    let mut message = json!([stored.record.uid, is_cluster_wide, stored.spec.resource, stored.spec.state]);
+    message.sort_all_objects();
+    stored.shared.signer.sign(&stored.shared.api, message.to_string()).await
+}
+
+async fn is_signed(stored: &StoredState<'_>, is_cluster_wide: bool) -> Result<bool, ApiError> {
+    if stored.signatures().is_empty() {
+        return Ok(false);
+    }
+    let expected = SecretBytes::from(signature(stored, is_cluster_wide).await?);
+    Ok(stored.signatures().into_iter().map(SecretBytes::from).any(|it| it == expected))
+}

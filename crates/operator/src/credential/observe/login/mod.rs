@@ -1,0 +1,212 @@
+//! The logins in the values of a target, and the ways to try them.
+
+mod hosts;
+mod setting;
+
+use std::time::Duration;
+
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_providers::contract::{ProviderContext, ProviderError};
+use coffer_providers::login::{Outcome, Sessions, Target};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::SECRETS;
+
+pub(crate) use self::setting::Setting;
+use self::setting::{Authority, Login};
+use crate::context::schedule;
+use crate::context::view::View;
+use crate::generated::{Generation, writer};
+use crate::generator::Resolved;
+
+/// During a pause, the present credential is tried after a tenth of the time so far, within these limits.
+const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+const AUTHORITY_KEY: &str = "ca.crt";
+
+/// What the checks of one ExternalSecret work with.
+pub(crate) struct LoginContext<'a> {
+    view: &'a View,
+    object: &'a ExternalSecret,
+    pub(crate) provider: ProviderContext,
+}
+
+impl<'a> LoginContext<'a> {
+    pub(crate) fn new(view: &'a View, object: &'a ExternalSecret) -> Self {
+        Self { view, object, provider: view.resolver.connections.generator_context(&object.key.namespace).1 }
+    }
+
+    /// Fails if the annotation may not name `target`.
+    async fn admit(&self, target: &Target) -> Result<(), ProviderError> {
+        let namespace = &self.object.key.namespace;
+        let is_isolated = self.view.is_isolated(namespace);
+        match hosts::objection(self.view, namespace, &target.host(), is_isolated).await {
+            Some(why) if is_isolated => {
+                return Err(ProviderError::Config(format!("the namespace is isolated, and {why}")));
+            }
+            Some(why) => self.view.note_reliance(&self.object.reference(), why),
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+/// Notes whether the annotation of `object` relies on trust, without a login.
+pub(crate) async fn rehearse(view: &View, object: &ExternalSecret) {
+    let Ok(Some(setting)) = Setting::of(object) else { return };
+    // The rehearsal of the target reports a failure of this read.
+    let secret = view.api.get::<Secret>(&SECRETS, &object.target()).await.ok().flatten();
+    let Ok((target, _)) = setting.server(&secret.map(|it| it.data).unwrap_or_default()) else { return };
+    if let Some(why) = hosts::objection(view, &object.key.namespace, &target.host(), true).await {
+        view.note_reliance(&object.reference(), why);
+    }
+}
+
+/// A credential, and the way to try it.
+#[derive(Clone)]
+pub(crate) enum Probe {
+    Annotated(Box<(Setting, Login)>),
+    Generated(Resolved, SecretMap),
+}
+
+impl Probe {
+    /// `None` if its generator has no check.
+    pub(crate) async fn run(&self, context: &LoginContext<'_>) -> Option<Outcome> {
+        match self {
+            Self::Annotated(both) => Some(both.0.try_login(&both.1, context).await),
+            Self::Generated(by, values) => by.check(values, &context.provider).await,
+        }
+    }
+}
+
+impl Setting {
+    pub(crate) async fn try_login(&self, login: &Login, context: &LoginContext<'_>) -> Outcome {
+        match self.target(login, context).await {
+            Ok(target) => target.try_login(&login.credential, &context.provider).await,
+            Err(error) => Outcome::Unreachable(error.to_string()),
+        }
+    }
+
+    pub(crate) async fn sessions(&self, login: &Login, context: &LoginContext<'_>) -> Option<Sessions> {
+        match self.target(login, context).await {
+            Ok(target) => target.sessions(&login.credential, &context.provider).await,
+            Err(error) => Some(Sessions::Unknown(error.to_string())),
+        }
+    }
+
+    async fn target(&self, login: &Login, context: &LoginContext<'_>) -> Result<Target, ProviderError> {
+        context.admit(&login.target).await?;
+        let context = &context.provider;
+        let pem = match &self.authority {
+            None => return Ok(login.target.clone()),
+            Some(Authority::ConfigMap(name)) => {
+                context.config_map_key(None, name, AUTHORITY_KEY).await?.into_bytes()
+            }
+            Some(Authority::Secret(name)) => {
+                let data = context.secret_data(None, name).await?;
+                let missing =
+                    || ProviderError::Config(format!("Secret {name:?} has no key {AUTHORITY_KEY:?}"));
+                data.get(AUTHORITY_KEY).ok_or_else(missing)?.expose().to_vec()
+            }
+        };
+        Ok(login.target.clone().with_authority(pem))
+    }
+}
+
+/// A credential that a write would replace.
+pub(crate) struct Change {
+    /// Or why the values have none.
+    pub(crate) new: Result<Probe, String>,
+    pub(crate) present: Option<Probe>,
+    /// Whether a rotation revokes the present one.
+    pub(crate) is_revocable: bool,
+    /// Whether the target was deleted. Its server may need it to start, and no working value is at stake.
+    pub(crate) is_repair: bool,
+    /// The name of the present one's GeneratorState.
+    pub(crate) present_state: Option<String>,
+    /// That of the new one, if it expires.
+    pub(crate) lifetime: Option<Duration>,
+}
+
+impl Change {
+    /// Of the login that the annotation describes. The keys of others are sent to no server.
+    pub(crate) fn annotated(
+        object: &ExternalSecret,
+        existing: Option<&Secret>,
+        (wanted, own_keys): (&Secret, &[String]),
+    ) -> Option<Self> {
+        let setting = Setting::of(object).ok()??;
+        let login = |secret: &Secret| {
+            let mut own = secret.data.clone();
+            own.retain(|key, _| own_keys.binary_search(key).is_ok());
+            setting.login(&own)
+        };
+        let (new, present) = (login(wanted), existing.and_then(|it| login(it).ok()));
+        let probe = |login| Probe::Annotated(Box::new((setting.clone(), login)));
+        (present.is_none() || present.as_ref() != new.as_ref().ok()).then(|| Self {
+            is_repair: new.is_ok() && existing.is_none() && writer::has_synced(object),
+            new: new.map(probe),
+            present: present.filter(|_| writer::has_synced(object)).map(probe),
+            is_revocable: false,
+            present_state: None,
+            lifetime: None,
+        })
+    }
+
+    /// Of the generator entry `index`.
+    pub(crate) fn generated(
+        (index, by): (&usize, &Resolved),
+        present: Option<&Generation>,
+        new: Option<&Generation>,
+    ) -> Option<Self> {
+        let [present, new] =
+            [present, new].map(|it| it?.entries.iter().find(|it| it.source.index == *index && !it.opaque));
+        let new = new.filter(|new| present.is_none_or(|it| it.values != new.values))?;
+        let present = present.filter(|it| it.source.generator == new.source.generator);
+        Some(Self {
+            new: Ok(Probe::Generated(by.clone(), new.values.clone())),
+            present: present.map(|it| Probe::Generated(by.clone(), it.values.clone())),
+            is_revocable: new.revocable,
+            is_repair: false,
+            lifetime: new.credential.as_ref().and_then(|it| Some(schedule::span(it.since, it.term?.expires))),
+            present_state: present.and_then(|it| Some(it.credential.as_ref()?.state.clone())),
+        })
+    }
+}
+
+/// The wait after a failed check, in which no store or generator is called. Its times are monotonic.
+#[derive(Clone)]
+pub(crate) struct Pause {
+    /// That of the ExternalSecret, and whether its target exists. A change of either ends the pause.
+    pub(crate) version: (String, bool),
+    pub(crate) since: Duration,
+    pub(crate) length: Duration,
+    pub(crate) until: Duration,
+    /// The present credential, while it works. Its rejection suggests that the server has the new one now.
+    pub(crate) watched: Option<Probe>,
+}
+
+impl Pause {
+    pub(crate) fn next_look(&self, now: Duration) -> Duration {
+        let watch = self.watched.as_ref().map_or(WATCH.1, |_| now.saturating_sub(self.since) / 10);
+        watch.clamp(WATCH.0, WATCH.1).min(self.until.saturating_sub(now))
+    }
+}
+
+/// New credentials that have passed their checks.
+pub(crate) struct Accepted {
+    pub(crate) digest: u64,
+    /// The monotonic time at which they first did.
+    pub(crate) since: Duration,
+}
+
+/// The periodic checks of the current credentials.
+#[derive(Clone)]
+pub(crate) struct Checks {
+    /// A digest of the credentials. Others begin without a rejection.
+    pub(crate) subject: u64,
+    /// The monotonic time of the next check. `None` if nothing can check them.
+    pub(crate) next: Option<Duration>,
+    /// The rejections since the last login.
+    pub(crate) rejections: u32,
+    /// What the server has said at the last rejection.
+    pub(crate) cause: String,
+}

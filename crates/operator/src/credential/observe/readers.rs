@@ -1,0 +1,343 @@
+//! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
+//! It sends no request, and where two places cannot be told apart, they count as one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use coffer_model::eso::template::SourceKind;
+use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_resolver::stores::{Store, WINDOW};
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+use serde_json::Value as Json;
+
+use super::pushed::Copies;
+use crate::api::conditions::Received;
+use crate::context::view::View;
+use crate::credential::ledger::record::Record;
+use crate::credential::plan::Hold;
+use crate::push_record::guards;
+
+/// The seconds that a refresh or a push may take from its recorded start until it has read its source.
+pub(crate) const READ_DELAY: i64 = 60;
+
+/// The characters of a reader's UID that are recorded. An annotation then has room for 10,000 readers.
+const ID_LENGTH: usize = 10;
+
+/// Where a credential was delivered.
+#[derive(Clone)]
+pub(crate) enum Place {
+    Secret(ObjectKey),
+    Remote {
+        store: Arc<Store>,
+        key: String,
+        /// What the server calls it, as with the store's prefix.
+        name: String,
+    },
+}
+
+impl Place {
+    /// Where a push to `destination` in `store` leads. `address` is the one that it has recorded.
+    pub(crate) fn pushed(
+        view: &View,
+        store: Arc<Store>,
+        destination: &Destination,
+        address: Option<&Address>,
+    ) -> Self {
+        if let Some(secret) = Backend::of(view, &store).and_then(|backend| backend.secret(destination)) {
+            return Self::Secret(secret);
+        }
+        let key = destination.remote.key.clone();
+        Self::Remote { store, name: address.map_or(&key, |it| &it.object).clone(), key }
+    }
+
+    fn is_template_of(&self, object: &ExternalSecret) -> bool {
+        let Self::Secret(secret) = self else { return false };
+        let mut sources =
+            object.spec.iter().flat_map(|spec| &spec.target.template).flat_map(|it| it.sources());
+        secret.namespace == object.key.namespace && sources.any(|it| it == (SourceKind::Secret, &secret.name))
+    }
+
+    fn is_read(&self, view: &View, store: &Store, read: Read<'_>) -> bool {
+        let Some(reader) = Backend::of(view, store) else { return false };
+        let names: [&str; 2] = match self {
+            Self::Secret(secret) => [&secret.name; 2],
+            Self::Remote { key, name, .. } => [key, name],
+        };
+        let last = names[0].rsplit('/').find(|part| !part.is_empty()).unwrap_or_default();
+        let key = match read {
+            // This only saves the comparison below for most entries.
+            Read::Key(key) if resemble(key, last) || resemble(key, names[0]) => key,
+            Read::Find(find) if reader.provider.name_filter(find).admits_any(&names) => names[0],
+            _ => return false,
+        };
+        match self {
+            Self::Secret(secret) => {
+                let remote = PushRef { key: key.to_owned(), property: String::new() };
+                reader.secret(&Destination::new(remote, "", None)).as_ref() == Some(secret)
+            }
+            Self::Remote { store, key: pushed, .. } => Backend::of(view, store).is_some_and(|writer| {
+                match writer
+                    .provider
+                    .locate(writer.spec, pushed)
+                    .zip(reader.provider.locate(reader.spec, key))
+                {
+                    Some((written, read)) => written == read,
+                    None => resemble(key, pushed) && writer.server() == reader.server(),
+                }
+            }),
+        }
+    }
+}
+
+/// Whether two remote keys may be the same. A store can add a prefix, and an ARN has a suffix too.
+fn resemble(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|key| key.trim_matches('/'));
+    one.ends_with(other) || other.ends_with(one) || one.starts_with("arn:") && one.contains(other)
+}
+
+struct Backend<'a> {
+    provider: &'a Arc<dyn Provider>,
+    spec: &'a Json,
+}
+
+impl<'a> Backend<'a> {
+    fn of(view: &'a View, store: &'a Store) -> Option<Self> {
+        let (key, spec) = store.provider.as_ref().ok()?;
+        Some(Self { provider: view.resolver.connections.provider_by_key(key)?, spec })
+    }
+
+    fn secret(&self, destination: &Destination) -> Option<ObjectKey> {
+        let mut providers = guards::with_built_in(self.provider);
+        let (namespace, name) = providers.find_map(|it| it.kubernetes_secret(self.spec, destination))?;
+        Some(ObjectKey::new(namespace, name))
+    }
+
+    fn server(&self) -> (&str, Option<String>) {
+        (self.provider.key(), self.provider.address(self.spec))
+    }
+}
+
+/// What the readers mean for a credential that no destination has any more.
+pub(crate) enum Lag<'a> {
+    /// None of them can have it.
+    None,
+    /// One may have it, and only a refresh after this moment will show that it does not.
+    Undated,
+    /// This target may have it, and was not refreshed since it was withdrawn.
+    Behind(&'a ObjectKey),
+}
+
+/// An object that may have a copy.
+pub(crate) struct Reader {
+    /// `SECRET:WRITER` with the ends of their UIDs, or `SECRET+WRITER` if it merges, which nothing succeeds. A generic
+    /// target has no first part. A collision only keeps a credential valid for longer.
+    id: String,
+    /// Whether it replaces what an earlier writer has left in the Secret.
+    succeeds: bool,
+    target: ObjectKey,
+    /// The start of its last successful refresh, in seconds since 1970.
+    read: i64,
+    /// Whether it has what that refresh found. A failure hides whether it had.
+    is_current: bool,
+    /// If its ExternalSecret reads one of the places, the latest issue of a credential that it can get from there.
+    declared_until: Option<i64>,
+}
+
+fn id(uid: &str) -> &str {
+    uid.get(uid.len().saturating_sub(ID_LENGTH)..).unwrap_or(uid)
+}
+
+impl Reader {
+    /// `None` unless `object` has written a target that may still exist.
+    fn of(view: &View, object: &ExternalSecret, places: &[Place], home: &str) -> Option<Self> {
+        let (read, target) = (object.status.refresh_time?.as_second(), object.target());
+        let creation = object.spec.as_ref().ok().map(|spec| spec.target.creation);
+        if creation == Some(CreationPolicy::None) {
+            return None;
+        }
+        let secret = match object.targets_secret(&target) {
+            true => view.caches.secrets.get(&target)?.uid.clone(),
+            false => String::new(),
+        };
+        let merges = creation.is_some_and(CreationPolicy::keeps_foreign_keys);
+        let id = format!("{}{}{}", id(&secret), if merges { '+' } else { ':' }, id(&object.uid));
+        let keeps_target =
+            object.status.conditions.iter().any(|it| Received::decode(&it.message) == Received::Nothing);
+        let is_current = object.status.ready() == "True" && !keeps_target;
+        let names_place = |object: &ExternalSecret| {
+            places.iter().any(|place| place.is_template_of(object))
+                || object.reads().any(|(store, read)| {
+                    view.store(&store)
+                        .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
+                })
+        };
+        // An edit that has not synced can name any place. Without the earlier spec or its store, it may be true.
+        let may_have_read = |synced: Arc<ExternalSecret>| {
+            names_place(&synced) || synced.stores().iter().any(|it| view.store(it).is_none())
+        };
+        let is_declared = names_place(object)
+            && (target.namespace == home || view.caches.last_synced(object).is_none_or(may_have_read));
+        // While it keeps its target, only its first sync is certain to have read anything.
+        let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
+        let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
+        let succeeds = !secret.is_empty() && creation.is_some() && !merges;
+        Some(Self { id, succeeds, target, read, is_current, declared_until })
+    }
+
+    /// A PushSecret whose template reads the credential. `first` is its creation, if it replaces no value.
+    pub(crate) fn pushing(
+        uid: &str,
+        target: ObjectKey,
+        read: Timestamp,
+        is_current: bool,
+        first: Option<Timestamp>,
+    ) -> Self {
+        let declared_until = Some(first.map_or(i64::MAX, |it| it.as_second().saturating_add(READ_DELAY)));
+        Self {
+            id: format!("+{}", id(uid)),
+            succeeds: false,
+            target,
+            read: read.as_second(),
+            is_current,
+            declared_until,
+        }
+    }
+
+    /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
+    fn departed(id: &str, target: &ObjectKey) -> Self {
+        let (id, target) = (id.to_owned(), target.clone());
+        Self { id, succeeds: false, target, read: i64::MAX, is_current: false, declared_until: None }
+    }
+
+    /// Those of the `recorded` readers that it is, or has taken the place of.
+    fn among<'r>(&self, recorded: &'r BTreeSet<String>) -> impl Iterator<Item = &'r String> {
+        let (secret, writer) = self.id.split_once([':', '+']).unwrap_or_default();
+        let from = recorded.range::<str, _>((Bound::Included(secret), Bound::Unbounded));
+        from.map_while(move |it| Some((it, it.strip_prefix(secret)?)))
+            .filter(move |(_, rest)| {
+                rest.strip_prefix([':', '+']) == Some(writer) || self.succeeds && rest.starts_with(':')
+            })
+            .map(|(it, _)| it)
+    }
+}
+
+/// The objects of all namespaces that may be readers.
+pub(crate) struct Readers(Vec<Reader>);
+
+impl Readers {
+    /// The readers of `secret` and its pushed copies, or without one, of what the `issuer` pushes or has pushed to its
+    /// `former` places.
+    pub(crate) fn find(
+        view: &View,
+        copies: &Copies,
+        (namespace, issuer): (&str, &str),
+        secret: Option<&str>,
+        former: &[Place],
+        recorded: &BTreeSet<String>,
+    ) -> Self {
+        let mut places = copies.places(view, secret, issuer);
+        places.extend(secret.map(|name| Place::Secret(ObjectKey::new(namespace, name))));
+        places.extend_from_slice(former);
+        let mut readers = Self::of(view, &places, (namespace, issuer), recorded);
+        readers.0.extend(secret.into_iter().flat_map(|secret| copies.renderers(secret)));
+        readers
+    }
+
+    /// Leaves out the ExternalSecret with the UID `issuer`. A `recorded` Secret that no ExternalSecret has written
+    /// any more, as after a rename or under `Orphan`, keeps what it has.
+    pub(crate) fn of(
+        view: &View,
+        places: &[Place],
+        (namespace, issuer): (&str, &str),
+        recorded: &BTreeSet<String>,
+    ) -> Self {
+        let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
+        let mut readers =
+            Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places, namespace)));
+        let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
+        let mut left = BTreeMap::<&str, Vec<_>>::new();
+        for reader in recorded.iter().filter(|it| !continued.contains(it)) {
+            left.entry(reader.split([':', '+']).next().unwrap_or_default()).or_default().push(reader);
+        }
+        if !left.is_empty() {
+            let secrets =
+                view.caches.secrets.select("", |key, it| Some((left.get(id(&it.uid))?, key.clone())));
+            readers.extend(
+                secrets.iter().flat_map(|(ids, target)| ids.iter().map(|id| Reader::departed(id, target))),
+            );
+        }
+        Self(readers)
+    }
+
+    /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
+    /// moved push hides a reader and leaves its Secret as it is.
+    pub(crate) fn ids(&self, state: Option<&Record>) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        for reader in self.of_credential(state) {
+            // Until it has refreshed, the Secret is as its earlier policy or its predecessor has left it.
+            let earlier =
+                state.filter(|_| !reader.is_current).into_iter().flat_map(|it| reader.among(&it.readers));
+            ids.extend(earlier.chain([&reader.id]).cloned());
+        }
+        ids
+    }
+
+    fn of_credential<'a>(&'a self, state: Option<&Record>) -> impl Iterator<Item = &'a Reader> {
+        self.0.iter().filter(move |reader| {
+            Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
+                || state.is_some_and(|state| reader.among(&state.readers).next().is_some())
+        })
+    }
+
+    /// Who may still have the replaced credential of the GeneratorState `key`, which was delivered to `secret` or to
+    /// stores. Pods are not looked at.
+    pub(crate) fn holder(
+        &self,
+        view: &View,
+        copies: &Copies,
+        (key, record): (&ObjectKey, &Record),
+        secret: Option<&str>,
+    ) -> Option<Hold> {
+        if record.left {
+            return Some(Hold::Stores { is_for_good: true });
+        }
+        if let Some(pusher) = secret.and_then(|it| copies.holder(it, &key.name, record)) {
+            return Some(Hold::Pushed(pusher.to_owned()));
+        }
+        match self.lag(record) {
+            Lag::None => view.caches.require_current().err().map(Hold::Stale),
+            Lag::Undated => Some(Hold::Readers),
+            Lag::Behind(reader) => Some(Hold::Reader {
+                target: reader.clone(),
+                who: describe(reader, &key.namespace),
+                outlives_namespace: false,
+            }),
+        }
+    }
+
+    pub(crate) fn lag(&self, state: &Record) -> Lag<'_> {
+        let mut later =
+            self.of_credential(Some(state)).filter(|it| issued(state) <= it.read.saturating_add(READ_DELAY));
+        let Some(withdrawn) = state.withdrawn else {
+            return if later.next().is_some() { Lag::Undated } else { Lag::None };
+        };
+        // An earlier refresh may have shared a read from before the withdrawal.
+        let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
+        later.find(|it| !it.is_current || it.read <= fresh).map_or(Lag::None, |it| Lag::Behind(&it.target))
+    }
+}
+
+/// How to name `reader` in `namespace`, which must not learn the names in others.
+pub(crate) fn describe(reader: &ObjectKey, namespace: &str) -> String {
+    match reader.namespace == namespace {
+        true => format!("the reader {}", reader.name),
+        false => "a target in another namespace".to_owned(),
+    }
+}
+
+fn issued(state: &Record) -> i64 {
+    state.issued.map_or(i64::MIN, Timestamp::as_second)
+}

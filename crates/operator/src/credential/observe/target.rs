@@ -1,0 +1,129 @@
+//! Finds which credentials a target has. Its annotation names those from generators, and only the values show others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::rotation::{Fate, Rotation};
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_runtime::api::ApiError;
+
+use crate::credential::ledger::Ledger;
+use crate::credential::ledger::companion::is_listed;
+use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::saved::contains;
+use crate::credential::plan::when_unused::awaits_successor;
+use crate::credential::plan::{Hold, Presence, Seen};
+
+impl Owner<'_> {
+    /// What is known about each credential that the ledger names. `undelivered` are those that a refresh is about to write.
+    ///
+    /// It also returns the saved values of the credentials that no generation lists, which a search needs.
+    pub(crate) async fn observe(
+        &self,
+        ledger: &Ledger,
+        (target, named): (Option<&Secret>, Option<&Credentials>),
+        undelivered: &[String],
+    ) -> Result<(BTreeMap<String, Seen>, Vec<SecretMap>), ApiError> {
+        let rotation = &ledger.companion.record;
+        let found = self.found_by_value(target, ledger).await?;
+        let mut all = BTreeMap::new();
+        for name in ledger.records.keys().chain(rotation.generations.iter().flat_map(|it| &it.states)) {
+            let is_named = named.is_none_or(|it| it.states().any(|it| it == name));
+            let presence = match is_named || found.contains(name) {
+                true => Presence::Delivered,
+                false if undelivered.contains(name) => Presence::Awaited,
+                false => Presence::Absent,
+            };
+            let is_leaked = self.policy.leaked.contains(name) && !awaits_successor(self.policy, named);
+            all.insert(name.clone(), Seen { presence, is_leaked, ..Seen::default() });
+        }
+
+        let mut unlisted = Vec::new();
+        for (name, record) in &ledger.records {
+            if record.needs_values() && record.deadline.is_none() && !is_listed(rotation, name) {
+                match self.saved(name).await? {
+                    Some(saved) => unlisted.push(saved.values),
+                    None => all.entry(name.clone()).or_default().holder = Some(Hold::LostValues),
+                }
+            }
+        }
+        Ok((all, unlisted))
+    }
+
+    /// The GeneratorStates whose credential `target` has without naming it.
+    async fn found_by_value(
+        &self,
+        target: Option<&Secret>,
+        ledger: &Ledger,
+    ) -> Result<Vec<String>, ApiError> {
+        let mut found = self.originals_in(target, ledger).await?;
+        let credentials = target.and_then(|it| Credentials::of(&it.metadata, &self.object.key.name));
+        if let Some((delivered, credentials)) = ledger.companion.current_values().zip(credentials) {
+            let named = credentials.states().collect();
+            let kept = ledger
+                .records
+                .iter()
+                .filter(|(_, it)| it.deadline.is_none())
+                .map(|(name, _)| name.as_str())
+                .collect();
+            found.extend(self.delivered_by_other_sources(delivered, &named, &kept).await?);
+        }
+        Ok(found)
+    }
+
+    /// The original credentials that `target` has or may have, as before the first delivery and after its undo.
+    async fn originals_in(&self, target: Option<&Secret>, ledger: &Ledger) -> Result<Vec<String>, ApiError> {
+        let mut names = Vec::new();
+        for (name, _) in ledger.records.iter().filter(|(_, it)| it.is_original && it.deadline.is_none()) {
+            let saved = self.saved(name).await?;
+            if target.zip(saved).is_none_or(|(target, saved)| saved.occurs_in(&target.data)) {
+                names.push(name.clone());
+            }
+        }
+        Ok(names)
+    }
+
+    /// The credentials of valid generations that `delivered` still has, beside the `named` ones. The generation of these
+    /// values lists them, so that their revocation also ends that generation and its undo.
+    pub(crate) async fn carried_over(
+        &self,
+        record: &Rotation,
+        delivered: &SecretMap,
+        named: &[String],
+    ) -> Result<Vec<String>, ApiError> {
+        let valid = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+        let candidates = valid.flat_map(|it| &it.states).map(String::as_str).collect();
+        self.delivered_by_other_sources(delivered, &named.iter().map(String::as_str).collect(), &candidates)
+            .await
+    }
+
+    /// The `candidates` whose secret was `delivered` from another source, such as a store to which it was pushed.
+    /// `named` are those that the target has from its generators.
+    async fn delivered_by_other_sources(
+        &self,
+        delivered: &SecretMap,
+        named: &BTreeSet<&str>,
+        candidates: &BTreeSet<&str>,
+    ) -> Result<Vec<String>, ApiError> {
+        let mut names = Vec::new();
+        for &name in candidates.difference(named) {
+            // Rendered values include those of the other sources, which stay in the target through any rotation.
+            let Some(saved) = self.saved(name).await?.filter(|it| !it.is_rendered || named.is_empty()) else {
+                continue;
+            };
+            let mut found = saved.secrets();
+            found.retain(|secret| contains(delivered, secret));
+            if found.is_empty() {
+                continue;
+            }
+
+            // What a service returns with every credential, such as its account's key, identifies none of them.
+            for successor in named {
+                let values = self.saved(successor).await?.unwrap_or_default().values;
+                found.retain(|secret| values.values().all(|it| it != *secret));
+            }
+            names.extend((!found.is_empty()).then(|| name.to_owned()));
+        }
+        Ok(names)
+    }
+}

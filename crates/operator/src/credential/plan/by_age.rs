@@ -1,0 +1,113 @@
+//! The policy of an owner without a rotation. It does not look at pods, so a credential's age stands for them.
+//!
+//! Of three credentials A, B and C that follow each other at the refresh interval, the delivery of C retires A. B stays,
+//! because pods may still have it. On a server with two slots, A is retired before C is issued.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coffer_types::time::Timestamp;
+
+use super::hold::Hold;
+use super::{Needs, Observed, Presence};
+use crate::context::schedule;
+use crate::credential::ledger::Ledger;
+use crate::credential::ledger::record::{Destination, Record, Retirement};
+
+/// The refresh that issues a credential.
+pub(crate) struct Issue {
+    /// When it has delivered the credential, or found the server full.
+    pub(crate) time: Timestamp,
+    pub(crate) owner_uid: String,
+    /// See [`Record::owner_key`].
+    pub(crate) owner_key: String,
+    pub(crate) destination: Destination,
+    pub(crate) retirement: Retirement,
+    /// How long a credential stays valid after the issue of its successor. It is zero for an owner without an interval.
+    pub(crate) interval: Duration,
+    /// The time between the order for a revocation and the call to the server, as in ESO.
+    pub(crate) grace_period: Duration,
+    pub(crate) reserved: Reserved,
+}
+
+/// The GeneratorStates that no delivery retires, because a rotation does.
+#[derive(Clone, Default)]
+pub(crate) enum Reserved {
+    #[default]
+    None,
+    States(BTreeSet<String>),
+    /// The record that would name them cannot be read or written.
+    All,
+}
+
+impl Issue {
+    /// Whether a credential has been in use for so long that its pods have let go of its predecessor.
+    fn has_served(&self, issued: Timestamp) -> bool {
+        self.interval.saturating_sub(self.grace_period) <= schedule::span(issued, self.time)
+    }
+
+    fn leaves_to_rotation(&self, name: &str) -> bool {
+        match &self.reserved {
+            _ if self.retirement == Retirement::WhenUnused => true,
+            Reserved::None => false,
+            Reserved::States(names) => names.contains(name),
+            Reserved::All => true,
+        }
+    }
+
+    /// Whether age can retire this credential at all. Only a rotation retires a lease.
+    pub(crate) fn may_retire(&self, name: &str, record: &Record) -> bool {
+        record.deadline.is_none() && !record.left && record.term.is_none() && !self.leaves_to_rotation(name)
+    }
+}
+
+/// Pods may still use the last delivered credential that has served its interval, and any later one. The ledger has
+/// the credentials that the delivery has replaced and [may retire](Issue::may_retire).
+pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &Issue) -> Needs<'a> {
+    let delivered = ledger.records.values().filter(|record| {
+        // Creating the owner again is no request for a new credential, so its pods may have any of the inherited ones.
+        let has_replaced = record.owner_uid() == issue.owner_uid || !issue.interval.is_zero();
+        record.confirmed && record.owner_key == issue.owner_key && has_replaced
+    });
+    let last = delivered.filter_map(|it| it.issued).filter(|it| issue.has_served(*it)).max();
+    ledger
+        .records
+        .iter()
+        .map(|(name, record)| (name, (last <= record.issued).then_some(Hold::Recent)))
+        .collect()
+}
+
+/// The credential that would free a slot, unless only the end of a leftover can. Under a rotation, it ends here only
+/// in an emergency or at its deadline.
+pub(super) fn first_in_line<'a>(
+    ledger: &'a Ledger,
+    observed: &Observed<'_>,
+    issue: &Issue,
+    has_leftover: bool,
+) -> Needs<'a> {
+    let is_current =
+        |name: &String| observed.credentials.get(name).is_none_or(|it| it.presence != Presence::Absent);
+    let mut line = Vec::from_iter(&ledger.records);
+    line.sort_by_key(|(name, it)| {
+        (is_current(name), !it.is_past_deadline(issue.time), it.confirmed, it.issued)
+    });
+    let Some((&(name, first), &(last_name, last))) = line.first().zip(line.last()) else { return Vec::new() };
+
+    // Beside a leftover, no successor shows that a delivered credential has been replaced for long enough.
+    let may_be_in_use = match issue.retirement {
+        Retirement::WhenUnused => is_current(name),
+        Retirement::ByAge => first.confirmed && !first.is_past_deadline(issue.time),
+    };
+    if has_leftover && may_be_in_use {
+        return Vec::new();
+    }
+    if issue.leaves_to_rotation(name) {
+        return vec![(name, Some(Hold::Rotation))];
+    }
+
+    // No request shortens the interval of a replaced credential, unless the target is missing.
+    let has_successor = (is_current(last_name) || issue.destination.secret().is_none())
+        && last.destination.as_ref() == Some(&issue.destination);
+    let is_recent = has_successor && last.issued.is_some_and(|issued| !issue.has_served(issued));
+    vec![(name, is_recent.then_some(Hold::Recent))]
+}

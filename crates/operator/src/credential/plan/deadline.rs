@@ -1,0 +1,77 @@
+//! Which generations the remaining holders cannot have, and which are past the team's deadline. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use coffer_model::annotations::rotation::{Fate, Generation, Rotation};
+use coffer_types::time::Timestamp;
+
+/// The seconds by which clocks may differ, and a kubelet's cache may lag.
+const MARGIN: i64 = 300;
+
+/// The numbers of the generations that the Secret did not have during any of these `reads`.
+pub(crate) fn unread(record: &Rotation, reads: &[RangeInclusive<i64>]) -> BTreeSet<u64> {
+    let is_unread = |generation: &&Generation| {
+        // Its issue precedes its delivery. One that an undo has restored was in the Secret earlier too.
+        let credentials = generation.credentials().filter(|_| generation.restores.is_none());
+        let issued = credentials.and_then(|it| it.entries.values().map(|it| it.since).min());
+        let start = issued.map_or(i64::MIN, |time| time.as_second() - MARGIN);
+        let end = replaced(record, generation).as_second() + MARGIN;
+        reads.iter().all(|read| *read.end() < start || end < *read.start())
+    };
+    retirable(record).filter(is_unread).map(|it| it.number).collect()
+}
+
+/// What the deadline does now.
+#[derive(Default)]
+pub(crate) struct Deadlines {
+    /// The generations that get their warning, with the times of their revocation.
+    pub(crate) warnings: Vec<(u64, Timestamp)>,
+    pub(crate) overdue: BTreeSet<u64>,
+    /// The times of the later warnings and revocations.
+    pub(crate) next: Vec<Timestamp>,
+}
+
+/// A generation gets a warning after half of `limit`, and the other half counts from that warning. So neither a new
+/// annotation nor the end of a pause or a halt revokes anything at once.
+pub(crate) fn apply_deadline(record: &mut Rotation, limit: Option<Duration>, now: Timestamp) -> Deadlines {
+    let mut deadlines = Deadlines::default();
+    let mut warned = BTreeMap::new();
+    let mut ends = BTreeMap::new();
+    for generation in retirable(record) {
+        let Some(half) = limit.map(|it| it / 2) else { break };
+        let later = |time: Timestamp| time.checked_add(half).unwrap_or(Timestamp::MAX);
+        let halfway = later(replaced(record, generation));
+        if now < halfway {
+            deadlines.next.push(halfway);
+            ends.insert(generation.number, later(halfway));
+            continue;
+        }
+
+        let warning = generation.warned.unwrap_or(now);
+        let end = later(warning.max(halfway));
+        warned.insert(generation.number, warning);
+        deadlines.warnings.extend(generation.warned.is_none().then_some((generation.number, end)));
+        deadlines.overdue.extend((end <= now).then_some(generation.number));
+        deadlines.next.push(end);
+        ends.insert(generation.number, end);
+    }
+    for generation in &mut record.generations {
+        generation.warned = warned.remove(&generation.number);
+        generation.deadline = ends.remove(&generation.number);
+    }
+    deadlines
+}
+
+/// The kept generations with a credential, provided that their successor has logged in and no workload fails with it.
+fn retirable(record: &Rotation) -> impl Iterator<Item = &Generation> {
+    let has_worked = record.halt.is_empty() && record.current().is_some_and(|it| it.logged_in);
+    record.previous().iter().filter(move |it| has_worked && it.fate == Fate::Kept && !it.states.is_empty())
+}
+
+/// When the target lost `generation`, or a later time.
+fn replaced(record: &Rotation, generation: &Generation) -> Timestamp {
+    let successor = record.generations.iter().find(|it| generation.number < it.number);
+    generation.replaced.or(successor.map(|it| it.delivered)).unwrap_or(Timestamp::MAX)
+}

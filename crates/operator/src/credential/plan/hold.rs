@@ -1,0 +1,62 @@
+//! The reasons for which a credential is kept.
+
+use coffer_runtime::api::ObjectKey;
+
+/// Why a credential is still needed.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum Hold {
+    #[error("its destination has it, or may have")]
+    Current,
+
+    #[error("it was replaced too recently for its pods to have restarted")]
+    Recent,
+    #[error("its rotation has not ruled out every holder")]
+    Rotation,
+    /// Nothing says yet since when their refreshes would have brought them another value.
+    #[error("other ExternalSecrets may have read it")]
+    Readers,
+    #[error("an ExternalSecret still writes the target, whose readers may hold the credential")]
+    Successor,
+    #[error("{kind} {name} still holds the credential")]
+    Target { kind: String, name: String },
+    #[error("a pod of Secret {0} still holds the credential")]
+    Pod(String),
+    #[error("the pods of the namespace cannot be listed")]
+    UnknownPods,
+    #[error("the stores of PushSecret {0} may still hold the credential")]
+    Pushed(String),
+    #[error("the stores of its PushSecret still hold the credential")]
+    Stores { is_for_good: bool },
+    #[error("{who} may hold the credential until it is refreshed or deleted")]
+    Reader { target: ObjectKey, who: String, outlives_namespace: bool },
+    #[error("the search for holders has found this: {0}")]
+    Found(String),
+    #[error("its values are lost, so its copies cannot be found")]
+    LostValues,
+    #[error("the operator does not rotate in this namespace, so it does not search for copies")]
+    NotSearched,
+    #[error(transparent)]
+    Stale(crate::context::caches::Stale),
+}
+
+impl Hold {
+    /// Whether a namespace that is being deleted would wait for it in vain.
+    pub(super) fn outlasts_namespace(&self) -> bool {
+        match self {
+            Self::Stores { is_for_good } => *is_for_good,
+            Self::Reader { outlives_namespace, .. } => *outlives_namespace,
+            Self::LostValues | Self::NotSearched => true,
+            Self::Current
+            | Self::Recent
+            | Self::Rotation
+            | Self::Readers
+            | Self::Successor
+            | Self::Target { .. }
+            | Self::Pod(_)
+            | Self::UnknownPods
+            | Self::Pushed(_)
+            | Self::Stale(_)
+            | Self::Found(_) => false,
+        }
+    }
+}

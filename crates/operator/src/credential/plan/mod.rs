@@ -1,0 +1,229 @@
+//! Decides what happens to each credential. Pure.
+//!
+//! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
+//! The two policies say how long a replaced credential is needed: `by_age` and `when_unused`.
+
+pub(crate) mod by_age;
+mod deadline;
+pub(crate) mod expiry;
+pub(crate) mod failing;
+pub(crate) mod findings;
+mod forecast;
+pub(crate) mod history;
+mod hold;
+pub(crate) mod revocation;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coffer_types::time::Timestamp;
+
+use self::by_age::Issue;
+pub(crate) use self::hold::Hold;
+use self::revocation::NAMESPACE_LIMIT;
+use self::when_unused::{Advance, RotationFacts};
+use super::ledger::record::Record;
+use super::ledger::{Edit, Ledger};
+
+#[cfg(test)]
+mod tests;
+pub(crate) mod when_unused;
+
+/// The state of a credential that has a record. It leaves `Revoking` as revoked or abandoned, and its record then
+/// goes: see [`revocation::Conclusion`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    /// It is issued, and waits for its check or its delivery.
+    Prepared,
+    /// Its destination has it, or may have.
+    Current,
+    /// It is valid, but its destination has another one, or its owner is gone. An undo can restore it.
+    Replaced,
+    /// Its revocation has been ordered, and the server has not confirmed it.
+    Revoking,
+}
+
+impl State {
+    fn of(record: &Record, seen: &Seen) -> Self {
+        match seen.presence {
+            Presence::Delivered => Self::Current,
+            Presence::Awaited => Self::Prepared,
+            Presence::Absent if record.deadline.is_some() => Self::Revoking,
+            Presence::Absent => Self::Replaced,
+        }
+    }
+}
+
+/// The facts that the ledger does not have.
+pub(crate) struct Observed<'a> {
+    pub(crate) occasion: Occasion<'a>,
+    /// By the names of their GeneratorStates. Nothing happens to a credential that was not observed.
+    pub(crate) credentials: BTreeMap<String, Seen>,
+}
+
+/// The event that calls for a plan.
+#[derive(Clone, Copy)]
+pub(crate) enum Occasion<'a> {
+    /// A rotating ExternalSecret is reconciled.
+    Rotation(&'a RotationFacts<'a>),
+    /// An owner without a rotation has delivered new values.
+    Delivery(&'a Issue),
+    /// The server has no slot for a new credential. The ledger has those that take the slots and have a record.
+    FullServer { issue: &'a Issue, has_leftover: bool },
+    /// A PushSecret has deleted its credentials from all of its stores.
+    Withdrawal,
+    /// A refresh has no more use for a credential that it has issued.
+    Discard { is_recorded: bool },
+    /// A GeneratorState is being deleted. If its namespace is too, `namespace_wait` is the time since its last pod.
+    Deletion { namespace_wait: Option<Duration> },
+}
+
+/// What was observed about one credential.
+#[derive(Default)]
+pub(crate) struct Seen {
+    pub(crate) presence: Presence,
+    /// Whether an emergency names it.
+    pub(crate) is_leaked: bool,
+    /// Who else may have it. A rotation's search covers whole generations, and is in [`RotationFacts`].
+    pub(crate) holder: Option<Hold>,
+    /// The ExternalSecrets that may have read it, if they were looked for.
+    pub(crate) readers: Option<BTreeSet<String>>,
+}
+
+/// Whether the destination of a living owner has a credential. The target of a deleted owner is only a holder.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// It has the secret from any source, or nothing shows that it does not.
+    Delivered,
+    /// A refresh is about to write it.
+    Awaited,
+    #[default]
+    Absent,
+}
+
+impl Presence {
+    pub(crate) fn delivered_if(is_delivered: bool) -> Self {
+        if is_delivered { Self::Delivered } else { Self::Absent }
+    }
+}
+
+/// What to do with one credential.
+pub(crate) enum Action {
+    /// It stays valid. The edits record what the end of this hold will depend on.
+    Keep(Hold, Vec<Edit>),
+    /// The edits make it `Revoking`. The deadline in them deletes its GeneratorState, which leads to [`Self::Revoke`].
+    Order(Vec<Edit>),
+    /// The server is called now.
+    Revoke(Revocable),
+    /// The record goes and the credential may stay valid, for this reason.
+    Abandon(String),
+}
+
+impl Action {
+    /// What it writes to the GeneratorState.
+    pub(crate) fn edits(&self) -> &[Edit] {
+        match self {
+            Self::Keep(_, edits) | Self::Order(edits) => edits,
+            Self::Revoke(_) | Self::Abandon(_) => &[],
+        }
+    }
+}
+
+/// The proof that a server may be asked to revoke a credential. Only [`plan`] constructs it.
+pub(crate) struct Revocable(());
+
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// By the names of the GeneratorStates. On a full server, only the first credential in line has one.
+    pub(crate) actions: BTreeMap<String, Action>,
+    /// For [`Occasion::Rotation`], the record from which the status follows. It is stored before any action is taken,
+    /// which rules out the undo of what they revoke.
+    pub(crate) rotation: Advance,
+}
+
+pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> Plan {
+    let mut rotation = Advance::default();
+    // The credentials to decide about, each with the reason for which its owner's policy still needs it.
+    let needs: Needs<'_> = match observed.occasion {
+        Occasion::Rotation(facts) => when_unused::advance(ledger, (observed, facts), now, &mut rotation),
+        Occasion::Delivery(issue) => by_age::after_delivery(ledger, issue),
+        Occasion::FullServer { issue, has_leftover } => {
+            by_age::first_in_line(ledger, observed, issue, has_leftover)
+        }
+        Occasion::Withdrawal | Occasion::Discard { .. } | Occasion::Deletion { .. } => {
+            ledger.records.keys().map(|name| (name, None)).collect()
+        }
+    };
+    let actions = needs.into_iter().filter_map(|(name, need)| {
+        let credential = (&**ledger.records.get(name)?, observed.credentials.get(name)?);
+        Some((name.clone(), action(credential, need, observed.occasion, now)))
+    });
+
+    let mut plan = Plan { actions: actions.collect(), rotation };
+    if let Occasion::Rotation(facts) = observed.occasion {
+        when_unused::summarize(ledger, (observed, facts), now, &mut plan);
+    }
+    plan
+}
+
+type Needs<'a> = Vec<(&'a String, Option<Hold>)>;
+
+/// The rules for one credential. The first that matches applies.
+fn action(
+    (record, seen): (&Record, &Seen),
+    need: Option<Hold>,
+    occasion: Occasion<'_>,
+    now: Timestamp,
+) -> Action {
+    // 1. A copied or restored record revokes nothing, because its original may be in use.
+    if record.is_copy && matches!(occasion, Occasion::Deletion { .. }) {
+        let why =
+            "this state is a copy, so its original may still need it, or have revoked it and freed its name";
+        return Action::Abandon(why.to_owned());
+    }
+    // 2. Nothing revokes what the destination has or is about to get, not even an emergency.
+    if matches!(State::of(record, seen), State::Prepared | State::Current) {
+        return Action::Keep(Hold::Current, Vec::new());
+    }
+    // 3. An emergency, or the deadline of its GeneratorState, overrides the policy and every holder.
+    if seen.is_leaked || record.is_past_deadline(now) {
+        return revoke(occasion, now);
+    }
+    // 4. It is revoked when neither the policy nor a holder needs it.
+    let Some(hold) = need.or_else(|| seen.holder.clone()) else { return revoke(occasion, now) };
+    // 5. A namespace that is being deleted does not wait for ever.
+    let notes = reader_notes(record, seen, &hold, now);
+    if let Occasion::Deletion { namespace_wait: Some(wait) } = occasion
+        && notes.is_empty()
+        && (NAMESPACE_LIMIT <= wait || hold.outlasts_namespace())
+    {
+        return Action::Abandon(format!("its namespace was deleted, and {hold}"));
+    }
+    Action::Keep(hold, notes)
+}
+
+/// Whether the holders of a deleted GeneratorState can change its action. A search for them lists the whole cluster.
+pub(crate) fn depends_on_holders(record: &Record, now: Timestamp) -> bool {
+    !record.is_copy && !record.is_past_deadline(now)
+}
+
+/// A revocation is first recorded, so that it survives a kill, and then carried out by the controller of that record.
+fn revoke(occasion: Occasion<'_>, now: Timestamp) -> Action {
+    let time = match occasion {
+        Occasion::Deletion { .. } | Occasion::Discard { is_recorded: false } => {
+            return Action::Revoke(Revocable(()));
+        }
+        Occasion::Delivery(issue) => now.checked_add(issue.grace_period).unwrap_or(Timestamp::MAX),
+        Occasion::Withdrawal | Occasion::Discard { .. } => now,
+        // No jump of the clock can put this deadline into the future.
+        Occasion::Rotation(_) | Occasion::FullServer { .. } => Timestamp::UNIX_EPOCH,
+    };
+    Action::Order(vec![Edit::Revoke(time)])
+}
+
+/// A reader lets go by a refresh after the withdrawal, so both the reader and that time have to be recorded.
+fn reader_notes(record: &Record, seen: &Seen, hold: &Hold, now: Timestamp) -> Vec<Edit> {
+    let withdrawal = (*hold == Hold::Readers).then(|| Edit::Withdrawn(record.withdrawn.unwrap_or(now)));
+    let readers =
+        seen.readers.clone().filter(|ids| *ids != record.readers && !matches!(hold, Hold::Stale(_)));
+    withdrawal.into_iter().chain(readers.map(Edit::Readers)).collect()
+}

@@ -1,0 +1,109 @@
+//! What one attempt at the server makes of a credential that is being revoked.
+
+use std::time::Duration;
+
+/// How long a namespace that is being deleted waits for a credential after the last pod that had it.
+pub(crate) const NAMESPACE_LIMIT: Duration = Duration::from_secs(300);
+/// How long a revocation may fail or lack a confirmation. A service needs some time to spread it to its replicas.
+pub(crate) const REVOCATION_LIMIT: Duration = Duration::from_secs(120);
+
+/// What the server has said about a credential after the request to revoke it.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Evidence {
+    /// The response to the request is all that is needed.
+    Response,
+    Accepted,
+    /// It is refused by a check that is known to work.
+    Refused,
+    /// The check has not shown either, for this reason.
+    Inconclusive(String),
+    /// The values that the check needs are not known.
+    NoValues,
+    /// Its generator cannot end it, for the reason in the error.
+    StaysValid,
+}
+
+/// One attempt to revoke a credential.
+pub(crate) struct Attempt {
+    /// Why the request to the present server has failed.
+    pub(crate) error: Option<String>,
+    pub(crate) evidence: Evidence,
+    /// Why the request to a former server has failed.
+    pub(crate) former_error: Option<String>,
+    /// Whether the error lasts until a deleted object is restored.
+    pub(crate) lacks_login: bool,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Conclusion {
+    /// The server has confirmed the end, and the record goes.
+    Revoked,
+    /// The record goes, although the credential may be valid.
+    Abandoned(String),
+    /// The credential stays `Revoking`. After [`REVOCATION_LIMIT`], its rotation is stuck.
+    Retry(String),
+}
+
+/// `trying_for` is the time since the first attempt, and `namespace_wait` is as in [`super::Occasion::Deletion`].
+pub(crate) fn conclude(
+    attempt: &Attempt,
+    trying_for: Duration,
+    namespace_wait: Option<Duration>,
+) -> Conclusion {
+    let is_late = REVOCATION_LIMIT <= trying_for;
+    let cause = match (&attempt.evidence, &attempt.error) {
+        (Evidence::Refused, _) | (Evidence::Response, None) => match &attempt.former_error {
+            None => return Conclusion::Revoked,
+            Some(error) if is_late => return Conclusion::Abandoned(format!("its former server: {error}")),
+            Some(error) => format!("its former server: {error}"),
+        },
+        (Evidence::StaysValid, error) => return Conclusion::Abandoned(error.clone().unwrap_or_default()),
+        (_, Some(error)) => format!("could not cleanup generator state: {error}"),
+        (Evidence::Accepted, None) => {
+            "the credential still passes its check after the request to revoke it. Check the generator's revoke \
+             and result.id"
+                .to_owned()
+        }
+        (Evidence::NoValues, None) => {
+            return Conclusion::Abandoned("its values were not saved, so its revocation cannot be checked".to_owned());
+        }
+        (Evidence::Inconclusive(why), None) if is_late => return Conclusion::Abandoned(why.clone()),
+        (Evidence::Inconclusive(why), None) => why.clone(),
+    };
+    if namespace_wait.is_some_and(|wait| NAMESPACE_LIMIT <= wait || attempt.lacks_login) {
+        return Conclusion::Abandoned(format!("its namespace was deleted, and {cause}"));
+    }
+    Conclusion::Retry(cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_check_counts_for_more_than_the_response() {
+        let unknown = || Evidence::Inconclusive("503".to_owned());
+        for (evidence, has_failed, has_former, seconds, expected) in [
+            (Evidence::Refused, true, false, 0, "Revoked"),
+            (Evidence::Accepted, false, false, 9000, "Retry"),
+            (unknown(), false, false, 119, "Retry"),
+            (unknown(), false, false, 120, "Abandoned"),
+            (unknown(), true, false, 9000, "Retry"),
+            (Evidence::StaysValid, true, false, 0, "Abandoned"),
+            (Evidence::NoValues, false, false, 0, "Abandoned"),
+            (Evidence::Response, false, false, 0, "Revoked"),
+            (Evidence::Response, false, true, 119, "Retry"),
+            (Evidence::Response, false, true, 120, "Abandoned"),
+            (Evidence::Response, true, true, 9000, "Retry"),
+        ] {
+            let [error, former_error] = [has_failed, has_former].map(|it| it.then(|| "500".to_owned()));
+            let attempt = Attempt { error, evidence, former_error, lacks_login: false };
+            let conclusion = conclude(&attempt, Duration::from_secs(seconds), None);
+            assert!(
+                format!("{conclusion:?}").starts_with(expected),
+                "{conclusion:?}: {:?}",
+                attempt.evidence
+            );
+        }
+    }
+}

@@ -1,0 +1,448 @@
+//! The policy of a rotation: a replaced credential is needed until a search finds no holder of its generation.
+//!
+//! A generation is one set of values that the target has had. [`advance`] weighs the searches, releases generations,
+//! and so says which credentials are still needed. [`summarize`] then sets the stage, from which the status follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::history::Trigger;
+use coffer_model::annotations::login::REJECTED;
+use coffer_model::annotations::rotation::{Fate, Generation, RETIRE_AFTER, Rotation, Stage};
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_types::time::{Timestamp, rfc3339};
+
+use super::by_age::Reserved;
+use super::failing::{self, Failing};
+use super::findings::Report;
+use super::hold::Hold;
+use super::{Action, Needs, Observed, Plan, Presence, State, deadline, expiry, forecast, history};
+use crate::context::schedule;
+use crate::credential::ledger::Ledger;
+use crate::credential::ledger::companion::{fallback, is_listed};
+use crate::credential::ledger::owner::Policy;
+use crate::credential::ledger::record::{Record, Retirement};
+
+/// The generations with a valid credential at which a refresh waits.
+const MAX_LIVE: usize = 4;
+/// The time before the end of a credential in which its holders are restarted in any case.
+const LAST_CALL: Duration = Duration::from_secs(900);
+/// How long open sessions delay a revocation. A pooler can keep an idle session for ever.
+const MAX_SESSION_WAIT: Duration = Duration::from_secs(300);
+
+/// What was observed about a rotating ExternalSecret as a whole.
+pub(crate) struct RotationFacts<'a> {
+    pub(crate) object: &'a ExternalSecret,
+    pub(crate) spec: &'a Spec,
+    pub(crate) policy: &'a Policy,
+    /// The record as it is stored. The ledger's may have a newer generation.
+    pub(crate) stored: &'a Rotation,
+    /// The credentials that the target names. Without that annotation, it may have any.
+    pub(crate) named: Option<&'a Credentials>,
+    /// Whether the target has the values of the last generation.
+    pub(crate) is_delivered: bool,
+    pub(crate) is_isolated: bool,
+    /// What the search for holders has found for the last generation, or why there can be no search.
+    pub(crate) report: Result<Report, String>,
+    /// The open sessions of an earlier user, once the search has found no holder.
+    pub(crate) sessions: Option<String>,
+    pub(crate) refreshes: &'a Refreshes,
+}
+
+/// What the ExternalSecret's controller knows about its refreshes.
+#[derive(Default)]
+pub(crate) struct Refreshes {
+    /// Whether the target still has what the last one wrote.
+    pub(crate) is_intact: bool,
+    pub(crate) last: Option<Timestamp>,
+    /// What caused the last delivery.
+    pub(crate) trigger: Trigger,
+    pub(crate) failing: Option<Box<Failing>>,
+    /// The GeneratorStates of the credentials that wait for the next attempt.
+    pub(crate) undelivered: Vec<String>,
+    /// Those of them that no destination can have had.
+    pub(crate) withheld: Vec<String>,
+}
+
+impl RotationFacts<'_> {
+    /// Whether the periodic check finds that the server rejects the current values.
+    fn is_rejected(&self) -> bool {
+        self.object.status.conditions.iter().any(|it| it.reason == REJECTED)
+    }
+
+    /// Whether the operator restarts and searches for this rotation now.
+    fn is_running(&self, record: &Rotation) -> bool {
+        self.report.is_ok() && !self.policy.pauses(record)
+    }
+}
+
+/// Whether the target still names a leaked credential. An emergency revokes nothing before its successor is delivered.
+pub(crate) fn awaits_successor(policy: &Policy, named: Option<&Credentials>) -> bool {
+    named.into_iter().flat_map(Credentials::states).any(|name| policy.leaked.contains(name))
+}
+
+/// The result of one step of a rotation.
+#[derive(Default)]
+pub(crate) struct Advance {
+    pub(crate) record: Rotation,
+    /// Whether holders have to be restarted and searched for.
+    pub(crate) search: bool,
+    /// Why the next refresh has to wait.
+    pub(crate) hold: Option<String>,
+    /// What a refresh must not retire by age, even if the annotation is gone.
+    pub(crate) reserved: Reserved,
+    /// The reasons and messages of warning events.
+    pub(crate) warnings: Vec<(&'static str, String)>,
+    /// When the result changes without any event.
+    pub(crate) wake: Vec<Timestamp>,
+}
+
+/// What the searches have shown about all earlier generations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// Somebody may hold an earlier value, or want to undo the rotation.
+    Open,
+    /// Nobody holds one, but the current one may not work. The generation of this number stays for an undo.
+    Untried {
+        fallback: u64,
+    },
+    Proven,
+}
+
+type Facts<'a> = (&'a Observed<'a>, &'a RotationFacts<'a>);
+
+/// The credentials of the ledger that are in `state`.
+fn in_state<'a>(ledger: &'a Ledger, observed: &Observed<'_>, state: State) -> Vec<&'a String> {
+    let matching = ledger.records.iter().filter(|(name, record)| {
+        observed.credentials.get(*name).is_some_and(|seen| State::of(record, seen) == state)
+    });
+    matching.map(|(name, _)| name).collect()
+}
+
+/// Brings the record up to date in `next`, and says which replaced credentials the rotation still needs.
+pub(super) fn advance<'a>(
+    ledger: &'a Ledger,
+    (observed, facts): Facts<'_>,
+    now: Timestamp,
+    next: &mut Advance,
+) -> Needs<'a> {
+    next.record = restated(ledger, facts);
+    let record = &mut next.record;
+    if record.generations.is_empty() || !facts.is_delivered {
+        record.stage = Stage::Delivering;
+        record.obstacle = format!("Secret {} does not have the values of the last refresh", record.target);
+        return Vec::new();
+    }
+
+    // No generation lists a credential that was never delivered, that the team has made, or that a predecessor has left.
+    let replaced = in_state(ledger, observed, State::Replaced);
+    let is_searchable = |name: &String| observed.credentials[name].holder.is_none();
+    let has_unlisted = replaced.iter().any(|name| !is_listed(record, name) && is_searchable(name));
+    let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept);
+    let needs_proof = !record.is_verified() || has_kept || has_unlisted;
+    let evidence = if needs_proof { weigh_search(ledger, facts, now, next) } else { Evidence::Open };
+    next.search = needs_proof && evidence != Evidence::Proven;
+    if !next.search {
+        next.record.stage = Stage::Finished;
+    }
+    release_generations(ledger, (observed, facts), evidence, now, next);
+
+    let is_needed = |name: &String| {
+        // An early refresh keeps the credentials that are not expiring, so generations can share them.
+        let has_fate =
+            |fate| next.record.generations.iter().any(|it| it.fate == fate && it.states.contains(name));
+        match is_listed(&next.record, name) {
+            true => has_fate(Fate::Kept) || !has_fate(Fate::Retiring),
+            false => is_searchable(name) && evidence != Evidence::Proven,
+        }
+    };
+    replaced.into_iter().map(|name| (name, is_needed(name).then_some(Hold::Rotation))).collect()
+}
+
+/// The ledger's record with the present facts about its owner, and without the last step's obstacle.
+fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
+    let mut record = ledger.companion.record.clone();
+    retarget(&mut record, facts.object.target().name);
+    record.synced.clone_from(&facts.object.status.synced);
+    record.isolated = facts.is_isolated;
+    if let Some(current) = record.current().filter(|_| facts.policy.is_annotated) {
+        record.begun = current.number;
+    }
+    record.generations.iter_mut().for_each(|generation| update_expiry(generation, &ledger.records));
+    (record.stuck, record.clear, record.obstacle) = Default::default();
+    record
+}
+
+/// Notes what the search has found.
+fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next: &mut Advance) -> Evidence {
+    let record = &mut next.record;
+    let has_failed = record.generations.iter().any(|it| it.failed && record.verified <= it.number);
+    let fallback = fallback(record);
+    let Some(current) = record.generations.last_mut() else { return Evidence::Open };
+    let mut report = match facts.report.clone() {
+        Ok(report) => report,
+        Err(why) => {
+            (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, why);
+            return Evidence::Open;
+        }
+    };
+    if let Some(sessions) = &facts.sessions {
+        next.warnings.extend(await_sessions(sessions, current, &mut report, now));
+    }
+
+    if let Some(halt) = &report.halt {
+        // The first generation has replaced nothing, so it is not the cause.
+        (record.halt, current.failed) = (halt.clone(), 1 < current.number);
+    } else if report.has_resumed {
+        record.halt.clear();
+    }
+    record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
+    record.obstacle.clone_from(&report.obstacle);
+    (record.clear, record.stuck) = (report.is_clear, report.is_stuck);
+    if let Some(holders) = &report.holders {
+        record.holders.clone_from(holders);
+    }
+    let is_halted = !record.halt.is_empty();
+    match &report.proof {
+        // Somebody has stopped the failing workload, and may want to undo the rotation.
+        Some(proof) if is_halted && !proof.is_in_use => {}
+        Some(_) if facts.named.is_none() && !ledger.records.is_empty() => {
+            record.stuck = true;
+            record.obstacle = format!("Secret {} does not name its credentials; refresh it", record.target);
+            return Evidence::Open;
+        }
+        Some(_) if let Some(fallback) = fallback.filter(|_| facts.is_rejected()) => {
+            record.obstacle = format!("the server rejects the new value, so generation {fallback} is kept");
+            return Evidence::Untried { fallback };
+        }
+        Some(proof)
+            if let Some(fallback) = fallback
+                && (has_failed || !current.logged_in)
+                && (proof.is_untried || has_failed && !proof.is_in_use) =>
+        {
+            record.obstacle =
+                format!("no pod has worked with the new value yet, so generation {fallback} is kept");
+            return Evidence::Untried { fallback };
+        }
+        Some(_) => {
+            (record.verified, current.failed) = (current.number, false);
+            (record.halt, record.clear, record.obstacle) = Default::default();
+            return Evidence::Proven;
+        }
+        None if is_halted && !report.is_clear => {}
+        None => return Evidence::Open,
+    }
+    (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, record.halt.clone());
+    Evidence::Open
+}
+
+/// Takes the proof out of `report` for as long as `sessions` delay it. Returns the warning once they no longer do.
+fn await_sessions(
+    sessions: &str,
+    current: &mut Generation,
+    report: &mut Report,
+    now: Timestamp,
+) -> Option<(&'static str, String)> {
+    let latest = now.checked_add(MAX_SESSION_WAIT).unwrap_or(now);
+    let end =
+        *current.sessions_deadline.insert(current.sessions_deadline.map_or(latest, |it| it.min(latest)));
+    if end <= now {
+        return Some(("SessionsRemain", format!("the rotation continues, although {sessions}")));
+    }
+    report.proof = None;
+    report.obstacle = format!("{sessions}; the wait ends at {}", rfc3339(end));
+    None
+}
+
+/// Makes the generations that are no longer needed `Retiring`, and notes how those without a record have ended.
+fn release_generations(
+    ledger: &Ledger,
+    (observed, facts): Facts<'_>,
+    evidence: Evidence,
+    now: Timestamp,
+    next: &mut Advance,
+) {
+    let record = &mut next.record;
+    let may_pass_holders = evidence == Evidence::Open && !facts.is_rejected() && facts.is_running(record);
+    let pinned = facts.report.iter().find_map(|it| it.pinned.as_ref()).filter(|_| may_pass_holders);
+    let unread = pinned.map(|it| deadline::unread(record, &it.reads)).unwrap_or_default();
+    let deadlines =
+        deadline::apply_deadline(record, facts.policy.retire_after.filter(|_| may_pass_holders), now);
+    next.wake.extend(deadlines.next);
+    for (number, time) in deadlines.warnings {
+        let text =
+            format!("{RETIRE_AFTER} revokes generation {number} at {}, whoever holds it", rfc3339(time));
+        next.warnings.push(("RevocationScheduled", format!("{text}: {}", record.obstacle)));
+    }
+
+    let seen = |name: &String| observed.credentials.get(name).filter(|it| it.presence == Presence::Absent);
+    let is_released = |generation: &Generation| match evidence {
+        _ if generation.states.iter().filter_map(seen).any(|it| it.is_leaked) => true,
+        Evidence::Untried { fallback } => generation.number != fallback,
+        Evidence::Proven => true,
+        Evidence::Open => {
+            deadlines.overdue.contains(&generation.number) || unread.contains(&generation.number)
+        }
+    };
+
+    let Some((current, previous)) = record.generations.split_last_mut() else { return };
+    for generation in previous.iter_mut().filter(|it| !it.fate.has_ended()) {
+        let is_copy = |name: &String| ledger.records.get(name).is_some_and(|it| it.is_copy);
+        generation.states.retain(|name| seen(name).is_none() || !is_copy(name));
+        generation.spare |=
+            evidence == Evidence::Proven && !current.logged_in && outlasts_retirement(generation);
+
+        let own = Vec::from_iter(generation.states.iter().filter(|name| seen(name).is_some()));
+        let unconfirmed = Vec::from_iter(own.iter().filter(|name| !generation.revoked.contains(**name)));
+        if own.iter().any(|name| ledger.records.contains_key(*name)) {
+            if is_released(generation) {
+                generation.fate = Fate::Retiring;
+            }
+        } else if !unconfirmed.is_empty() {
+            record.unconfirmed.extend(unconfirmed.into_iter().map(ToString::to_string));
+            generation.fate = Fate::Unused;
+        } else if !own.is_empty() {
+            generation.fate = Fate::Revoked;
+        } else if generation.number < record.verified {
+            generation.fate = Fate::Unused;
+        }
+    }
+}
+
+/// Whether a good generation has only values that Coffer does not end, such as a password from a store.
+fn outlasts_retirement(generation: &Generation) -> bool {
+    generation.fate == Fate::Kept
+        && !generation.failed
+        && generation.states.is_empty()
+        && generation.credentials().is_none_or(|it| it.entries.is_empty())
+}
+
+/// Completes the record once the actions are known.
+pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Timestamp, plan: &mut Plan) {
+    let Plan { actions, rotation: next } = plan;
+    let record = &mut next.record;
+    if record.stage == Stage::Finished
+        && let Some(remainder) = remainder(ledger, observed, actions)
+    {
+        (record.stage, record.stuck, record.obstacle) = remainder;
+    }
+
+    // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
+    let may_wait = facts.policy.retirement == Retirement::WhenUnused
+        && facts.is_delivered
+        && !awaits_successor(facts.policy, facts.named);
+    next.hold = (may_wait && is_full(record))
+        .then(|| format!("{MAX_LIVE} credentials are valid already, and {}", record.obstacle));
+    let refresh = (facts.refreshes.failing.clone(), next.hold.is_some());
+    next.wake.extend(failing::note(facts.object, (facts.stored, record), refresh, now));
+    next.wake.extend(urgency(record));
+    next.search &= facts.is_running(record);
+    next.reserved = Reserved::States(unsettled(record));
+
+    let is_emergency = facts.stored.current().is_some_and(|it| facts.policy.has_leaked(it));
+    history::update(
+        facts.stored,
+        record,
+        if is_emergency { Trigger::Emergency } else { facts.refreshes.trigger },
+        now,
+    );
+    let named = facts.named.cloned().unwrap_or_default();
+    record.next =
+        forecast::next_issue((facts.object, facts.spec), &named, &ledger.terms(), facts.refreshes.last);
+}
+
+/// What keeps a rotation unfinished although it needs no search: its stage, whether it is stuck, and the obstacle.
+fn remainder(
+    ledger: &Ledger,
+    observed: &Observed<'_>,
+    actions: &BTreeMap<String, Action>,
+) -> Option<(Stage, bool, String)> {
+    let revoking = in_state(ledger, observed, State::Revoking);
+    let failures = revoking.iter().filter_map(|name| Some((name, ledger.records[*name].failure.as_ref()?)));
+    if let Some((name, failure)) = failures.max_by_key(|(_, it)| it.is_stuck) {
+        let obstacle = format!("GeneratorState {name} cannot be revoked: {}", failure.message);
+        return Some((Stage::Retiring, failure.is_stuck, obstacle));
+    }
+
+    let ordered = actions.iter().filter(|(_, it)| matches!(it, Action::Order(_))).map(|(name, _)| name);
+    if let Some(name) = ordered.chain(revoking).min() {
+        return Some((Stage::Retiring, false, format!("GeneratorState {name} is being revoked")));
+    }
+
+    let (name, _) = actions.iter().find(|(_, it)| matches!(it, Action::Keep(Hold::LostValues, _)))?;
+    let obstacle = format!(
+        "the companion lacks the values of GeneratorState {name}, so their copies cannot be found. To \
+         revoke it anyway, set its spec.garbageCollectionDeadline to a past time"
+    );
+    Some((Stage::Verifying, true, obstacle))
+}
+
+/// Whether an ExternalSecret without the annotation still needs its companion.
+pub(crate) fn needs_companion(ledger: &Ledger) -> bool {
+    ledger.records.values().any(|it| it.needs_values() || it.term.is_some())
+        || is_unfinished(&ledger.companion.record)
+}
+
+/// Notes the name of the target. One that was renamed becomes a holder, because its pods keep its values.
+fn retarget(record: &mut Rotation, target: String) {
+    let former = std::mem::replace(&mut record.target, target);
+    let holder = format!("Secret/{former}");
+    if !former.is_empty() && former != record.target && !record.holders.contains(&holder) {
+        record.holders.push(holder);
+    }
+}
+
+fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Arc<Record>>) {
+    let record = generation.credentials().unwrap_or_default();
+    let terms = record.entries.values().filter(|_| generation.fate != Fate::Revoked);
+    let terms = terms.filter_map(|it| expiry::term(it, states.get(&it.state).and_then(|state| state.term)));
+    let terms = Vec::from_iter(terms);
+    generation.expires = terms.iter().map(|term| term.expires).min();
+    let failing = terms.iter().filter(|term| term.failing).filter_map(|term| {
+        let granted = schedule::span(term.renewed.unwrap_or(generation.delivered), term.expires);
+        term.expires.checked_sub(LAST_CALL.min(granted / 3)).ok()
+    });
+    generation.lapsing = failing.min();
+    generation.limit = terms.iter().filter_map(|term| term.limit).min();
+}
+
+/// From when a halt or a window does more harm than a restart, because the values that work are about to end.
+pub(crate) fn urgency(record: &Rotation) -> Option<Timestamp> {
+    let Generation { delivered, lapsing, .. } = *record.current()?;
+    let (doubtful, good): (Vec<_>, Vec<_>) = record
+        .previous()
+        .iter()
+        .filter(|it| record.verified <= it.number)
+        .partition(|it| it.failed || it.interrupted);
+    let time = |it: &Generation| {
+        let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
+        let call = end.checked_sub(LAST_CALL.min(schedule::span(delivered, end) / 2)).ok()?;
+        // A restart gains nothing if the new lease is about to lapse too.
+        Some(
+            it.lapsing
+                .filter(|_| lapsing.is_none() || it.expires < lapsing)
+                .map_or(call, |time| time.min(call)),
+        )
+    };
+    let times: Option<Vec<_>> = if good.is_empty() { doubtful } else { good }.into_iter().map(time).collect();
+    times?.into_iter().max()
+}
+
+/// Whether a rotation has begun and has no proof yet. The first generation is no rotation.
+fn is_unfinished(record: &Rotation) -> bool {
+    record.verified.max(1) < record.begun
+}
+
+/// The GeneratorStates that pods may need because of such a rotation.
+fn unsettled(record: &Rotation) -> BTreeSet<String> {
+    let open = record.generations.iter().filter(|it| is_unfinished(record) && it.number <= record.begun);
+    open.flat_map(|it| it.states.clone()).collect()
+}
+
+/// Whether one more credential would exceed [`MAX_LIVE`].
+fn is_full(record: &Rotation) -> bool {
+    let live = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+    MAX_LIVE <= BTreeSet::from_iter(live.map(|it| &it.states).filter(|it| !it.is_empty())).len()
+}

@@ -1,0 +1,88 @@
+//! The events and the log lines about credentials.
+
+use coffer_model::annotations::history::Entry;
+use coffer_model::annotations::login::CHECK;
+use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_runtime::api::ObjectKey;
+use coffer_runtime::events::{Reference, Severity};
+
+use crate::api::object;
+use crate::context::shared::Shared;
+use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::record::GENERATOR_STATES;
+use crate::credential::ledger::stored::StoredState;
+use crate::credential::plan::{Action, Hold};
+
+impl Owner<'_> {
+    /// Call it once `after` is stored, so that nothing is said twice.
+    pub(crate) fn announce(&self, before: &Rotation, after: &Rotation) {
+        if after.stuck && !before.stuck {
+            self.event(Severity::Warning, "RotationStuck", &after.obstacle);
+        }
+        let Some((current, entry)) = after.current().zip(after.history.last()) else { return };
+        let Entry { generation, trigger, restarts, outcome, .. } = *entry;
+        let ObjectKey { namespace, name } = &self.object.key;
+
+        if before.current().is_none_or(|it| it.number != generation) {
+            let state = current.states.join(",");
+            tracing::info!(
+                namespace,
+                name,
+                secret = after.target,
+                generation,
+                ?trigger,
+                state,
+                "credential delivered"
+            );
+            if !current.states.is_empty() && !current.logged_in && current.restores.is_none() {
+                let text = format!(
+                    "no login check has tested generation {generation}, so only the readiness of pods protects a rotation. \
+                     The annotation {CHECK} adds one"
+                );
+                self.event(Severity::Warning, "CredentialUntested", text);
+            }
+        }
+
+        if after.stage == Stage::Finished
+            && !matches!(before.stage, Stage::Issuing | Stage::Finished)
+            && 1 < generation
+        {
+            tracing::info!(namespace, name, generation, restarts, ?outcome, "rotation finished");
+            let gap = if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
+            let text = format!("nobody holds a value from before generation {generation}{gap}");
+            self.event(Severity::Normal, "RotationFinished", text);
+        }
+    }
+}
+
+/// Reports the holds of an owner without a rotation that a person would not expect.
+pub(crate) fn revocation_waits(shared: &Shared, owner: &Reference, state: &str, action: &Action) {
+    let cause = match action {
+        Action::Keep(Hold::Stale(stale), _) => format!(" while {stale}"),
+        Action::Keep(Hold::Reader { target: reader, who, .. }, _) => {
+            tracing::info!(namespace = owner.namespace, state, %reader, "a replaced credential stays valid for a reader");
+            format!(", because {who} may have it and was not refreshed since it was replaced")
+        }
+        _ => return,
+    };
+    let message = format!("the credential of GeneratorState {state} stays valid{cause}");
+    shared.recorder.record(owner, Severity::Normal, "RevocationWaits", &message);
+}
+
+/// Reports that a record has gone while its credential may be valid.
+pub(crate) fn abandoned(stored: &StoredState<'_>, why: &str) {
+    let StoredState { shared, key, spec, .. } = stored;
+    let kind = spec.resource["kind"].as_str().unwrap_or_default();
+    let id = &spec.state;
+    tracing::error!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it by hand once nothing uses it");
+    // A copy normally ends with a drill, and its original keeps the credential.
+    if !stored.record.is_copy {
+        shared.metrics.rotations.abandoned(shared.clock.now());
+    }
+
+    // A namespace that is being deleted accepts no event.
+    let place = ObjectKey::new(&shared.settings.own_namespace, &key.name);
+    let message = format!("the {kind} {id} of namespace {} may stay valid: {why}", key.namespace);
+    let about = object::reference(&GENERATOR_STATES, &place, &stored.record.uid);
+    shared.recorder.record(&about, Severity::Warning, "CredentialAbandoned", message);
+}

@@ -1,0 +1,227 @@
+//! Drives the plan for an ExternalSecret that retires its credentials when they are unused.
+//!
+//! A step runs inside the ExternalSecret's reconcile, so no refresh or undo comes between its reads and its writes.
+
+use std::collections::BTreeMap;
+
+use coffer_model::annotations::credentials::{Credentials, Term};
+use coffer_model::annotations::rotation::{Rotation, Undone};
+use coffer_model::secret::Secret;
+use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_runtime::events::Severity;
+use coffer_types::time::Timestamp;
+
+use super::act::searches::{self, Searches};
+use super::act::undo::TargetWriter;
+use super::ledger::companion::{self, Companion, Failure};
+use super::ledger::owner::Owner;
+use super::ledger::{self, Ledger};
+use super::plan::by_age::Reserved;
+use super::plan::when_unused::{self, Refreshes, RotationFacts};
+use super::plan::{self, Observed, Occasion, Plan, history};
+use crate::generated::provenance::Provenance;
+
+/// The result of one step.
+#[derive(Default)]
+pub(crate) struct Step {
+    /// Those of the target.
+    pub(crate) credentials: Credentials,
+    /// By the name of the GeneratorState.
+    pub(crate) terms: BTreeMap<String, Term>,
+    pub(crate) record: Option<Rotation>,
+    /// The values that were undone, and that only a request delivers again.
+    pub(crate) undone: Option<Undone>,
+    /// When it becomes urgent or stuck.
+    pub(crate) deadlines: Vec<Timestamp>,
+    /// Why the values must not be replaced now.
+    pub(crate) hold: Option<String>,
+    /// Whether the companion cannot be written. No event tells when it can.
+    pub(crate) is_blocked: bool,
+    /// What pods may hold because a rotation is unfinished, even if the annotation is gone.
+    pub(crate) reserved: Reserved,
+}
+
+/// One ExternalSecret, with what its controller lends to a step.
+pub(crate) struct Rotator<'a> {
+    pub(crate) owner: Owner<'a>,
+    pub(crate) searches: &'a Searches,
+    pub(crate) writer: &'a dyn TargetWriter,
+    pub(crate) refreshes: Refreshes,
+}
+
+impl Rotator<'_> {
+    /// Only reads the terms.
+    pub(crate) async fn without_rotation(&self, target: Option<Secret>) -> Result<Step, ApiError> {
+        let key = &self.owner.object.key;
+        self.searches.end(key);
+        let credentials = target.and_then(|it| Credentials::of(&it.metadata, &key.name)).unwrap_or_default();
+        let renewed = credentials.entries.values().filter(|it| it.term.is_some_and(|term| !term.is_final()));
+        let ledger = Ledger::read_named(self.owner, renewed.map(|it| it.state.clone()).collect()).await?;
+        Ok(Step { terms: ledger.terms(), credentials, ..Step::default() })
+    }
+
+    /// Takes the next step. Unless the owner rotates, it only keeps the record true for as long as that is needed.
+    pub(crate) async fn rotate(&mut self, target: Option<Secret>) -> Result<Step, ApiError> {
+        let Owner { shared, object, policy, .. } = self.owner;
+        let existing = shared.api.get::<Secret>(&SECRETS, &companion::key(object)).await?;
+        let has_delivered =
+            object.is_bound() || target.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
+        let result = match existing.as_ref().map(Companion::read).transpose() {
+            Ok(None) if !policy.rotates() => return self.without_rotation(target).await,
+            Ok(None) if !has_delivered => {
+                self.owner.confirm(&mut Ledger::default(), None, false, &self.refreshes.withheld).await?;
+                return self.without_rotation(target).await;
+            }
+            Ok(companion) => {
+                self.step(companion.unwrap_or_default(), existing.as_ref(), target.clone()).await
+            }
+            Err(why) => Err(Failure::Lasting(why.to_owned())),
+        };
+        match result {
+            Ok(step) => Ok(step),
+            Err(Failure::Passing(error)) => Err(error),
+            Err(Failure::Lasting(why)) => self.blocked(existing.as_ref(), target, &why).await,
+        }
+    }
+
+    /// `existing` is the Secret from which `companion` was read.
+    async fn step(
+        &mut self,
+        mut companion: Companion,
+        existing: Option<&Secret>,
+        mut target: Option<Secret>,
+    ) -> Result<Step, Failure> {
+        let owner = self.owner;
+        let Owner { shared, object, spec, policy } = owner;
+        let stored = companion.record.clone();
+        history::count_restarts(&mut companion.record, self.searches.restarted(&object.key, &stored));
+
+        // The ledger. No refresh renews the target's hash while an undo is in force.
+        let is_delivered = object.is_bound()
+            && target.as_ref().is_some_and(|it| self.refreshes.is_intact || companion.undone(it).is_some());
+        let is_followed = self.follow(&mut companion, target.as_mut(), is_delivered).await?;
+        let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
+        let credentials = target.as_ref().and_then(|it| Credentials::of(&it.metadata, &object.key.name));
+        let named = credentials.as_ref();
+        let mut ledger = Ledger::read(owner, companion, named).await?;
+        owner
+            .confirm(&mut ledger, named, is_followed, &self.refreshes.withheld)
+            .await
+            .map_err(Failure::Passing)?;
+        if !policy.is_annotated && undone.is_none() && !when_unused::needs_companion(&ledger) {
+            self.searches.end(&object.key);
+            companion::delete(owner, existing).await?;
+            return Ok(Step { credentials: credentials.unwrap_or_default(), ..Step::default() });
+        }
+
+        // The facts and the plan.
+        let observation = owner.observe(&ledger, (target.as_ref(), named), &self.refreshes.undelivered).await;
+        let (seen, unlisted) = observation.map_err(Failure::Passing)?;
+        let subject = |record: &Rotation| searches::subject(owner, record, &unlisted);
+        let report =
+            self.searches.report(owner, &ledger.companion.record, subject(&ledger.companion.record).as_ref());
+        let sessions = match report.as_ref().is_ok_and(|it| it.proof.is_some()) {
+            true => Box::pin(owner.open_sessions(&ledger.companion)).await.map_err(Failure::Passing)?,
+            false => None,
+        };
+        let is_isolated = shared.is_isolated(&object.key.namespace);
+        let facts = RotationFacts {
+            object,
+            spec,
+            policy,
+            stored: &stored,
+            named,
+            is_delivered,
+            is_isolated,
+            report,
+            sessions,
+            refreshes: &self.refreshes,
+        };
+        let observed = Observed { occasion: Occasion::Rotation(&facts), credentials: seen };
+        let Plan { actions, rotation: next } = plan::plan(&ledger, &observed, shared.clock.now());
+
+        // The record is stored first, so that no undo can restore what the actions revoke.
+        ledger.companion.record = next.record;
+        ledger.companion.store(shared, object, existing).await?;
+        let record = &ledger.companion.record;
+        owner.announce(&stored, record);
+        for (reason, message) in next.warnings {
+            owner.event(Severity::Warning, reason, message);
+        }
+        for (name, action) in actions {
+            ledger::write(&shared.api, &owner.beside(&name), action.edits())
+                .await
+                .map_err(Failure::Passing)?;
+        }
+        self.searches.run(owner, record, subject(record).filter(|_| next.search));
+        Ok(Step {
+            credentials: credentials.unwrap_or_default(),
+            terms: ledger.terms(),
+            record: Some(ledger.companion.record),
+            undone,
+            deadlines: next.wake,
+            hold: next.hold,
+            is_blocked: false,
+            reserved: next.reserved,
+        })
+    }
+
+    /// Makes what the target has the current generation, and carries out a requested undo. Returns false if the target
+    /// is missing or has values that no refresh has written.
+    async fn follow(
+        &mut self,
+        companion: &mut Companion,
+        target: Option<&mut Secret>,
+        is_delivered: bool,
+    ) -> Result<bool, Failure> {
+        let owner = self.owner;
+        let request = companion.undo.clone();
+        // The values of a predecessor or from a backup are about to be replaced, and pods may have them.
+        let is_generated =
+            |secret: &Secret| Provenance::of(secret, owner.object).is_some_and(|it| it.is_in(secret));
+        let target = target.filter(|it| is_delivered || is_generated(it));
+        let is_followed = target.is_some();
+        if let Some(target) = target {
+            let stored = companion.record.current().map(|it| it.number);
+            owner.follow(companion, target).await?;
+            // The values that an undo replaces have to be stored first.
+            let is_stored = companion.record.current().map(|it| it.number) == stored;
+            if let Some(request) = companion.undo.take_if(|_| is_stored && is_delivered)
+                && let Some(restored) = owner.undo(self.writer, (companion, &request), target).await?
+            {
+                *target = restored;
+                self.refreshes.undelivered.clear();
+                owner.follow(companion, target).await?;
+            }
+        }
+        if let Some(request) = request {
+            companion.note_undo(owner.object, &request);
+        }
+        Ok(is_followed)
+    }
+
+    /// Holds the refreshes, because the values that they would replace cannot be recorded.
+    async fn blocked(
+        &self,
+        existing: Option<&Secret>,
+        target: Option<Secret>,
+        why: &str,
+    ) -> Result<Step, ApiError> {
+        let hold = format!(
+            "the present values cannot be kept in Secret {}: {why}",
+            companion::key(self.owner.object).name
+        );
+        self.owner.event(Severity::Warning, "RotationBlocked", &hold);
+        let stored = existing.and_then(|it| Companion::read(it).ok());
+        // An undo outlasts the annotation, also if its record cannot be read or is not written yet.
+        let is_undoing = existing.and_then(companion::undo_request).is_some();
+        let is_blocked = self.owner.policy.rotates() || is_undoing || stored.is_none();
+        Ok(Step {
+            undone: stored.zip(target.as_ref()).and_then(|(it, target)| it.undone(target).cloned()),
+            hold: is_blocked.then_some(hold),
+            is_blocked,
+            reserved: Reserved::All,
+            ..self.without_rotation(target).await?
+        })
+    }
+}

@@ -864,6 +864,7 @@ webhooks:
         apiVersions: [v1]
         resources: [externalsecrets]
         operations: [CREATE, UPDATE]
+        scope: "*"
 ---
 # Source: coffer/templates/webhook.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -891,6 +892,7 @@ webhooks:
         apiVersions: [v1]
         resources: [secretstores]
         operations: [CREATE, UPDATE]
+        scope: "*"
   - name: validate.clustersecretstore.external-secrets.io
     admissionReviewVersions: [v1]
     sideEffects: None
@@ -906,3 +908,4 @@ webhooks:
         apiVersions: [v1]
         resources: [clustersecretstores]
         operations: [CREATE, UPDATE]
+        scope: "*"

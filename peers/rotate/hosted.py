@@ -1,6 +1,7 @@
 """Gives local servers the restrictions that docs/rotation/managed-databases.md lists. It calls no hosted service."""
 
 import json
+import re
 import secrets
 import subprocess
 from collections.abc import Sequence
@@ -144,6 +145,50 @@ def account_privileges(api: str, server: Server) -> None:
         emergency(team)
 
 
+def statements(page: str, heading: str) -> str:
+    """The first block of SQL below a heading of the manual."""
+    text = (Path(__file__).resolve().parents[2] / "docs/rotation" / page).read_text()
+    return str(re.findall(r"```sql\n(.*?)```", text.partition(f"# {heading}\n")[2], re.DOTALL)[0])
+
+
+def first_user(api: str, server: Server) -> None:
+    """An application leaves the server's first user by the statements of the guides, which no superuser runs."""
+    first = {"username": "first", "password": secrets.token_hex(12), "database": "shop"}
+    server.query(f"""CREATE ROLE first LOGIN CREATEROLE CREATEDB PASSWORD '{first["password"]}';
+        GRANT pg_signal_backend TO first WITH ADMIN OPTION""")
+    server.query("CREATE DATABASE shop; CREATE DATABASE blog", first | {"database": "postgres"})
+    schema = """CREATE EXTENSION citext; CREATE TYPE size AS ENUM ('s'); CREATE TABLE orders (id serial, size size);
+        CREATE SCHEMA reports; CREATE VIEW reports.orders AS TABLE orders;
+        CREATE FUNCTION reports.total() RETURNS bigint RETURN (SELECT count(*) FROM reports.orders)"""
+    server.query(schema, first)
+    order = "INSERT INTO orders (size) VALUES ('s'); SELECT reports.total()"
+
+    with Team(api, server, "first") as team:
+        team.create("Secret", "db", stringData=first)
+        team.configure(role="first", database="shop")
+        team.add_external_secret()
+        team.reports("The server's first user")
+        assert team.login() == first
+
+        server.query(statements("managed-databases.md", "The server's first user"), first)
+        assert server.query(order, first) == ["1"]
+        assert server.query("SELECT datname FROM pg_database WHERE datdba = 'shop'::regrole") == ["shop"]
+
+        administrator = {"username": "coffer", "password": secrets.token_hex(12)}
+        server.query(statements("databases.md", "PostgreSQL").replace("...", administrator["password"]), first)
+        team.send("PATCH", "Secret", "admin", {"stringData": administrator})
+        team.role = "shop"
+        team.configure(role="shop")
+        team.next_login(first)
+        migration = "ALTER TABLE orders ADD note citext; ALTER TYPE size ADD VALUE 'm'; CREATE TABLE items ()"
+        server.query(migration, team.settle())
+
+        server.query("ALTER ROLE first PASSWORD 'another'", first)
+        assert server.query(f"DROP TABLE items; {order}", rotate(team)) == ["2"]
+        emergency(team)
+        team.check_secrecy()
+
+
 def password_format(api: str, server: Server) -> None:
     """With `plain`, the server hashes the password itself, which its own number of iterations shows. That needs TLS."""
     with Team(api, server, "plain") as team:
@@ -255,7 +300,7 @@ def upgrade(api: str, server: Server) -> None:
 # The last case of each server replaces that server or its certificate.
 CASES = {
     "postgres": [bitnami, pgbouncer, upgrade],
-    "postgres-18": [password_format, username_suffix, verify_ca],
+    "postgres-18": [first_user, password_format, username_suffix, verify_ca],
     "mariadb": [bitnami, privileges, account_privileges, verify_ca],
     "mysql": [bitnami, privileges, account_privileges, verify_ca],
 }

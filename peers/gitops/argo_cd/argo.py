@@ -129,7 +129,8 @@ class Application:
         body["spec"]["source"] = self.source | {"targetRevision": revision}
         body["spec"]["syncPolicy"] = {"syncOptions": self.options}
         if send(self.cluster, "GET", self.path):
-            send(self.cluster, "PATCH", self.path, body)
+            # As Argo CD's API does, or the results of the last sync would count for this one.
+            send(self.cluster, "PATCH", self.path, body | {"status": {"operationState": None}})
         else:
             send(self.cluster, "POST", f"{API}/applications", body)
 

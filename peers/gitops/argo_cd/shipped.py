@@ -99,11 +99,13 @@ def health(app: Application) -> None:
 
     app.send("POST", "configmaps", {"metadata": {"name": "copy"}, "data": app.values("db")})
     run(COFFER, "rotate", "es/db", f"--namespace={app.name}")
-    check("Stalled", "CopyHasOldValue", "Degraded")
+    check("Reconciling", "InProgress", "Progressing")
+    app.kubectl("annotate", "es/db", "coffer.dev/paused=true")
+    check("Stalled", "Paused", "Degraded")
     app.sync(generator(), rotating)
 
     app.send("DELETE", "configmaps/copy")
-    check("Reconciling", "InProgress", "Progressing")
+    app.kubectl("annotate", "es/db", "coffer.dev/paused-")
     check("Ready", "Rotated", "Healthy")
     app.kubectl("annotate", "es/db", "coffer.dev/paused=true")
     check("Ready", "Paused", "Suspended")

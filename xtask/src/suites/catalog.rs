@@ -120,7 +120,7 @@ pub(super) const SUITES: &[Suite] = &[
     },
     Suite {
         arguments: "gitops",
-        method: "a debug binary's image and chart from a local registry, on kubelet 1.37.2, with Flux's two controllers, OpenBao and PostgreSQL 15",
+        method: "a debug binary's image and chart from a local registry, on kubelet 1.37.2, with Flux's two controllers, OpenBao and PostgreSQL 15; Argo CD 3.4.3 without a kubelet",
         package: Some("coffer"),
         paths: &["deploy", "peers", "docs/rotation", "examples"],
     },

@@ -152,6 +152,43 @@ fn a_selector_chooses_the_namespaces_of_rotations() {
 }
 
 #[test]
+fn kinds_that_cannot_be_listed_show_in_a_dry_run_and_can_be_waived_or_skipped() {
+    let table = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&table, "skip: [{group: example.com, kind: Gadget}]").expect("written");
+    let skipping = format!("--rotation-reference-table={}", table.path().display());
+    let waiver = "--rotation-acknowledged-holders=List/widgets.example.com";
+    let up = Up::with_password(&["--rotation-settling-time=1s", waiver, &skipping]);
+
+    // A list in the preferred version needs a conversion, whose webhook is down.
+    let client = json!({"url": format!("https://127.0.0.1:{}", free_port())});
+    let webhook = json!({"clientConfig": client, "conversionReviewVersions": ["v1"]});
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let versions =
+        ["v1", "v2"].map(|it| json!({"name": it, "served": true, "storage": it == "v1", "schema": schema}));
+    for (kind, plural) in [("Widget", "widgets"), ("Gadget", "gadgets")] {
+        let name = format!("{plural}.example.com");
+        let names = json!({"kind": kind, "plural": plural});
+        let spec = json!({"group": "example.com", "scope": "Cluster", "names": names, "versions": versions});
+        up.create("apiextensions.k8s.io/v1", "CustomResourceDefinition", &name, json!({"spec": spec}));
+        let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}");
+        let serves = |path: &str, text: &str| up.get(path).to_string().contains(text);
+        until("the kind", || {
+            (serves("/apis", "example.com") && serves("/apis/example.com/v1", plural)).then_some(())
+        });
+        up.create("example.com/v1", kind, "one", json!({}));
+        up.patch(&path, &json!({"spec": {"conversion": {"strategy": "Webhook", "webhook": webhook}}}));
+    }
+    until("both kinds in the dry run", || {
+        let plan = up.run("rotate es/db --dry-run").stdout;
+        (plan.contains(waiver) && plan.contains("List/gadgets.example.com")).then_some(())
+    });
+    up.check("rotate es/db --wait", 0, "");
+
+    std::fs::write(&table, "skips: []").expect("written");
+    up.check(&format!("operator {skipping}"), 2, "unknown field `skips`");
+}
+
+#[test]
 fn a_rotation_needs_a_running_operator_for_its_namespace() {
     let up = Up::with_password(&["--rotation-namespaces=other"]);
     up.check("rotate es/db --dry-run", 1, MISSING);

@@ -75,6 +75,35 @@ fn the_chart_passes_lint_and_has_the_binarys_version() {
 }
 
 #[test]
+fn the_values_for_each_platform_take_effect() {
+    let pods = |platform: &str| {
+        let others = "strictValues=true,monitor.create=true,restarter.create=true";
+        let mut objects = render(&format!("--values=deploy/platforms/{platform}.yaml --set={others}"));
+        objects.retain(|it| it["kind"] == "Deployment");
+        assert_eq!(objects.len(), 5);
+        objects.into_iter().map(|it| it["spec"]["template"]["spec"].to_string())
+    };
+    assert!(pods("openshift").all(|it| !it.contains("runAsUser") && !it.contains("fsGroup")));
+    assert!(pods("fargate").all(|it| !it.contains("10250")));
+    assert!(pods("autopilot").all(|it| it.contains("requests")));
+}
+
+#[test]
+fn the_operator_gets_the_reference_table() {
+    let objects =
+        render("--set=rotations.namespaces={shop},rotations.referenceTable.skip[0].group=example.com");
+    assert_eq!(
+        find(&objects, "ConfigMap", "coffer-references")["data"]["table.yaml"],
+        "skip:\n- group: example.com"
+    );
+    let operator = find(&objects, "Deployment", "coffer");
+    assert!(arguments(operator).contains(&"--rotation-reference-table=/etc/coffer/references/table.yaml"));
+    let pod = &operator["spec"]["template"];
+    assert_eq!(pod["spec"]["volumes"][0]["configMap"]["name"], "coffer-references");
+    assert!(pod["metadata"]["annotations"]["checksum/references"].is_string());
+}
+
+#[test]
 fn the_plain_manifests_are_current() {
     let committed = std::fs::read_to_string(pages::path("deploy/manifests/coffer.yaml")).expect("a file");
     let (_, manifests) = committed.split_once('\n').expect("a header");

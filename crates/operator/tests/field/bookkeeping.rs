@@ -111,6 +111,18 @@ async fn a_target_without_an_owner_is_never_claimed() {
     assert_eq!(synced(json!({}), &tracked, &json!({})).await, json!({LABEL: "shop", TRACKING_ID: ID}));
 }
 
+#[test]
+fn a_pushed_secret_is_never_claimed() {
+    for (metadata, expected) in cases() {
+        let mut metadata = serde_json::from_value(metadata).unwrap();
+        coffer_resolver::bookkeeping::prepare_copy(&mut metadata);
+        assert_eq!(
+            Json::from_iter(metadata.labels.into_iter().chain(metadata.annotations).flatten()),
+            expected
+        );
+    }
+}
+
 #[tokio::test]
 async fn a_template_gets_what_it_states_and_the_protection_of_its_label() {
     let metadata = json!({"labels": {LABEL: "shop"}, "annotations": {"helm.sh/hook": "test"}});

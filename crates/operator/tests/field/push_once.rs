@@ -223,3 +223,28 @@ async fn an_edit_writes_over_a_rotated_value_and_keeps_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_upgrade_pushes_nothing_for_an_annotation_that_used_to_be_a_request() {
+    let test = Pushing::new();
+    let mut object = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
+    object["metadata"]["annotations"] = json!({"link.argocd.argoproj.io/runbook": "1"});
+    let (stop, task) = test.start().await;
+    test.apply("p", object.clone()).await;
+    stop.cancel();
+    task.await.unwrap();
+
+    object["spec"].as_object_mut().unwrap().remove("deletionPolicy");
+    let digest = |annotations: &Json| {
+        coffer_model::hash::json_hash(&json!([annotations, object["spec"]]))[..8].to_owned()
+    };
+    let status = test.get("p")["status"].to_string();
+    let earlier = status.replace(&digest(&json!({})), &digest(&object["metadata"]["annotations"]));
+    assert_ne!(earlier, status);
+    edit(&test, |it| it["status"] = serde_json::from_str(&earlier).unwrap()).await;
+
+    test.source("3");
+    test.start().await;
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+}

@@ -69,6 +69,7 @@ webhooks:
         apiVersions: [v1]
         resources: [{{ . }}s]
         operations: [CREATE, UPDATE]
+        scope: "*"
   {{- end }}
 {{- end }}
 {{- end }}

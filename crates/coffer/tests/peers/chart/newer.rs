@@ -383,3 +383,27 @@ fn an_operator_that_may_only_update_esos_crds_starts_with_a_warning() {
     operator.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains(" serves ")));
     assert_eq!(operator.log().matches("Warning: cannot install the CRD").count(), 4, "{}", operator.log());
 }
+
+#[test]
+fn under_argo_cd_the_crds_are_stable_and_coffers_own_are_strict() {
+    let flags = "--set=installCRDs=true --show-only=templates/crds.yaml \
+                 --api-versions=apiextensions.k8s.io/v1/CustomResourceDefinition";
+    let first = succeeds(template(flags));
+    let installed = "generators.coffer.dev/v1alpha1/DatabaseLogin,external-secrets.io/v1/ExternalSecret";
+    assert!(first == succeeds(template(&format!("{flags},{installed}"))));
+
+    let crds = documents(&first);
+    for (name, path, is_open) in [
+        ("databaselogins.generators.coffer.dev", "", false),
+        (
+            "clustergenerators.generators.external-secrets.io",
+            "/properties/generator/properties/databaseLoginSpec",
+            false,
+        ),
+        ("externalsecrets.external-secrets.io", "", true),
+    ] {
+        let path = format!("/spec/versions/0/schema/openAPIV3Schema/properties/spec{path}");
+        let schema = find(&crds, "CustomResourceDefinition", name).pointer(&path).expect("a schema");
+        assert_eq!(schema["x-kubernetes-preserve-unknown-fields"] == true, is_open, "{name}");
+    }
+}

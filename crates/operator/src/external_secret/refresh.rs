@@ -465,8 +465,7 @@ impl Refresh<'_> {
         observed.own = controller.remember(object, |memory| memory.own.clone());
         observed.undone = standing.undone.as_ref().filter(|it| {
             matches!(why, Why::Due | Why::Expiring)
-                || why != Why::NeverSynced
-                    && crate::api::requests::is_served(&companion::request_digest(object), &it.request)
+                || why != Why::NeverSynced && companion::stays_undone(object, it)
         });
         let (decision, target) = (decide(&observed, product), observed.target);
         let mut decision = match decision {

@@ -19,7 +19,7 @@ use serde::de::IgnoredAny;
 
 use super::owner::Owner;
 use crate::api::denial::{is_denial, without_rendered_text};
-use crate::api::object::{controller_reference, is_no_request};
+use crate::api::object::{controller_reference, is_no_request, was_request};
 use crate::api::requests;
 use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::internal;
@@ -36,16 +36,27 @@ pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
 }
 
 /// Changes with each edit of `owner` that asks for undone values. A label, a setting or a deployment tool does not.
-pub(crate) fn request_digest(owner: &ExternalSecret) -> String {
+fn request_digest(owner: &ExternalSecret) -> String {
+    digest_with(owner, |_| false)
+}
+
+/// Whether no edit of `owner` has asked for the `undone` values, which an earlier release may have recorded.
+pub(crate) fn stays_undone(owner: &ExternalSecret, undone: &Undone) -> bool {
+    [request_digest(owner), digest_with(owner, was_request)]
+        .iter()
+        .any(|it| requests::is_served(it, &undone.request))
+}
+
+fn digest_with(owner: &ExternalSecret, also_counts: fn(&str) -> bool) -> String {
     let mut annotations = owner.annotations.clone();
-    annotations.retain(|name, _| !is_no_request(name) && name != NOTIFIED);
+    annotations.retain(|name, _| also_counts(name) || !is_no_request(name) && name != NOTIFIED);
     requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
 }
 
 /// The undo that keeps values out of `target`, unless an edit of `owner` has asked for them since.
 pub(crate) fn undo_in_force(owner: &ExternalSecret, companion: &Secret, target: &Secret) -> Option<Undone> {
     let undone = Companion::read(companion).ok()?.undone(target).cloned();
-    undone.filter(|it| requests::is_served(&request_digest(owner), &it.request))
+    undone.filter(|it| stays_undone(owner, it))
 }
 
 /// The undo that a companion requests, also if its record cannot be read.

@@ -4,7 +4,7 @@ import base64
 import json
 import os
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -110,8 +110,14 @@ class Application:
         data = (self.send("GET", f"secrets/{secret}") or {}).get("data", {})
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
-    def sync(self, *objects: Json, health: str = "Healthy") -> None:
-        """Commits these objects and syncs with pruning, without a retry. An empty `health` accepts any."""
+    def sync(self, *objects: Json) -> None:
+        """Applies these objects, which have to be healthy and in sync then."""
+        self.apply(*objects)
+        until("it is healthy", lambda: self.status()["health"].get("status") == "Healthy", BLOCKED_SECONDS)
+        self.check_in_sync()
+
+    def apply(self, *objects: Json) -> None:
+        """Commits these objects and syncs with pruning, without a retry."""
         (self.repository / "objects.yaml").write_text("\n---\n".join(map(json.dumps, objects)))
         git = ["git", "-C", str(self.repository), "-c", "user.name=suite", "-c", "user.email=suite@example.com"]
         run(*git, "add", "--all")
@@ -137,8 +143,6 @@ class Application:
         until("the sync has ended", self.has_ended, BLOCKED_SECONDS)
         result = self.status()["operationState"]
         assert result["phase"] == "Succeeded", result
-        until(f"it is {health}", lambda: health in ("", self.status()["health"].get("status")), BLOCKED_SECONDS)
-        self.check_in_sync()
 
     def status(self) -> Json:
         return dict(send(self.cluster, "GET", self.path).get("status", {}))
@@ -156,6 +160,9 @@ class Application:
         """Has Argo CD render and compare again."""
         send(self.cluster, "PATCH", self.path, {"metadata": {"annotations": {"argocd.argoproj.io/refresh": "hard"}}})
         until("it has compared", lambda: not send(self.cluster, "GET", self.path)["metadata"].get("annotations"))
+        # Its cache of the cluster can be behind. No sync is automatic, so a real difference stays.
+        with suppress(AssertionError):
+            until("it is in sync", lambda: self.status()["sync"]["status"] == "Synced", BLOCKED_SECONDS)
         status = self.status()
         different = [f"{it['kind']}/{it['name']}" for it in status["resources"] if it.get("status") == "OutOfSync"]
         assert status["sync"]["status"] == "Synced", (different, status.get("conditions"))

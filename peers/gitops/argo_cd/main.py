@@ -63,9 +63,11 @@ def start_cluster(stack: ExitStack, name: str, has_crds: bool) -> Cluster:
 def run_shipped(parts: list[str], apply: str) -> list[bool]:
     with ExitStack() as stack:
         cluster = start_cluster(stack, apply, has_crds="chart" not in parts)
-        argo.start(stack, cluster, {})
-        cases = [it for it in [shipped.chart, shipped.examples] if it.__name__ in parts]
-        return [passes(f"{it.__name__}, {apply}-side apply", partial(it, cluster, apply)) for it in cases]
+        results = []
+        for case in [it for it in [shipped.chart, shipped.examples] if it.__name__ in parts]:
+            with ExitStack() as own:
+                results.append(passes(f"{case.__name__}, {apply}-side apply", partial(case, own, cluster, apply)))
+        return results
 
 
 def run_sequences(cluster: Cluster, tracking: str) -> list[bool]:

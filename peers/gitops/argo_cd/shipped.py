@@ -5,10 +5,11 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import yaml
-from argo import HEALTH, ROOT, Application, Json, send
+from argo import HEALTH, ROOT, Application, Json, send, start
 from lab import COFFER, Cluster
 from machine import run, until
 from sequences import generator, password
@@ -16,7 +17,7 @@ from sequences import generator, password
 APPLIES = {"client": [], "server": ["ServerSideApply=true"]}
 
 
-def chart(cluster: Cluster, apply: str) -> None:
+def chart(stack: ExitStack, cluster: Cluster, apply: str) -> None:
     """The first sync into a cluster without the CRDs leaves nothing to sync, and Coffer's own kinds are strict."""
     app = Application(cluster, f"chart-{apply}")
     shutil.copytree(ROOT / "deploy/charts/coffer", app.repository / "chart")
@@ -27,18 +28,26 @@ def chart(cluster: Cluster, apply: str) -> None:
     }
     app.source |= {"path": "chart", "helm": {"valuesObject": values}}
     app.options = APPLIES[apply]
-    app.sync(health="")
+    # The webhook has no pod here.
+    stack.callback(app.kubectl, "delete", "validatingwebhookconfigurations", "--all")
+    with ExitStack() as first:
+        start(first, cluster, {})
+        app.apply()
 
     # The certcontroller writes these fields.
     app.send("PATCH", f"secrets/{app.name}-coffer-webhook", {"stringData": {"tls.crt": "example"}})
     bundle = [{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "Y2E="}]
     app.kubectl("patch", "validatingwebhookconfiguration/secretstore-validate", "--type=json", "-p", json.dumps(bundle))
+
+    # A running controller reloads all schemas for each event of a CRD, which takes minutes. A new one does so once.
+    start(stack, cluster, {})
     app.check_in_sync()
 
     (login, *_) = (it for it in manifests() if it["kind"] == "DatabaseLogin")
     login["spec"]["privilege"] = ["SELECT"]
     path = f"/apis/{login['apiVersion']}/namespaces/{app.name}/databaselogins?fieldValidation=Strict"
     assert 'unknown field "spec.privilege"' in cluster.call(path, "POST", login)[1]["message"]
+    send(cluster, "PATCH", app.path, {"metadata": {"finalizers": None}})
     app.delete()
 
 
@@ -53,7 +62,7 @@ def manifests() -> Iterator[Json]:
                 yield found
 
 
-def examples(cluster: Cluster, apply: str) -> None:
+def examples(stack: ExitStack, cluster: Cluster, apply: str) -> None:
     """They name servers that do not exist, so no operator may run meanwhile."""
     app = Application(cluster, f"examples-{apply}")
     app.options = APPLIES[apply]
@@ -62,10 +71,9 @@ def examples(cluster: Cluster, apply: str) -> None:
     for number, example in enumerate(objects):
         example["metadata"].pop("namespace", None)
         example["metadata"]["name"] += f"-{number}"
-    app.sync(*objects, health="")
-    send(cluster, "PATCH", app.path, {"metadata": {"finalizers": None}})
-    app.delete()
-    app.kubectl("delete", "--wait=false", f"--filename={app.repository / 'objects.yaml'}")
+    start(stack, cluster, {})
+    app.apply(*objects)
+    app.check_in_sync()
 
 
 def assess(rotation: Json) -> str:

@@ -42,7 +42,9 @@ impl Search {
             inquiry.rereads_files,
         );
         options.rotation_start = Some(inquiry.since);
-        options.value_search = Some(Arc::new(ValueSearch::new(Vec::new()).with_issued(inquiry.issued)));
+        options.value_search = Some(Arc::new(
+            ValueSearch::new(Vec::new()).with_issued(inquiry.issued).ignoring(inquiry.ignored),
+        ));
         if inquiry.is_deleted {
             options.deleted = Some(inquiry.secret.clone());
             // An acknowledged holder takes a new value by itself, but here it gets none.

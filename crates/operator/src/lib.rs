@@ -114,6 +114,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         probes: Probes::new(health, config.metrics.clone(), clock.clone()),
         recorder,
         shared_administrators: Default::default(),
+        lockouts: Default::default(),
         signer: signer::Signer::new(config.random.clone(), key_namespace),
         idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
     });
@@ -212,6 +213,13 @@ fn controllers(
                     .sweeps
                     .clone()
                     .run(stop.clone(), move |work| sweeper::reconcile(swept.clone(), work))
+                    .boxed(),
+            ),
+            (
+                "generators",
+                stop.clone()
+                    .run_until_cancelled_owned(credentials.clone().follow_generators())
+                    .map(drop)
                     .boxed(),
             ),
             ("rotation", secrets.mirror.clone().run(stop.clone()).boxed()),

@@ -147,7 +147,8 @@ impl Judge<'_> {
             Warning => Verdict::Current,
         });
         let verdict = verdicts.max().unwrap_or(Verdict::Current);
-        let is_changing = !facts.under_way.is_empty() && !self.options.mode().waits();
+        let is_changing =
+            facts.under_way.iter().any(|it| it.standing != Standing::Current) && !self.options.mode().waits();
         let least = if is_changing { Standing::InProgress } else { Standing::Current };
         let standing = finding_standings.iter().copied().fold(least, Standing::max);
         let number = |noun| count(finding_standings.iter().filter(|it| **it == standing).count(), noun);

@@ -68,7 +68,7 @@ impl UnderWay {
         }
     }
 
-    /// `None` if the rotation has finished.
+    /// `None` if the rotation has finished, and needs no person.
     pub(crate) fn rotation(
         Companion { target, owner, rotation, .. }: &Companion,
         options: &Options,
@@ -78,7 +78,16 @@ impl UnderWay {
             || options.command("coffer rotate", &target.namespace, &[&format!("es/{owner}"), "--status"]);
         let subject = ObjectRef::new(kinds::EXTERNAL_SECRETS.kind, &target.namespace, owner);
         let since = rotation.started().filter(|_| Stage::Delivering < *stage).map(|it| it.as_second());
-        (*stage != Stage::Finished).then(|| Self {
+        if rotation.is_at_rest() {
+            // Everything has the current value, so this changes no verdict.
+            return (!rotation.stalled.is_empty()).then(|| Self {
+                standing: Standing::Current,
+                title: "rotation stalled",
+                message: rotation.stalled.clone(),
+                ..Self::default()
+            });
+        }
+        Some(Self {
             problem: stuck.then(|| Problem::new(ProblemKind::RotationStuck, Some(&subject), since)),
             standing: if *stuck { Standing::Stale } else { Standing::InProgress },
             title: if *stuck { "rotation stuck" } else { "rotation in progress" },

@@ -112,9 +112,22 @@ impl Display {
     }
 
     pub(crate) fn waiting(&mut self, obstacle: &str) -> Option<String> {
-        let is_new = std::mem::replace(&mut self.obstacle, obstacle.to_owned()) != obstacle;
+        let subject = without_ages(obstacle);
+        let is_new = std::mem::replace(&mut self.obstacle, subject.clone()) != subject;
         (is_new && !obstacle.is_empty()).then(|| format!("  {:<11} {}", self.stage, printable(obstacle)))
     }
+}
+
+/// The words of `text` without spans such as "12 s", which change while the obstacle stays the same.
+fn without_ages(text: &str) -> String {
+    let mut words = Vec::new();
+    for word in text.split([' ', '(', ')', ',', ';', ':', '.']) {
+        let is_unit = ["s", "min", "h", "day", "days"].contains(&word);
+        if words.pop_if(|last: &mut &str| is_unit && last.parse::<u64>().is_ok()).is_none() {
+            words.push(word);
+        }
+    }
+    words.join(" ")
 }
 
 fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
@@ -179,11 +192,20 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
         text += "\nNot checked: hand-made copies in other namespaces, because this one is isolated. \
                  An administrator finds them with coffer trace.";
     }
-    if let Some(keys) = remainder.map(|it| &it.unchanged_keys).filter(|it| !it.is_empty()) {
+    // Nobody expects a new host or port.
+    let table = coffer_trace::ReferenceTable::built_in();
+    let keys = Vec::from_iter(
+        remainder.iter().flat_map(|it| &it.unchanged_keys).filter(|key| !table.is_public(key)).cloned(),
+    );
+    if !keys.is_empty() {
         text += "\nThe values or credentials of these keys were not replaced, and are still in use: ";
         text += &printable(&keys.join(", "));
     }
     for generation in rotation.previous().iter().filter(|it| it.fate == Fate::Kept) {
+        if let Some(end) = generation.kept_until {
+            text +=
+                &format!("\nGeneration {} stays valid at least until {}.", generation.number, rfc3339(end));
+        }
         if let Some(deadline) = generation.deadline {
             text += &format!(
                 "\n{RETIRE_AFTER} revokes generation {} at {}.",
@@ -191,6 +213,12 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
                 rfc3339(deadline)
             );
         }
+    }
+    if !rotation.revoked_copies.is_empty() {
+        text += &format!(
+            "\nThese copies may still have a revoked value: {}",
+            printable(&rotation.revoked_copies.join(", "))
+        );
     }
     if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
         text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
@@ -211,7 +239,7 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
     };
     let text = match revoked(rotation) {
         Some(revoked) if not_revoked.is_empty() => {
-            format!("{found}, and the leases and tokens of {revoked} are revoked.")
+            format!("{found}, and the credentials of {revoked} are revoked.")
         }
         Some(revoked) => format!(
             "{found}. Coffer has revoked what it can of {revoked}, but nothing from: {}.",
@@ -223,6 +251,9 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
         None if delivers_earlier_credential(rotation) => {
             "Another source delivers the earlier credential, so it is still in use and stays valid."
                 .to_owned()
+        }
+        None if rotation.kept_until.is_some() => {
+            format!("{found}. Coffer keeps the earlier credential for an undo.")
         }
         None if is_foreign || not_revoked.is_empty() => format!("{found}. Coffer has revoked nothing."),
         None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),

@@ -38,6 +38,9 @@ pub struct Leftover {
     /// The date of its last use, if the server records that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_use: Option<String>,
+    /// Whether the server has no room for a new credential beside it and the current one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub takes_last_slot: bool,
     /// The `spec.state` of a GeneratorState that would revoke it.
     pub state: Json,
 }

@@ -6,6 +6,8 @@ use super::HASH_ANNOTATION;
 
 /// On an ExternalSecret: the server that has to accept new values before they are delivered.
 pub const CHECK: &str = "coffer.dev/check-login";
+/// On an ExternalSecret: a longer time between its periodic checks and surveys than the operator's, such as `6h`.
+pub const CHECK_INTERVAL: &str = "coffer.dev/check-interval";
 /// On a target: a [`Checked`] and the [`HASH_ANNOTATION`] of the values that it is about.
 pub const RESULT: &str = "coffer.dev/login-checked";
 /// The reason of the Ready condition while a credential that has logged in waits for its `deliveryDelay`.

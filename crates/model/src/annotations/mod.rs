@@ -7,6 +7,7 @@ pub mod login;
 pub mod refresh;
 pub mod report;
 pub mod rotation;
+pub mod server;
 pub(crate) mod time;
 
 /// The label of the Secrets that Coffer keeps for itself. Its value says what one holds.

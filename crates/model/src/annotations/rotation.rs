@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::{self, Credentials};
+use super::server::{EmergencyObstacle, Revocation};
 use super::{history, time};
 use crate::secret::SecretMap;
 
@@ -17,6 +18,8 @@ pub const RETIRE: &str = "coffer.dev/retire";
 pub const WHEN_UNUSED: &str = "when-unused";
 /// On an ExternalSecret: the time after which a replaced credential is revoked in spite of its holders, such as `72h`.
 pub const RETIRE_AFTER: &str = "coffer.dev/retire-after";
+/// On an ExternalSecret: the least time for which a replaced credential stays valid, such as `168h`.
+pub const KEEP_FOR: &str = "coffer.dev/keep-for";
 /// On an ExternalSecret, with the value "true": only an emergency refreshes, restarts or revokes anything.
 pub const PAUSED: &str = "coffer.dev/paused";
 /// On an ExternalSecret: the share of a credential's lifetime after which it is replaced, such as `67%`.
@@ -218,6 +221,15 @@ pub struct Generation {
     /// When [`RETIRE_AFTER`] will revoke it.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
+    /// While [`KEEP_FOR`] or its default keeps it valid, the end of that time.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub kept_until: Option<Timestamp>,
+    /// Whether it has a credential that passed a login check in an earlier generation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub inherits_check: bool,
+    /// For the first generation, when its values were generated.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub generated: Option<Timestamp>,
     /// When its successor was delivered. Earlier releases have not recorded that.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub replaced: Option<Timestamp>,
@@ -253,7 +265,7 @@ impl Generation {
             return self.restored_from;
         }
         let issued = self.credentials().and_then(|it| it.entries.values().map(|it| it.since).min());
-        issued.or((1 < self.number).then_some(self.delivered))
+        issued.or(self.generated).or((1 < self.number).then_some(self.delivered))
     }
 
     /// The start of the keys under which the companion has its values.
@@ -335,6 +347,27 @@ pub struct Rotation {
     /// The UIDs of the workloads that the unfinished rotation has restarted, so that each counts once.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub restarted: BTreeSet<String>,
+    /// If only [`KEEP_FOR`] or its default keeps earlier credentials valid, when the last of them is due.
+    #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
+    pub kept_until: Option<Timestamp>,
+    /// The seconds of [`KEEP_FOR`], which outlast the removal of [`RETIRE`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_for: Option<u64>,
+    /// Whether [`RETIRE`] was removed, and the rotations go on until the credentials from before have ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub leaving: bool,
+    /// The copies that held the rotation until the search began to ignore revoked values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub revoked_copies: Vec<String>,
+    /// The last revocations, from the oldest.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub revocations: Vec<Revocation>,
+    /// Why no emergency could run now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emergency_obstacle: Option<EmergencyObstacle>,
+    /// The message of the Rotation if that is stalled although no stage is left, for those who read only this record.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stalled: String,
     /// The latest rotations, from the oldest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<history::Entry>,
@@ -353,6 +386,7 @@ impl Rotation {
             (generation.annotations, generation.undone, generation.replaces) = Default::default();
         }
         self.restarted.clear();
+        self.revocations.clear();
         self
     }
 
@@ -369,6 +403,11 @@ impl Rotation {
     /// Whether nobody holds another generation than the current one.
     pub fn is_verified(&self) -> bool {
         self.current().is_some_and(|current| current.number == self.verified)
+    }
+
+    /// Whether the operator has nothing to do, except to revoke what it keeps for a time.
+    pub fn is_at_rest(&self) -> bool {
+        self.stage == Stage::Finished || self.stage == Stage::Retiring && self.kept_until.is_some()
     }
 
     /// When the first generation that is not verified was delivered.

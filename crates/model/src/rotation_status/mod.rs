@@ -2,12 +2,17 @@
 //!
 //! It has no value, no digest and no name from another namespace, so it copies no free text from that record.
 
+mod answer;
+mod emergency;
 mod reason;
 
 use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::answer::Detail;
+pub use self::answer::Question;
+pub use self::emergency::{Emergency, Shortfall};
 use self::reason::Reason;
 use crate::annotations::credentials::Leftover;
 use crate::annotations::rotation::{Fate, Generation, Rotation, Stage};
@@ -56,6 +61,8 @@ pub struct Status {
     /// The last 20 rotations, from the oldest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<history::Entry>,
+    #[serde(skip)]
+    detail: Detail,
 }
 
 /// One generation that may be valid.
@@ -113,6 +120,8 @@ pub struct Owner<'a> {
     pub is_paused: bool,
     /// Whether it has an edit or a request that the record does not reflect yet.
     pub is_pending: bool,
+    /// What its last emergency has left valid.
+    pub shortfall: Option<Shortfall>,
 }
 
 impl Status {
@@ -128,7 +137,7 @@ impl Status {
             failed: it.failed,
         }));
 
-        let is_waiting = owner.is_pending && !owner.is_paused && record.stage == Stage::Finished;
+        let is_waiting = owner.is_pending && !owner.is_paused && record.is_at_rest();
         let stage = if is_waiting { Stage::Issuing } else { record.stage };
         let reason = Reason::of(owner, record, stage);
         Self {
@@ -141,6 +150,14 @@ impl Status {
             next: record.next,
             credentials,
             history: record.history.clone(),
+            detail: Detail {
+                reason,
+                is_finished: record.stage == Stage::Finished,
+                is_stuck: record.stuck,
+                has_unconfirmed: !record.unconfirmed.is_empty(),
+                is_emergency_possible: record.emergency_obstacle.is_none(),
+                shortfall: owner.shortfall.clone(),
+            },
             ..Self::default()
         }
     }

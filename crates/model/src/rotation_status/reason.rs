@@ -1,8 +1,11 @@
 //! Why a rotation is not ready, and whether that needs a person.
 
-use super::{Owner, STALLED};
+use coffer_types::time::rfc3339;
+
+use super::{Owner, STALLED, Shortfall};
 use crate::annotations::login::{DELAYED, EXPIRED, REJECTED, WAITING};
-use crate::annotations::rotation::{Rotation, Stage};
+use crate::annotations::rotation::{KEEP_FOR, REVOKE, Rotation, Stage};
+use crate::annotations::server::EmergencyObstacle;
 use crate::eso::Condition;
 
 const WORKLOADS: [&str; 8] =
@@ -10,9 +13,11 @@ const WORKLOADS: [&str; 8] =
 const COPIES: [&str; 2] = ["Secret", "ConfigMap"];
 
 /// The names of the variants are the reasons of the conditions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reason {
     Rotated,
+    Keeping,
+    #[default]
     InProgress,
     Paused,
     RefreshFailed,
@@ -23,6 +28,8 @@ pub(super) enum Reason {
     CopyHasOldValue,
     RevocationFailed,
     RevocationUnconfirmed,
+    EmergencyIncomplete,
+    EmergencyImpossible,
     Blocked,
 }
 
@@ -30,6 +37,7 @@ impl Reason {
     pub(super) fn of(owner: &Owner<'_>, record: &Rotation, stage: Stage) -> Self {
         let failure = owner.ready.filter(|it| !it.holds()).map(|it| it.reason.as_str());
         let has_holder = |kinds: &[&str]| record.holders.iter().any(|it| kinds.contains(&parse_holder(it).1));
+        let is_at_rest = record.is_at_rest() && stage != Stage::Issuing;
         match failure {
             Some(REJECTED) => Self::LoginRejected,
             Some(EXPIRED) => Self::CredentialExpired,
@@ -38,10 +46,13 @@ impl Reason {
             _ if record.stuck && has_holder(&COPIES) => Self::CopyHasOldValue,
             _ if record.stuck && has_holder(&WORKLOADS) => Self::PodHasOldValue,
             _ if !record.unconfirmed.is_empty() => Self::RevocationUnconfirmed,
+            _ if owner.shortfall.is_some() => Self::EmergencyIncomplete,
             Some(reason) if reason != DELAYED && reason != WAITING => Self::RefreshFailed,
             _ if record.stuck => Self::Blocked,
+            None if is_at_rest && record.emergency_obstacle.is_some() => Self::EmergencyImpossible,
             _ if owner.is_paused => Self::Paused,
-            None if stage == Stage::Finished => Self::Rotated,
+            None if is_at_rest && record.kept_until.is_some() => Self::Keeping,
+            None if is_at_rest => Self::Rotated,
             _ => Self::InProgress,
         }
     }
@@ -49,8 +60,8 @@ impl Reason {
     /// Exactly one of them holds, as Flux's health checks expect.
     pub(super) fn conditions(self, owner: &Owner<'_>, record: &Rotation) -> Vec<Condition> {
         let holding = match self {
-            Self::Rotated => "Ready",
-            Self::Paused if record.stage == Stage::Finished => "Ready",
+            Self::Rotated | Self::Keeping => "Ready",
+            Self::Paused if record.is_at_rest() => "Ready",
             Self::InProgress => "Reconciling",
             Self::RefreshFailed if !record.stuck && !owner.has_lasting_failure => "Reconciling",
             _ => STALLED,
@@ -61,19 +72,43 @@ impl Reason {
         ["Ready", "Reconciling", STALLED].map(condition).into()
     }
 
-    fn message(self, Owner { namespace, name, .. }: &Owner<'_>, record: &Rotation) -> String {
+    fn message(self, Owner { namespace, name, shortfall, .. }: &Owner<'_>, record: &Rotation) -> String {
         let describe = format!("kubectl describe -n {namespace} externalsecret/{name}");
         let status = format!("coffer rotate -n {namespace} es/{name} --status");
         match self {
             Self::Rotated => "no rotation is under way".to_owned(),
+            Self::Keeping => {
+                let until = record.kept_until.map(rfc3339).unwrap_or_default();
+                match record.keep_for {
+                    Some(_) => format!("{KEEP_FOR} keeps a replaced credential valid until {until}"),
+                    None => format!(
+                        "nothing has tested the new value, so the old credential stays valid for an undo until {until}"
+                    ),
+                }
+            }
             Self::InProgress => "a rotation is under way".to_owned(),
             Self::Paused => "the annotation coffer.dev/paused stops its rotations".to_owned(),
             Self::RefreshFailed => format!("the ExternalSecret cannot be refreshed; see: {describe}"),
             Self::LoginRejected => format!("the server rejects the current credential; see: {describe}"),
             Self::CredentialExpired => format!("the current credential has expired; see: {describe}"),
             Self::WorkloadFailed => format!("a workload has failed with the new value; see: {status}"),
-            Self::PodHasOldValue | Self::CopyHasOldValue => {
-                format!("{} may have an old value; see: {status}", holders(record))
+            Self::PodHasOldValue => format!(
+                "{} may have an old value; restart or delete the pods, or see: {status}",
+                holders(record)
+            ),
+            Self::CopyHasOldValue => format!("{} may have an old value; see: {status}", holders(record)),
+            Self::EmergencyIncomplete if *shortfall == Some(Shortfall::StillDelivered) => {
+                format!("a store still delivers the leaked credential, so change it there; see: {status}")
+            }
+            Self::EmergencyIncomplete => format!(
+                "an emergency could not revoke everything; revoke the rest, and remove the annotation {REVOKE}; see: {status}"
+            ),
+            Self::EmergencyImpossible => {
+                let cause = match record.emergency_obstacle {
+                    Some(EmergencyObstacle::Leftover(_)) => "a leftover has the server's other slot",
+                    _ => "the generator cannot log in as the administrator",
+                };
+                format!("no emergency could run, because {cause}; see: {status}")
             }
             Self::RevocationFailed => format!("an old credential cannot be revoked; see: {status}"),
             Self::RevocationUnconfirmed => format!("an old credential may still be valid; see: {status}"),
@@ -106,7 +141,7 @@ fn holders(record: &Rotation) -> String {
 mod tests {
     use serde_json::{Value as Json, json};
 
-    use super::super::Status;
+    use super::super::{Question, Status};
     use super::*;
 
     fn status(record: Json, failure: &str) -> Status {
@@ -134,6 +169,31 @@ mod tests {
         ] {
             let holding = status(record, failure).conditions.into_iter().filter(Condition::holds);
             assert_eq!(Vec::from_iter(holding.map(|it| format!("{} {}", it.kind, it.reason))), [expected]);
+        }
+    }
+
+    #[test]
+    fn each_mode_of_the_command_has_its_exit_code() {
+        use Question::*;
+        let until = "2027-01-09T00:00:00Z";
+        for (record, failure, expected) in [
+            (json!({"stage": "finished"}), "", "00000"),
+            (json!({"stage": "rolling"}), "", "0-110"),
+            (json!({"stage": "rolling", "stuck": true}), "", "01110"),
+            (json!({"stage": "rolling", "stuck": true, "halt": "a"}), "", "11110"),
+            (json!({"stage": "finished"}), REJECTED, "01110"),
+            (json!({"stage": "finished", "unconfirmed": ["a"]}), "", "11110"),
+            (json!({"stage": "retiring", "keptUntil": until, "keepFor": 60}), "", "0-100"),
+            (json!({"stage": "finished", "keptUntil": until}), "", "00000"),
+            (json!({"stage": "finished", "emergencyObstacle": {"leftover": "a"}}), "", "00011"),
+        ] {
+            let status = status(record.clone(), failure);
+            let code = |question| status.answer(question).map_or("-", |it| if it { "0" } else { "1" });
+            assert_eq!(
+                [Delivered, Finishes, Finished, Ready, EmergencyPossible].map(code).concat(),
+                expected,
+                "{record}"
+            );
         }
     }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coffer_model::annotations::login::CHECK;
+use coffer_model::annotations::login::{CHECK, CHECK_INTERVAL};
 use coffer_model::annotations::rotation::{
-    self, FILES_REREAD, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE,
+    self, FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE,
 };
 use coffer_model::{Labels, Object};
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -42,10 +42,12 @@ pub(crate) fn requests_refresh(old: &BTreeMap<String, String>, new: &BTreeMap<St
 
 /// Whether the annotation `name` of an ExternalSecret asks for no new value.
 pub(crate) fn is_no_request(name: &str) -> bool {
-    const SETTINGS: [&str; 9] = [
+    const SETTINGS: [&str; 11] = [
         "coffer.dev/acknowledged-holders",
         ADOPT,
         CHECK,
+        CHECK_INTERVAL,
+        KEEP_FOR,
         FILES_REREAD,
         PAUSED,
         REFRESH_AT,

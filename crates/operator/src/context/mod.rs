@@ -1,6 +1,7 @@
 //! What a controller runs with: its settings, caches, watches, schedule, metrics and probes.
 
 pub(crate) mod caches;
+pub(crate) mod lockouts;
 pub(crate) mod metrics;
 pub(crate) mod probes;
 pub(crate) mod reliant;

@@ -26,6 +26,13 @@ pub(crate) fn period(object: &impl Hash, interval: Duration, last: Timestamp) ->
     (interval - early).max(MIN_INTERVAL)
 }
 
+/// The time until the phase of `object` within `interval`. Tasks that wait for it wake their server only once.
+pub(crate) fn until_phase(object: &impl Hash, interval: Duration, now: Timestamp) -> Duration {
+    let length = interval.as_secs().max(1);
+    let past_phase = (now.as_second().unsigned_abs() + coffer_model::hash::digest(object) % length) % length;
+    Duration::from_secs(length - past_phase)
+}
+
 /// No [`period`] of `interval` is shorter.
 pub(crate) fn shortest_period(interval: Duration) -> Duration {
     interval - interval / EARLY_DIVISOR

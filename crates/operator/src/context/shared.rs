@@ -10,6 +10,7 @@ use coffer_runtime::events::Recorder;
 use coffer_runtime::queue::{Controllers, QueueConfig, WorkQueue};
 use parking_lot::Mutex;
 
+use super::lockouts::Lockouts;
 use super::metrics::Metrics;
 use super::probes::Probes;
 use super::signer::Signer;
@@ -26,6 +27,7 @@ pub(crate) struct Shared {
     pub(crate) child_names: Mutex<BTreeMap<String, String>>,
     /// The specs of the ClusterGenerators that share an administrator, by name. Each server has its latest.
     pub(crate) shared_administrators: Mutex<BTreeMap<String, Vec<serde_json::Value>>>,
+    pub(crate) lockouts: Lockouts,
     pub(crate) signer: Signer,
     pub(crate) probes: Probes,
     pub(crate) recorder: Recorder,

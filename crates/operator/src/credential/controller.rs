@@ -21,6 +21,10 @@ use super::observe::survey::Surveys;
 use crate::api::object;
 use crate::context::shared::Shared;
 
+/// The pause between two rounds over the generators, and that between two of them.
+const ROUND_PAUSE: Duration = Duration::from_secs(15);
+const GENERATOR_PAUSE: Duration = Duration::from_secs(1);
+
 pub(crate) struct Controller {
     shared: Arc<Shared>,
     queue: Arc<WorkQueue<ObjectKey, u64>>,
@@ -44,6 +48,20 @@ impl Controller {
             })
     }
 
+    /// Has a server surveyed when its generator was edited. The operator's role may get generators, but not watch them.
+    pub(crate) async fn follow_generators(self: Arc<Self>) {
+        loop {
+            let all = self.surveys.inputs().await;
+            self.shared.clock.sleep(ROUND_PAUSE).await;
+            for inputs in all {
+                for key in self.surveys.forget_outdated(&self.shared, &inputs).await {
+                    self.changed(key);
+                }
+                self.shared.clock.sleep(GENERATOR_PAUSE).await;
+            }
+        }
+    }
+
     pub(crate) fn changed(&self, key: ObjectKey) {
         let lane = hash::digest(&key.namespace);
         self.queue.add(key, lane, Urgency::Fresh);
@@ -54,8 +72,8 @@ impl Controller {
         self.shared.metrics.rotations.forget_leftovers(key);
         self.surveys.forget(|it| it == key);
 
-        // A state without a destination has revoked a leftover, which its neighbours still list.
-        if state.destination.is_none() {
+        // Such a state has revoked a leftover, which its neighbours still list.
+        if state.destination.is_none() || state.has_returned {
             for neighbour in self.surveys.forget(|it| it.namespace == key.namespace) {
                 self.changed(neighbour);
             }

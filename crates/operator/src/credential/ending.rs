@@ -13,10 +13,10 @@ use super::act::{revoke, upkeep};
 use super::ledger::record::Progress;
 use super::ledger::saved::Saved;
 use super::ledger::stored::StoredState;
-use super::ledger::{Edit, Ledger, ended};
+use super::ledger::{self, Edit, Ledger, ended};
 use super::observe::deleted;
 use super::observe::survey::Surveys;
-use super::plan::revocation::{self, Conclusion, NAMESPACE_LIMIT, REVOCATION_LIMIT};
+use super::plan::revocation::{self, Circumstances, Conclusion, NAMESPACE_LIMIT, REVOCATION_LIMIT};
 use super::plan::{self, Action, Hold, Observed, Occasion, Revocable, Seen};
 use super::report;
 use crate::api::conditions::set_condition;
@@ -45,10 +45,21 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
     let saved = upkeep::save(stored).await?;
 
     let now = stored.shared.clock.now();
-    let seen = match plan::depends_on_holders(&stored.record, now) {
+    // A search can take longer than a lease has left.
+    let may_stay = plan::depends_on_holders(&stored.record, now);
+    let renewal = match may_stay && ending.recorded.first_attempt.is_none() {
+        true => lease::renew(stored).await?,
+        false => Renewal::Wait(None),
+    };
+    if matches!(renewal, Renewal::Written) {
+        return Ok(Outcome::Done);
+    }
+    let mut seen = match may_stay {
         true => Box::pin(deleted::holders(stored, saved.as_ref(), &mut ending.progress.holders)).await?,
         false => Seen::default(),
     };
+    seen.twin = deleted::twin(stored).await?;
+    let has_twin = seen.twin.is_some() && !stored.record.is_copy;
     let namespace_wait = if seen.holder.is_some() { ending.namespace_wait().await } else { None };
     let observed = Observed {
         occasion: Occasion::Deletion { namespace_wait },
@@ -59,7 +70,12 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
     match plan.actions.remove(&stored.key.name) {
         Some(Action::Keep(hold, notes)) if notes.is_empty() => ending.keep(&hold, surveys).await,
         Some(Action::Revoke(proof)) => Box::pin(ending.revoke(saved.as_ref(), proof)).await,
-        Some(Action::Abandon(why)) => abandon(stored, &why).await,
+        Some(Action::Abandon(why)) => {
+            if has_twin {
+                ended::note_unconfirmed(stored).await?;
+            }
+            abandon(stored, &why).await
+        }
         // The event of that write continues the work.
         Some(action) => stored.edit(action.edits()).await.map(|()| Outcome::Done),
         None => Ok(Outcome::Done),
@@ -119,15 +135,31 @@ impl Ending<'_> {
         self.progress.first_attempt = Some(first_attempt);
         let attempt = revoke::attempt(stored, saved, &mut self.progress.has_passed, proof).await?;
 
-        // Only a failure is worth the request for the namespace.
+        self.progress.unreachable_since =
+            self.progress.unreachable_since.or(Some(self.now())).filter(|_| attempt.is_unreachable);
         let trying_for = self.time_since(first_attempt);
-        let conclusion = match revocation::conclude(&attempt, trying_for, None) {
-            Conclusion::Retry(_) => revocation::conclude(&attempt, trying_for, self.namespace_wait().await),
+        let circumstances = Circumstances {
+            trying_for,
+            unreachable_for: self
+                .progress
+                .unreachable_since
+                .map(|it| self.time_since(it))
+                .unwrap_or_default(),
+            namespace_wait: None,
+            is_orphaned: attempt.is_unreachable && deleted::is_orphaned(stored).await?,
+            is_leaked: ledger::is_leaked(stored.shared, stored.key, &stored.record),
+        };
+        // Only a failure is worth the request for the namespace.
+        let conclusion = match revocation::conclude(&attempt, circumstances) {
+            Conclusion::Retry(_) => revocation::conclude(
+                &attempt,
+                Circumstances { namespace_wait: self.namespace_wait().await, ..circumstances },
+            ),
             conclusion => conclusion,
         };
         match conclusion {
             Conclusion::Revoked => {
-                ended::note_revoked(stored).await?;
+                ended::note_revoked(stored, saved).await?;
                 let outcome = stored.set_finalizer(false).await?;
                 let ObjectKey { namespace, name: state } = stored.key;
                 let name = stored.record.owner.as_ref().map_or("", |(name, _)| name);

@@ -10,6 +10,7 @@ use coffer_model::Labels;
 use coffer_model::secret::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
+use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
 /// The holders that a record names.
@@ -70,6 +71,8 @@ pub struct Inquiry {
     pub known: Vec<String>,
     /// Further earlier values, which the companion lacks: those of a deleted ExternalSecret or a lost companion.
     pub issued: Vec<SecretMap>,
+    /// Secrets whose copies hold nothing, because they are revoked or the Secret still has them under another key.
+    pub ignored: Vec<SecretBytes>,
     /// Whether the Secret was deleted for good. Only the holders of `issued` count then, and nothing is restarted.
     pub is_deleted: bool,
 }

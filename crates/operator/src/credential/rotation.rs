@@ -11,6 +11,7 @@ use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_types::time::Timestamp;
 
+use super::act;
 use super::act::searches::{self, Searches};
 use super::act::undo::TargetWriter;
 use super::ledger::companion::{self, Companion, Failure};
@@ -108,7 +109,11 @@ impl Rotator<'_> {
             .confirm(&mut ledger, named, is_followed, &self.refreshes.withheld)
             .await
             .map_err(Failure::Passing)?;
-        if !policy.is_annotated && undone.is_none() && !when_unused::needs_companion(&ledger) {
+        if !policy.is_annotated
+            && !policy.is_leaving
+            && undone.is_none()
+            && !when_unused::needs_companion(&ledger)
+        {
             self.searches.end(&object.key);
             companion::delete(owner, existing).await?;
             return Ok(Step { credentials: credentials.unwrap_or_default(), ..Step::default() });
@@ -116,8 +121,8 @@ impl Rotator<'_> {
 
         // The facts and the plan.
         let observation = owner.observe(&ledger, (target.as_ref(), named), &self.refreshes.undelivered).await;
-        let (seen, unlisted) = observation.map_err(Failure::Passing)?;
-        let subject = |record: &Rotation| searches::subject(owner, record, &unlisted);
+        let (seen, values) = observation.map_err(Failure::Passing)?;
+        let subject = |record: &Rotation| searches::subject(owner, record, &values);
         let report =
             self.searches.report(owner, &ledger.companion.record, subject(&ledger.companion.record).as_ref());
         let sessions = match report.as_ref().is_ok_and(|it| it.proof.is_some()) {
@@ -125,6 +130,7 @@ impl Rotator<'_> {
             false => None,
         };
         let is_isolated = shared.is_isolated(&object.key.namespace);
+        let has_two_slots = policy.keep_for.is_some() && Box::pin(owner.has_two_slots()).await;
         let facts = RotationFacts {
             object,
             spec,
@@ -133,12 +139,13 @@ impl Rotator<'_> {
             named,
             is_delivered,
             is_isolated,
+            has_two_slots,
             report,
             sessions,
             refreshes: &self.refreshes,
         };
         let observed = Observed { occasion: Occasion::Rotation(&facts), credentials: seen };
-        let Plan { actions, rotation: next } = plan::plan(&ledger, &observed, shared.clock.now());
+        let Plan { actions, rotation: next, returned } = plan::plan(&ledger, &observed, shared.clock.now());
 
         // The record is stored first, so that no undo can restore what the actions revoke.
         ledger.companion.record = next.record;
@@ -152,6 +159,9 @@ impl Rotator<'_> {
             ledger::write(&shared.api, &owner.beside(&name), action.edits())
                 .await
                 .map_err(Failure::Passing)?;
+        }
+        for credential in returned {
+            Box::pin(act::revoke::repeat(owner, credential)).await.map_err(Failure::Passing)?;
         }
         self.searches.run(owner, record, subject(record).filter(|_| next.search));
         Ok(Step {

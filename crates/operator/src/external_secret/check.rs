@@ -14,6 +14,7 @@ use coffer_runtime::events::Severity;
 use super::controller::Controller;
 use super::end::{End, failed};
 use super::machine::Ending;
+use crate::context::lockouts::QUIET_TIME;
 use crate::credential::ledger;
 use crate::credential::observe::login::{Accepted, Change, LoginContext, Pause, Probe};
 use crate::generated::writer;
@@ -23,7 +24,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause while the server is unreachable.
 const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
 /// The longest pause while it rejects the login.
-pub(super) const MAX_PAUSE: Duration = Duration::from_secs(900);
+pub(super) const MAX_PAUSE: Duration = QUIET_TIME;
 
 impl Controller {
     pub(super) fn login_context<'a>(&'a self, object: &'a ExternalSecret) -> LoginContext<'a> {
@@ -43,9 +44,9 @@ impl Controller {
             let (context, is_annotated) =
                 (self.login_context(object), matches!(new, Ok(Probe::Annotated(_))));
             annotated += usize::from(is_annotated);
-            let outcome = match new {
+            let outcome = match &new {
                 Ok(probe) => probe.run(&context).await,
-                Err(why) => Some(Outcome::Unreachable(why)),
+                Err(why) => Some(Outcome::Unreachable(why.clone())),
             };
             let before = match (&outcome, &present) {
                 (Some(Outcome::Accepted | Outcome::Rejected(_)), Some(probe)) => probe.run(&context).await,
@@ -61,9 +62,10 @@ impl Controller {
                 Some(Outcome::Rejected(why)) => {
                     let longest =
                         writer::interval(spec).map_or(MAX_PAUSE, |it| it.clamp(MAX_OUTAGE_PAUSE, MAX_PAUSE));
+                    let rest = new.ok().and_then(|it| it.rest(&context));
                     self.pause(
                         object,
-                        longest,
+                        longest.min(rest.unwrap_or(longest).max(FIRST_PAUSE)),
                         present.filter(|_| is_annotated && before == Some(Outcome::Accepted)),
                     );
                     return Err(undelivered(format!("the server has rejected the new values: {why}")));

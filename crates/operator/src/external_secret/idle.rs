@@ -1,8 +1,8 @@
 //! Keeps the Ready condition true to the target while no refresh is due.
 
+use coffer_model::annotations::login::WAITING;
 use coffer_model::annotations::rotation;
 use coffer_model::eso::SyncWindows;
-
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
@@ -41,6 +41,8 @@ impl Controller {
             && spec.target.manifest.is_none()
             && object.is_bound()
             && self.shared.caches.secrets.get(&key).is_none();
+        let is_unsettled =
+            matches!(status.ready(), "False" | "Unknown") || machine::has_reason(status, WAITING);
         let end = if seems_deleted {
             // The watch may not have told of a new Secret yet.
             if (says_missing && has_failed) || self.shared.api.get::<Secret>(&SECRETS, &key).await?.is_some()
@@ -75,7 +77,7 @@ impl Controller {
                 return Ok(());
             }
             end
-        } else if (says_missing || matches!(status.ready(), "False" | "Unknown") && !awaits_refresh)
+        } else if (says_missing || is_unsettled && !awaits_refresh)
             && (stored.delivered().is_some() || self.is_in_order(object, spec).await?)
         {
             End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })

@@ -230,7 +230,7 @@ pub(crate) enum Ending {
     LoginRejected,
     /// New values are not allowed until a person acts.
     Held,
-    /// New values wait for an unfinished rotation.
+    /// New values wait for an unfinished rotation. The target has working ones.
     AwaitsRotation,
     /// The API server denied a request that the refresh or the deletion has to wait for.
     Denied,
@@ -371,7 +371,7 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             row(false, REJECTED, "the server rejects the credential in the secret", true, Next::AtInterval)
         }
         Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
-        Ending::AwaitsRotation => row(false, WAITING, "the refresh waits", false, Next::AtIntervalAsFailed),
+        Ending::AwaitsRotation => row(true, WAITING, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Denied => row(false, SYNC_ERROR, "the operator's request was denied", false, Next::BackOff),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }

@@ -19,17 +19,27 @@ use super::end::End;
 use super::machine::{self, Ending};
 use crate::context::schedule;
 use crate::credential::ledger;
+use crate::credential::ledger::owner::check_interval;
 use crate::credential::observe::login::{Checks, Probe, Setting};
 use crate::generated::{Entry, Stored};
 use crate::generator::{self, Resolved};
 
 /// One rejection can come from a replica that lags.
 const REJECTIONS: u32 = 2;
-/// The pause after the first rejection. It triples with each further one, so that the checks do not lock an account.
+/// The pause after the first rejection. It triples with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(30);
 /// On an ExternalSecret, when a rejection last started a rotation. Like any new annotation, it is that request.
 const REPLACED_AT: &str = "coffer.dev/rejected-at";
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The result of one periodic check.
+struct Tried {
+    outcome: Outcome,
+    /// Whether the credential is rejected, and its generator replaces such a one.
+    is_replaceable: bool,
+    /// How long its account rests after a rejection.
+    rest: Option<Duration>,
+}
 
 impl Controller {
     /// Checks the credentials in the target if that is due. Returns the failure to report while they are rejected.
@@ -39,7 +49,7 @@ impl Controller {
         spec: &Spec,
         stored: &Stored,
     ) -> Result<Option<End>, ApiError> {
-        let interval = self.shared.settings.login_check_interval;
+        let interval = check_interval(&self.shared, Some(object));
         let entries = stored.current().into_iter().flat_map(|it| &it.entries);
         let entries = Vec::from_iter(entries.filter(|it| it.revocable && !it.opaque));
         let annotated = self.annotated_login(object, spec).await?;
@@ -53,7 +63,7 @@ impl Controller {
         let generated = Vec::from_iter(entries.iter().map(|it| hash::data_hash(&it.values)));
         let subject = hash::digest(&(generated, annotated.as_ref().map(|(_, digest)| digest)));
         let now = self.shared.clock.monotonic();
-        let period = schedule::period(&object.key, interval, self.shared.clock.now());
+        let period = schedule::until_phase(&object.key, interval, self.shared.clock.now());
         let mut checks = match self.remember(object, |memory| memory.checks.clone()) {
             Some(checks) if checks.subject == subject => *checks,
             // After a start, the condition stays until the server has accepted a login.
@@ -66,12 +76,17 @@ impl Controller {
         let mut is_replaceable = false;
         if checks.next.is_some_and(|next| next <= now) {
             let result = self.try_current(object, spec, &entries, annotated.map(|(probe, _)| probe)).await?;
-            is_replaceable = matches!(result, Some((Outcome::Rejected(_), true)));
-            if matches!(result, Some((Outcome::Accepted, _))) {
-                self.shared.metrics.rotations.set_last_check(&object.key, Some(self.shared.clock.now()));
+            is_replaceable = result.as_ref().is_some_and(|it| it.is_replaceable);
+            if result.as_ref().is_some_and(|it| it.outcome == Outcome::Accepted) {
+                // The alert on this metric expects the operator's own interval.
+                let time =
+                    (interval == self.shared.settings.login_check_interval).then(|| self.shared.clock.now());
+                self.shared.metrics.rotations.set_last_check(&object.key, time);
             }
-            checks.next =
-                result.map(|(outcome, _)| self.shared.clock.monotonic() + checks.count(outcome, period));
+            checks.next = result.map(|Tried { outcome, rest, .. }| {
+                let scheduled = schedule::until_phase(&object.key, interval, self.shared.clock.now());
+                self.shared.clock.monotonic() + rest.or(checks.count(outcome, interval)).unwrap_or(scheduled)
+            });
         }
         self.remember(object, |memory| memory.checks = Some(Box::new(checks.clone())));
 
@@ -111,14 +126,14 @@ impl Controller {
         Ok(Some((Probe::Annotated(Box::new((setting, login))), digest)))
     }
 
-    /// The worst outcome, and whether its generator replaces a rejected credential. `None` if nothing has a check.
+    /// The worst outcome. `None` if nothing has a check.
     async fn try_current(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         entries: &[&Entry],
         annotated: Option<Probe>,
-    ) -> Result<Option<(Outcome, bool)>, ApiError> {
+    ) -> Result<Option<Tried>, ApiError> {
         let generators = generator::resolve_all(&self.shared, object, spec).await.unwrap_or_default();
         let mut worst = None;
         let mut probes = Vec::new();
@@ -137,12 +152,18 @@ impl Controller {
         let context = self.login_context(object);
         for (probe, replaces) in probes {
             match probe.run(&context).await {
-                Some(rejected @ Outcome::Rejected(_)) => return Ok(Some((rejected, replaces))),
+                Some(rejected @ Outcome::Rejected(_)) => {
+                    return Ok(Some(Tried {
+                        outcome: rejected,
+                        is_replaceable: replaces,
+                        rest: probe.rest(&context),
+                    }));
+                }
                 Some(Outcome::Accepted) => worst = worst.or(Some(Outcome::Accepted)),
                 other => worst = other.or(worst),
             }
         }
-        Ok(worst.map(|outcome| (outcome, false)))
+        Ok(worst.map(|outcome| Tried { outcome, is_replaceable: false, rest: None }))
     }
 
     /// The generator of `entry`, as its GeneratorState has recorded it.
@@ -175,18 +196,18 @@ impl Controller {
 }
 
 impl Checks {
-    /// Counts `outcome`, and returns the pause until the next check. An outage says nothing about the credential.
-    fn count(&mut self, outcome: Outcome, period: Duration) -> Duration {
+    /// Counts `outcome`, and returns the pause after a rejection. An outage says nothing about the credential.
+    fn count(&mut self, outcome: Outcome, period: Duration) -> Option<Duration> {
         match outcome {
             Outcome::Accepted => self.rejections = 0,
             Outcome::Rejected(why) => {
                 let pause = FIRST_PAUSE.min(period).saturating_mul(3_u32.saturating_pow(self.rejections));
                 self.rejections = self.rejections.saturating_add(1);
                 self.cause = format!(": {why}");
-                return pause.min(MAX_PAUSE.max(period));
+                return Some(pause.min(MAX_PAUSE));
             }
             _ => {}
         }
-        period
+        None
     }
 }

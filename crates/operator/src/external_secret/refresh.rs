@@ -313,6 +313,11 @@ impl Refresh<'_> {
                 let deliver = self.deliver(stored, next, (fetched, issued), (&run, &resolved)).boxed();
                 Budget::current().interruptible(cancelled.cancelled(), deliver).await
             }
+            Some(Err(error))
+                if run.awaits_rotation && stored.delivered().is_some() && self.why != Why::Drifted =>
+            {
+                Some(Ok(failed(Ending::AwaitsRotation, error.to_string()).saying(format!(": {error}"))))
+            }
             Some(Err(error)) => Some(Ok(fetch_failed(spec, &error))),
             None => None,
         };

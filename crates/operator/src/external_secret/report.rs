@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::login::WAITING;
 use coffer_model::annotations::rotation::RETIRE;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_model::eso::generator::{OWN_GROUP, group_of};
@@ -55,6 +56,7 @@ impl Controller {
     pub(super) fn status_after(&self, object: &ExternalSecret, end: &End) -> Status {
         let mut new = object.status.clone();
         if let Some((ready, reason, message)) = conclusion_of(object, end.ending).ready {
+            let ready = ready && !end.is_rejected;
             let limit = Budget::current().exceeded().filter(|_| !ready).map(|limit| format!(": {limit}"));
             let message = format!("{message}{}{}", explanation(object, end), limit.unwrap_or_default());
             let (reason, message) = match end.is_rejected {
@@ -71,6 +73,8 @@ impl Controller {
                 self.event(object, Severity::Warning, "UpdateFailed", text);
             } else if end.ending == Ending::ImmutableKept && new.conditions != object.status.conditions {
                 self.event(object, Severity::Warning, "ImmutableSecretKept", message);
+            } else if reason == WAITING && !machine::has_reason(&object.status, WAITING) {
+                self.event(object, Severity::Normal, WAITING, message);
             }
         }
         new
@@ -103,8 +107,10 @@ impl Controller {
         let conclusion = conclusion_of(object, end.ending);
         let mut new = match has_expired
             && end.delivery != crate::credential::act::issue::Delivery::Complete
-            && matches!(end.ending, Ending::Synced | Ending::ImmutableKept | Ending::Retained)
-        {
+            && matches!(
+                end.ending,
+                Ending::Synced | Ending::ImmutableKept | Ending::Retained | Ending::AwaitsRotation
+            ) {
             true => self.status_after(object, &Ending::Expired.into()),
             false => self.status_after(object, &end),
         };

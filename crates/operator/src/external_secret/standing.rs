@@ -9,7 +9,7 @@ use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::rotation::{RETIRE, Rotation, Undone};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
-use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
@@ -17,14 +17,14 @@ use super::machine::Why;
 use crate::context::schedule;
 use crate::credential::act::issue::Run;
 use crate::credential::ledger::companion;
-use crate::credential::ledger::owner::{Owner, Policy};
+use crate::credential::ledger::owner::{Owner, Policy, owns_any};
 use crate::credential::ledger::record::Retirement;
 use crate::credential::observe::login::Setting;
 use crate::credential::plan::by_age::Reserved;
 use crate::credential::plan::expiry::{self, Share};
 use crate::credential::plan::when_unused::Refreshes;
 use crate::credential::rotation::{Rotator, Step};
-use crate::generated;
+use crate::generated::{self, writer};
 
 /// The time until a companion that could not be written is tried again.
 const BLOCKED_RETRY: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ impl Controller {
             self.show_unrecorded(object);
             return Ok(CredentialStatus::default());
         };
-        let policy = Policy::of(object, spec);
+        let policy = Policy::of(&self.shared, object, spec);
         let share = Share::of(&object.annotations);
         let invalid = policy
             .invalid
@@ -124,9 +124,10 @@ impl Controller {
         let has_companion =
             secrets.get(&companion::key(object)).is_some_and(|it| it.controller == object.uid);
         let has_credentials = secrets.get(&object.target()).is_some_and(|it| it.has_credentials);
+        let has_moved = spec.has_generators() && owns_any(&self.shared, object, |it| it.survey.has_moved);
         let was_exported = self.remember(object, |memory| memory.has_credentials);
         if spec.target.manifest.is_some()
-            || !(policy.rotates() || has_companion || has_credentials || was_exported)
+            || !(policy.rotates() || has_companion || has_credentials || was_exported || has_moved)
         {
             self.show_unrecorded(object);
             return Ok(standing);
@@ -159,6 +160,11 @@ impl Controller {
         let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, reserved } = step;
         (standing.deadlines, standing.undone, standing.reserved) = (deadlines, undone, reserved);
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
+        if has_moved && !writer::never_refreshes(spec) && !spec.target.immutable {
+            standing
+                .due
+                .extend(self.moved_entries(object, &credentials).map(|key| (key, Timestamp::UNIX_EPOCH)));
+        }
         (standing.hold, standing.is_blocked) = (hold, is_blocked);
         if policy.rotates() || record.is_some() {
             standing.companion = companion::key(object).name;
@@ -170,11 +176,30 @@ impl Controller {
         self.remember(object, |memory| {
             memory.has_credentials = standing.expires.is_some() || record.is_some()
         });
+        let is_shown = |it: &Rotation| {
+            policy.is_annotated || policy.is_leaving || it.stuck || !it.unconfirmed.is_empty()
+        };
         match record.is_some() || has_companion && !policy.rotates() {
-            true => self.mirror.set(&object.key, record.filter(|_| object.annotations.contains_key(RETIRE))),
+            true => self.mirror.set(&object.key, record.filter(is_shown)),
             false => self.show_unrecorded(object),
         }
         Ok(standing)
+    }
+
+    /// The entries whose generator has got another address, as after a failover. The target still has the old one.
+    fn moved_entries(
+        &self,
+        object: &ExternalSecret,
+        credentials: &Credentials,
+    ) -> impl Iterator<Item = String> {
+        credentials.entries.iter().filter_map(|(key, credential)| {
+            let record = self
+                .shared
+                .caches
+                .generator_states
+                .get(&ObjectKey::new(&object.key.namespace, &credential.state))?;
+            record.survey.has_moved.then(|| key.clone())
+        })
     }
 
     fn refreshes(&self, object: &ExternalSecret, spec: &Spec, target: Option<&Secret>) -> Refreshes {

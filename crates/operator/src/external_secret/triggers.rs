@@ -122,6 +122,16 @@ impl Controller {
             is_concerned && !self.is_own_echo(&object.key, change)
         });
         self.wake(change.key, &Link::Companion(&change.key.name), &|_| true);
+        // An ExternalSecret whose annotation was removed is not in that index, and can still undo.
+        let owner =
+            change.key.name.strip_suffix(".previous").map(|name| ObjectKey::new(&change.key.namespace, name));
+        if let Some(owner) = owner
+            .filter(|it| self.mirror.shows(it))
+            .and_then(|it| self.shared.caches.external_secrets.get(&it))
+            && !owner.annotations.contains_key(RETIRE)
+        {
+            self.queue.add(owner.key.clone(), owner.lane(), Urgency::Fresh);
+        }
         self.related_changed(SECRETS.kind, change.key, managed);
     }
 
@@ -141,13 +151,16 @@ impl Controller {
             (Some(old), Some(new)) => {
                 // The deletion of a state without a deadline passes it to a successor.
                 let is_inherited = new.deleting && !old.deleting && new.deadline.is_none();
-                is_inherited || old.term != new.term || old.failure != new.failure
+                let is_surveyed = old.survey != new.survey || old.leftovers != new.leftovers;
+                is_inherited || is_surveyed || old.term != new.term || old.failure != new.failure
             }
             _ => true,
         };
         for key in writers.into_iter().chain(owner).filter(|_| is_news) {
             if let Some(object) = self.shared.caches.external_secrets.get(&key)
-                && (state.retirement == Retirement::WhenUnused || object.annotations.contains_key(RETIRE))
+                && (state.retirement == Retirement::WhenUnused
+                    || state.survey.has_moved
+                    || object.annotations.contains_key(RETIRE))
             {
                 self.queue.add(key, object.lane(), Urgency::Fresh);
             }
@@ -162,7 +175,8 @@ impl Controller {
             return;
         }
         let rotating = self.shared.caches.external_secrets.select(&key.name, |key, object| {
-            object.annotations.contains_key(RETIRE).then(|| (key.clone(), object.lane()))
+            (object.annotations.contains_key(RETIRE) || self.mirror.shows(key))
+                .then(|| (key.clone(), object.lane()))
         });
         for (key, lane) in rotating {
             self.queue.add(key, lane, Urgency::Fresh);

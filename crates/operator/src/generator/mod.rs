@@ -22,7 +22,7 @@ pub(crate) const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
 
 /// A generator of the state's namespace, or a ClusterGenerator.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct GeneratorName {
     pub(crate) kind: String,
     pub(crate) name: String,

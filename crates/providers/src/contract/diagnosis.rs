@@ -29,6 +29,10 @@ pub enum Cause {
     ServerFull,
     /// A cleanup has left a credential that may be valid, and so would a retry.
     StaysValid,
+    /// A cleanup has got no connection to its database, or could not log in there.
+    NoConnection,
+    /// A cleanup has reached its database, where a statement has failed.
+    StatementFailed,
 }
 
 /// A response after which a provider returned an error during a store check.

@@ -163,6 +163,8 @@ pub struct ValidCredential {
     pub has_sessions: Option<bool>,
     /// The date of its last use, if the server records that.
     pub last_use: Option<String>,
+    /// Whether the server has no room for a new credential beside it and the surveying one.
+    pub takes_last_slot: bool,
     /// Its [`Generated::state`].
     pub state: Json,
 }
@@ -184,12 +186,15 @@ pub struct Claim {
     pub owner: String,
     /// `KIND/NAME` of the object that gets the values.
     pub target: String,
+    /// Whether the credential replaces a leaked one.
+    #[serde(default, rename = "emergency", skip_serializing_if = "std::ops::Not::not")]
+    pub is_emergency: bool,
 }
 
 impl Claim {
     /// Describes a request.
     pub fn new(owner: String, target: String) -> Self {
-        Self { owner, target }
+        Self { owner, target, is_emergency: false }
     }
 }
 

@@ -223,6 +223,8 @@ impl GeneratorBackend for AccessKey {
                     state: state_of(&id),
                     name: id,
                     last_use,
+                    // Other stores have more slots than AWS.
+                    takes_last_slot: spec.endpoint.is_none(),
                     ..ValidCredential::default()
                 });
             }

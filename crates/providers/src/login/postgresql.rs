@@ -34,6 +34,9 @@ const SEARCH_PATH: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
 /// resources, a lock, a cancellation, the system, and a concurrent update.
 const TRANSIENT: [&str; 7] = ["08", "40", "53", "55P03", "57", "58", "XX"];
 
+/// For each major version, the first release in which `DISCARD ALL` keeps the `role` that is set on a login.
+const KEEPS_ROLE: [u32; 6] = [120_022, 130_018, 140_015, 150_010, 160_006, 170_002];
+
 /// Why [`Postgresql::attempt`] has failed.
 pub(super) enum Failure {
     /// The server does not accept the statement, with this SQLSTATE. The transaction continues.
@@ -180,6 +183,41 @@ impl Postgresql {
         }
     }
 
+    /// Warns about the ways in which the login does not act as its role.
+    async fn differences(&mut self, Grant { username, role, .. }: &Grant<'_>) -> Result<Vec<String>> {
+        // A session has the other attributes of the role that it acts as.
+        let query = format!(
+            "SELECT r.rolreplication AND NOT l.rolreplication, current_setting('server_version_num') \
+             FROM pg_roles r, pg_roles l WHERE r.rolname = {} AND l.rolname = {}",
+            escape_literal(role),
+            escape_literal(username)
+        );
+        let row = self.run(&query).await?;
+        let [lacks_replication, version] = row.as_slice() else { return Ok(Vec::new()) };
+
+        let mut warnings = Vec::new();
+        if lacks_replication == "t" {
+            warnings.push(format!(
+                "the login {username:?} cannot replicate, because it does not inherit the attribute REPLICATION of its \
+                 role. As a superuser, run: ALTER ROLE {} REPLICATION",
+                escape_identifier(username)
+            ));
+        }
+        let forgets_role = |version: u32| {
+            KEEPS_ROLE
+                .iter()
+                .find(|it| version / 10_000 <= **it / 10_000)
+                .is_some_and(|fixed| version < *fixed)
+        };
+        if version.parse().is_ok_and(forgets_role) {
+            warnings.push(format!(
+                "on this version of PostgreSQL, the login {username:?} stops acting as its role after DISCARD ALL, which \
+                 poolers send. Its successor cannot use the tables that it then creates. Install the latest minor release"
+            ));
+        }
+        Ok(warnings)
+    }
+
     /// Runs a statement whose rejection does not abort the open transaction.
     pub(super) async fn attempt(&mut self, statement: &str) -> Result<Rows, Failure> {
         let statements = format!("{SEARCH_PATH}; SAVEPOINT attempt; {statement}; RELEASE attempt");
@@ -270,7 +308,8 @@ impl Connection for Postgresql {
 
         // A repeated attempt copies again, because a setting may be what keeps the login from passing its check.
         self.run(&format!("ALTER ROLE {login} SET role = {role}")).await?;
-        let report = copy(self, grant).await?;
+        let mut report = copy(self, grant).await?;
+        report.warnings.extend(self.differences(grant).await?);
 
         self.write_mark(grant.username, &(grant.mark)(report.copied)).await?;
         self.commit().await?;

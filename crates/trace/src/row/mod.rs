@@ -107,7 +107,7 @@ impl ListedRotation {
         let current = rotation.current()?;
         Some(Self {
             stage,
-            stuck,
+            stuck: stuck || !rotation.stalled.is_empty(),
             generation: current.number,
             delivered: text::time(current.delivered.as_second()),
         })

@@ -3,7 +3,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use coffer_model::annotations::rotation::{self, RETIRE, Rotation};
-use coffer_model::rotation_status::{STALLED, Status};
+use coffer_model::rotation_status::{Question, STALLED, Status};
 use coffer_model::{Object, eso};
 use coffer_operator::rotation_status::{self, ROTATIONS};
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -79,7 +79,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         format => document(&list, format)?,
     })?;
 
-    let is_ready = |item: &Item| item.status.holding("Ready").is_some() && !item.overdue;
+    let is_ready = |item: &Item| item.status.answer(Question::Ready) == Some(true) && !item.overdue;
     Ok(if list.items.iter().all(is_ready) { Exit::Done } else { Exit::Problem })
 }
 

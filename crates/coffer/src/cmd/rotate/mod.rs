@@ -1,6 +1,5 @@
 //! `coffer rotate`. It only requests and watches; the operator does the work.
 
-mod emergency;
 mod leftovers;
 pub(crate) mod list;
 mod plan;
@@ -14,11 +13,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::FailedRevocation;
-use coffer_model::annotations::rotation::ROTATE;
+use coffer_model::annotations::rotation::{REVOKE, ROTATE, Rotation};
+use coffer_model::rotation_status::{Emergency, Question, Shortfall};
+use coffer_operator::rotation_status;
 use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 
-use self::emergency::Emergency;
 pub(crate) use self::plan::Plan;
 use self::progress::{Ending, Progress, Request, Watcher};
 use self::remainder::Before;
@@ -81,6 +81,9 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         Err(Failure::timed_out(format!("the rotation is unfinished after {:?}", flags.timeout))
             .next(format!("it goes on if an operator rotates in this namespace; watch it with: {watch}")))
     });
+    if matches!(ending, Ok(Some(Ending::Left))) && global.output == Output::Table {
+        return put("The last rotated credential has ended, and rotation is off.\n").map(|()| Exit::Done);
+    }
     let Some(mut progress) = last else { return ending.map(|_| Exit::Done) };
     let has_succeeded = matches!(ending, Ok(Some(Ending::Finished | Ending::Delivered)));
     if has_succeeded && progress.rotation.current().is_some_and(|it| !it.logged_in && it.restores.is_none()) {
@@ -99,6 +102,9 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     })?;
     if let Some(failure) = &progress.failure {
         say(&format!("coffer: {failure}"));
+    }
+    if let Some(failure) = impossible_emergency(&subject, &progress.rotation) {
+        say(&format!("coffer: {}", failure.message));
     }
     leftovers::mention(&subject).await;
     ending?.map_or(Ok(Exit::Done), |ending| conclude(&subject, &progress, &ending))
@@ -136,13 +142,17 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             plan.find_holders(global, subject).await?;
         }
         subject.require_active().await?;
-        let asked = match flags.emergency {
-            true => Emergency {
-                states: Vec::from_iter(plan.revokes.clone()),
-                unrevocable: plan.unrevocable.clone(),
-            },
-            false => Emergency::default(),
-        };
+        let mut asked = Emergency::default();
+        if flags.emergency {
+            asked.states.extend(plan.revokes.clone());
+            asked.unrevocable.clone_from(&plan.unrevocable);
+            // The cause may have gone since the survey, so only a dry run ends here.
+            match companion.as_ref().and_then(|it| impossible_emergency(subject, &it.record)) {
+                Some(failure) if flags.dry_run => return Err(failure),
+                Some(failure) => say(&format!("coffer: {}", failure.message)),
+                None => {}
+            }
+        }
         // In a dry run, the API server checks these writes without storing them.
         if let Some((number, companion)) = plan.restores.zip(companion.as_ref()) {
             if !subject.request_undo(companion, number).await? {
@@ -160,16 +170,14 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
         }
         // The operator takes the present values as the first generation.
         let replaced = companion.and_then(|it| Some(it.record.current()?.number)).unwrap_or(1);
-        let (unrecorded, left_valid) =
-            if flags.emergency { (plan.unrecorded, plan.not_revoked) } else { Default::default() };
+        let unrecorded = if flags.emergency { plan.unrecorded } else { Vec::new() };
         return Ok(Some(Request::Rotation {
             synced: subject.object.status.synced.clone(),
             forced: progress::forced(&subject.object).cloned(),
             replaced,
             revoked: asked.states,
             unrecorded,
-            unrevocable: asked.unrevocable,
-            left_valid,
+
             before: Before {
                 data: plan.values,
                 versions: subject.object.source_versions.clone(),
@@ -177,6 +185,18 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
             },
         }));
     }
+}
+
+fn impossible_emergency(subject: &Subject, record: &Rotation) -> Option<Failure> {
+    let status = rotation_status::of(&subject.object, record, subject.clock.now());
+    let obstacle = record
+        .emergency_obstacle
+        .as_ref()
+        .filter(|_| status.answer(Question::EmergencyPossible) == Some(false))?;
+    Some(
+        Failure::problem(printable(&format!("at the last survey, no emergency could run: {obstacle}")))
+            .next(format!("see: {}", subject.rotate("--status"))),
+    )
 }
 
 /// Prints the plan, unless no operator would carry it out.
@@ -244,7 +264,14 @@ async fn watch(
                 // Such a record has ended its stages, but not for this request.
                 let is_void = matches!(
                     ending,
-                    Some(Ending::Unchanged | Ending::Dropped | Ending::Unknown | Ending::Refused)
+                    Some(
+                        Ending::Unchanged
+                            | Ending::Dropped
+                            | Ending::Unknown
+                            | Ending::Refused
+                            | Ending::Left
+                            | Ending::Shortfall(Shortfall::StillDelivered)
+                    )
                 );
                 let now = subject.clock.monotonic();
                 let lines = display.update(&progress.rotation, progress.is_routine && now < began + REACTION);
@@ -295,8 +322,11 @@ fn conclude(
     let trace = subject
         .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
     let undetermined = |failure: Failure| Failure { exit: Exit::Undetermined, ..failure };
+    let close = format!(
+        "then remove the annotation {REVOKE} of the ExternalSecret, which keeps its Rotation stalled"
+    );
     match ending {
-        Ending::Finished => Ok(Exit::Done),
+        Ending::Finished | Ending::Left => Ok(Exit::Done),
         Ending::Delivered => {
             say(&format!("coffer: the operator goes on; watch it with: {watch}"));
             Ok(Exit::Done)
@@ -337,16 +367,20 @@ fn conclude(
             Err(Failure::problem("the operator has no record of the earlier lease, so it is still valid")
                 .next("revoke it at its source"))
         }
-        Ending::Partial(holders) => Err(Failure::problem(format!(
+        Ending::Shortfall(Shortfall::Unrecorded(holders)) => Err(Failure::problem(format!(
             "{} may have had an older lease, which is not revoked, because it is from before the annotation or from a backup",
             printable(&holders.join(", "))
         ))
-        .next("list the leases of that role at the server, and revoke the old ones there")),
-        Ending::LeftValid(sources) => Err(Failure::problem(printable(&format!(
+        .next(format!("list the leases of that role at the server, and revoke the old ones there\n  {close}"))),
+        Ending::Shortfall(Shortfall::Unrevocable(sources)) => Err(Failure::problem(printable(&format!(
             "earlier values are still valid, because Coffer cannot revoke those from: {}",
             sources.join(", ")
         )))
-        .next("revoke them at their source; the other credentials are revoked")),
+        .next(format!("revoke them at their source; the other credentials are revoked\n  {close}"))),
+        Ending::Shortfall(_) => {
+            Err(Failure::problem("a store still delivers the leaked credential, so it is not revoked")
+                .next(format!("change it in the store, and run: {}", subject.rotate("--emergency"))))
+        }
         Ending::Unconfirmed => Err(Failure::problem("the server has not confirmed a revocation, so an earlier credential may still be valid")
             .next("check it at its source. Unless its GeneratorState was lost or released by hand, the event CredentialAbandoned in the operator's namespace names it")),
         Ending::Undone => Err(Failure::problem("an earlier value is in the Secret again; do not revoke it")),

@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::Object;
+use coffer_model::annotations;
 use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::refresh::Record;
 use coffer_model::annotations::rotation::{self, Fate, Generation, RETIRE, Rotation, WHEN_UNUSED};
 use coffer_model::eso::Condition;
 use coffer_model::secret::SecretMap;
-use coffer_model::{Object, annotations};
+use coffer_operator::rotation_status::unrevocable_sources;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_trace::text::printable;
 use coffer_trace::{Verdict, gather};
 use coffer_types::time::{Clock as _, Timestamp};
 use serde::Serialize;
 
-use super::remainder;
 use super::subject::Subject;
 use super::untested::{self, Untested};
 use crate::cli::Global;
@@ -156,7 +157,7 @@ impl Plan {
             reads_stores: spec.reads_stores(),
             revokes,
             unrevocable,
-            not_revoked: remainder::issuers(spec, &credentials),
+            not_revoked: unrevocable_sources(spec, &credentials),
             untested: (!untested::has_check(object, spec, &target)).then(Untested::default),
             values: target.data,
             unrecorded: credentials
@@ -176,7 +177,7 @@ impl Plan {
         record: &Rotation,
         wanted: Option<u64>,
     ) -> Result<Self, Failure> {
-        if !is_annotated(&subject.object) {
+        if !is_annotated(&subject.object) && !record.leaving {
             return Err(Failure::problem(
                 "without its annotation, the operator restarts nothing for this ExternalSecret",
             )

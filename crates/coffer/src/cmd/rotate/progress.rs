@@ -1,14 +1,15 @@
-//! What the cluster shows of a rotation, and when the command ends. Pure.
+//! Matches what the cluster shows with the command's request. The operator's [`Status`] then gives the result. Pure.
 
 use std::time::Duration;
 
 use coffer_model::annotations::rotation::{FORCE_SYNC, Generation, RETIRE, ROTATE, Rotation, Stage};
+use coffer_model::rotation_status::{Question, Shortfall, Status};
+use coffer_operator::rotation_status;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_types::time::Timestamp;
 use serde::Serialize;
 
-use super::emergency::Emergency;
-use super::remainder::{self, Before, Remainder};
+use super::remainder::{Before, Remainder};
 use super::subject::{self, Companion, Pending};
 
 /// The report of `rotate`.
@@ -45,10 +46,6 @@ pub(super) enum Request {
         revoked: Vec<String>,
         /// Those of an emergency that the operator had to create first.
         unrecorded: Vec<String>,
-        /// The holders of an emergency that may have a lease which nothing records.
-        unrevocable: Vec<String>,
-        /// The sources of an emergency whose values cannot be revoked.
-        left_valid: Vec<String>,
         before: Before,
     },
     /// The generation of this number.
@@ -77,10 +74,10 @@ pub(super) enum Ending {
     Unknown,
     /// The operator has no record of a lease that an emergency names.
     Unrevoked,
-    /// An emergency has done what it could, but these holders may have had an older lease.
-    Partial(Vec<String>),
-    /// An emergency has done what it could, but the earlier values from these sources are still valid.
-    LeftValid(Vec<String>),
+    /// An emergency has done what it could.
+    Shortfall(Shortfall),
+    /// The last credential from before the removal of the annotation has ended, and so has the record.
+    Left,
 }
 
 /// What the operator changes when it accepts a request.
@@ -95,11 +92,13 @@ pub(super) struct Watcher {
     accepted: Option<u64>,
     /// For a status, the generation that the awaited request replaces.
     after: Option<u64>,
+    /// Whether the last record was that of an ExternalSecret whose annotation is gone.
+    is_leaving: bool,
 }
 
 impl Watcher {
     pub(super) fn new(request: Request, waits: bool) -> Self {
-        Self { request, waits, accepted: None, after: None }
+        Self { request, waits, accepted: None, after: None, is_leaving: false }
     }
 
     pub(super) fn after(self, after: Option<u64>) -> Self {
@@ -143,11 +142,16 @@ impl Watcher {
             before.recall(companion);
         }
         let remainder = companion.as_ref().and_then(|it| self.remainder(object, it)).unwrap_or_default();
-        let shortfall = companion.as_ref().and_then(|it| self.shortfall(object, &it.record));
-        let mut rotation = companion.map(|it| it.record.without_digests()).unwrap_or_default();
+        let has_left = self.is_leaving && companion.is_none();
+        let record = companion.map(|it| it.record).unwrap_or_default();
+        self.is_leaving |= record.leaving;
+        // No answer depends on the time.
+        let status = rotation_status::of(object, &record, Timestamp::UNIX_EPOCH);
+        let mut rotation = record.without_digests();
         let pending = self.pending(object, &rotation, has_request).filter(|_| self.accepted.is_none());
         let is_requested = [ROTATE, RETIRE].iter().any(|name| object.annotations.contains_key(*name));
         let ending = match &pending {
+            _ if has_left && !is_requested => Some(Ending::Left),
             _ if matches!(self.request, Request::Status(_))
                 && rotation.generations.is_empty()
                 && !is_requested =>
@@ -155,15 +159,13 @@ impl Watcher {
                 Some(Ending::Dropped)
             }
             Some(pending) => {
-                let is_stuck = matches!(pending, Pending::Readiness(_))
-                    && rotation.stuck_refresh == object.synced_version(None);
+                let is_stuck = pending.is_blocked() && rotation.stuck_refresh == object.synced_version(None);
                 (rotation.stage, rotation.obstacle, rotation.stuck) =
                     (pending.stage(), pending.to_string(), is_stuck);
                 let is_glance = matches!(self.request, Request::Status(_)) && !self.waits;
                 is_stuck.then_some(Ending::Stuck).or(is_glance.then_some(Ending::Unfinished))
             }
-            None => match self.ending(&rotation) {
-                Some(Ending::Finished | Ending::Delivered) if shortfall.is_some() => shortfall,
+            None => match self.ending(&rotation, &status) {
                 Some(Ending::Finished | Ending::Delivered) if remainder.is_doubtful => Some(Ending::Doubtful),
                 ending => ending,
             },
@@ -175,38 +177,12 @@ impl Watcher {
                 rotation,
                 remainder,
                 failure: subject::unsynced(object)
-                    .filter(|it| matches!(it, Pending::Readiness(_)) && pending.is_none())
+                    .filter(|it| it.is_blocked() && pending.is_none())
                     .map(|it| it.to_string()),
                 is_routine: pending.is_some_and(|it| it.is_routine()),
             },
             ending,
         )
-    }
-
-    /// What a revocation or an emergency has left valid.
-    fn shortfall(&self, object: &ExternalSecret, record: &Rotation) -> Option<Ending> {
-        if !record.unconfirmed.is_empty() {
-            return Some(Ending::Unconfirmed);
-        }
-        let (unrevocable, left_valid) = match &self.request {
-            Request::Rotation { unrevocable, left_valid, .. } => (unrevocable.clone(), left_valid.clone()),
-            Request::Status(_) => {
-                let mut unrevocable = Emergency::of(object)?.unrevocable;
-                let foreign = record.previous().iter().filter(|it| it.has_foreign_credential());
-                unrevocable.extend(Vec::from_iter(
-                    foreign
-                        .map(|it| format!("generation {}", it.number))
-                        .filter(|it| !unrevocable.contains(it)),
-                ));
-                let credentials = record.current()?.credentials().unwrap_or_default();
-                (unrevocable, remainder::issuers(object.spec.as_deref().ok()?, &credentials))
-            }
-            Request::Undo(_) => return None,
-        };
-        match unrevocable.is_empty() {
-            false => Some(Ending::Partial(unrevocable)),
-            true => (!left_valid.is_empty()).then_some(Ending::LeftValid(left_valid)),
-        }
     }
 
     fn remainder(&self, object: &ExternalSecret, companion: &Companion) -> Option<Remainder> {
@@ -225,6 +201,48 @@ impl Watcher {
         Some(Remainder {
             has_foreign_credential,
             ..Remainder::new(object, &credentials, before, &companion.values)?
+        })
+    }
+
+    fn ending(&mut self, rotation: &Rotation, status: &Status) -> Option<Ending> {
+        let current = rotation.current()?;
+        let is_first = self.accepted.is_none();
+        let accepted = *self.accepted.get_or_insert(current.number);
+        let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
+        let is_finished = rotation.stage == Stage::Finished;
+        let shortfall = status.shortfall().cloned().map(Ending::Shortfall);
+
+        // Whether the record shows the rotation that was asked for.
+        let question = match &self.request {
+            _ if Some(accepted) <= self.after => return Some(Ending::Dropped),
+            Request::Undo(number) if is_first && current.restores != Some(*number) => {
+                return Some(Ending::Refused);
+            }
+            _ if current.number < accepted || (accepted < current.number && current.restores.is_some()) => {
+                return Some(Ending::Undone);
+            }
+            _ if status.shortfall() == Some(&Shortfall::StillDelivered) => return shortfall,
+            Request::Rotation { unrecorded, .. } if is_first && !unrecorded.iter().all(is_recorded) => {
+                return Some(Ending::Unrevoked);
+            }
+            Request::Rotation { revoked, .. } if !revoked.is_empty() => return None,
+            Request::Rotation { replaced, .. } if accepted <= *replaced => {
+                return Some(if rotation.stuck { Ending::Stuck } else { Ending::Unchanged });
+            }
+            Request::Status(_) if is_finished && current.restores.is_some() => return Some(Ending::Undone),
+            Request::Status(_) if is_finished && rotation.previous().is_empty() => {
+                return Some(Ending::Unknown);
+            }
+            _ if self.waits => Question::Finishes,
+            Request::Status(_) => Question::Finished,
+            _ => Question::Delivered,
+        };
+        Some(match status.answer(question)? {
+            true if is_finished => Ending::Finished,
+            true => Ending::Delivered,
+            false if rotation.stuck || !rotation.halt.is_empty() => Ending::Stuck,
+            false if !rotation.unconfirmed.is_empty() => Ending::Unconfirmed,
+            false => shortfall.unwrap_or(Ending::Unfinished),
         })
     }
 
@@ -253,42 +271,11 @@ impl Watcher {
         };
         unsynced.or((!is_recorded).then_some(unrecorded))
     }
-
-    fn ending(&mut self, rotation: &Rotation) -> Option<Ending> {
-        let current = rotation.current()?;
-        let is_first = self.accepted.is_none();
-        let accepted = *self.accepted.get_or_insert(current.number);
-        let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
-        let is_finished = rotation.stage == Stage::Finished;
-        match &self.request {
-            _ if Some(accepted) <= self.after => Some(Ending::Dropped),
-            Request::Undo(number) if is_first && current.restores != Some(*number) => Some(Ending::Refused),
-            _ if current.number < accepted || (accepted < current.number && current.restores.is_some()) => {
-                Some(Ending::Undone)
-            }
-            Request::Rotation { unrecorded, .. } if is_first && !unrecorded.iter().all(is_recorded) => {
-                Some(Ending::Unrevoked)
-            }
-            Request::Rotation { revoked, .. } if !revoked.is_empty() => None,
-            Request::Rotation { replaced, .. }
-                if !self.waits && !is_finished && *replaced < accepted && rotation.halt.is_empty() =>
-            {
-                Some(Ending::Delivered)
-            }
-            _ if rotation.stuck => Some(Ending::Stuck),
-            Request::Rotation { replaced, .. } if accepted <= *replaced => Some(Ending::Unchanged),
-            Request::Status(_) if is_finished && current.restores.is_some() => Some(Ending::Undone),
-            Request::Status(_) if is_finished && rotation.previous().is_empty() => Some(Ending::Unknown),
-            _ if is_finished => Some(Ending::Finished),
-            _ if self.waits => None,
-            Request::Status(_) => Some(Ending::Unfinished),
-            _ => Some(Ending::Delivered),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use coffer_model::rotation_status::Emergency;
     use serde_json::{Value as Json, json};
 
     use super::*;
@@ -325,8 +312,7 @@ mod tests {
             replaced: 1,
             unrecorded: revoked.clone(),
             revoked,
-            unrevocable: Vec::new(),
-            left_valid: Vec::new(),
+
             before: Before::default(),
         }
     }
@@ -395,17 +381,6 @@ mod tests {
     }
 
     #[test]
-    fn an_emergency_is_no_success_if_a_holder_had_an_unrecorded_lease() {
-        let (mut request, holders) = (rotation(&[]), vec!["Deployment/web".to_owned()]);
-        if let Request::Rotation { unrevocable, .. } = &mut request {
-            unrevocable.clone_from(&holders);
-        }
-        let seen = Watcher::new(request, true)
-            .look(&object(true, "True"), companion("finished", json!([{"number": 2}])));
-        assert_eq!(seen.1, Some(Ending::Partial(holders)));
-    }
-
-    #[test]
     fn a_status_knows_after_the_end_that_no_credential_was_replaced() {
         let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
         let mut synced = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
@@ -437,16 +412,19 @@ mod tests {
     #[test]
     fn a_status_repeats_what_an_emergency_could_not_revoke() {
         let holders = vec!["Deployment/web".to_owned()];
-        for (unrevocable, expected) in
-            [(holders.clone(), Ending::Partial(holders)), (Vec::new(), Ending::Finished)]
-        {
-            let (mut object, asked) =
-                (object(false, "True"), Emergency { states: vec!["old".to_owned()], unrevocable });
+        for (unrevocable, expected) in [
+            (holders.clone(), Ending::Shortfall(Shortfall::Unrecorded(holders))),
+            (Vec::new(), Ending::Finished),
+        ] {
+            let mut object = object(false, "True");
+            let mut asked = Emergency::default();
+            asked.states.push("old".to_owned());
+            asked.unrevocable = unrevocable;
             object
                 .annotations
                 .insert(coffer_model::annotations::rotation::REVOKE.to_owned(), asked.to_string());
             object.status.synced = object.current();
-            assert_eq!(Emergency::of(&object), Some(asked));
+            assert_eq!(Emergency::of(&object.annotations), Some(asked));
             let mut companion = companion("finished", json!([{"number": 1}, {"number": 2}]));
             companion.iter_mut().for_each(|it| it.record.synced = object.current());
             let seen = Watcher::new(Request::Status(Before::default()), true).look(&object, companion);

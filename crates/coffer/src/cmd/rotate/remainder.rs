@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::secret::SecretMap;
+use coffer_operator::rotation_status::unrevocable_sources;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_trace::{ReferenceTable, has_same_credentials, names_credential};
 use coffer_types::SecretBytes;
@@ -61,7 +62,7 @@ impl Remainder {
         after: &SecretMap,
     ) -> Option<Self> {
         let spec = object.spec.as_deref().ok()?;
-        let mut not_revoked = issuers(spec, credentials);
+        let mut not_revoked = unrevocable_sources(spec, credentials);
         let only_reads = !spec.has_generators() && not_revoked.is_empty();
         if spec.reads_stores() && !credentials.entries.contains_key(STORES) {
             not_revoked.push("the stores".to_owned());
@@ -105,15 +106,6 @@ fn is_salted(spec: &Spec, key: &str, value: &SecretBytes) -> bool {
                 && value.expose().windows(4).any(|it| matches!(it, b"$2a$" | b"$2b$" | b"$2y$"))
         }
     }
-}
-
-/// The sources that issue a value at each refresh, and whose values Coffer cannot revoke.
-pub(super) fn issuers(spec: &Spec, credentials: &Credentials) -> Vec<String> {
-    let has_state =
-        |index: usize| credentials.entries.get(&index.to_string()).is_some_and(|it| !it.state.is_empty());
-    let generators = spec.generators().filter(|(index, _)| !has_state(*index));
-    let leases = credentials.entries.contains_key(STORES).then(|| "the leases of the stores".to_owned());
-    generators.map(|(_, it)| format!("{}/{}", it.kind, it.name)).chain(leases).collect()
 }
 
 #[cfg(test)]

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials::Credentials;
-use coffer_model::annotations::login::DELAYED;
+use coffer_model::annotations::login::{DELAYED, WAITING};
 use coffer_model::annotations::rotation::{
     self, COMPANION_TYPE, FORCE_SYNC, REVOKE, ROTATE, Rotation, Stage,
 };
 use coffer_model::eso::Condition;
 use coffer_model::eso::generator::{GROUP, VERSION};
+use coffer_model::rotation_status::Emergency;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
@@ -23,7 +24,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use super::emergency::Emergency;
 use crate::cli::Global;
 use crate::client::{self, Server};
 use crate::cmd::operator::presence;
@@ -189,7 +189,7 @@ impl Subject {
 
     /// Describes an emergency that has a credential left to revoke, and that another request must not remove or inherit.
     pub(super) async fn open_emergency(&self) -> Result<Option<Failure>, Failure> {
-        let Some(emergency) = Emergency::of(&self.object) else { return Ok(None) };
+        let Some(emergency) = Emergency::of(&self.object.annotations) else { return Ok(None) };
         // A lease from before the annotation may have no GeneratorState yet.
         let target = self.secret(&self.object.target()).await?;
         let present =
@@ -269,6 +269,8 @@ pub(super) enum Pending {
     Readiness(String),
     #[error("{}", printable(.0))]
     Delay(String),
+    #[error("{}", printable(.0))]
+    EarlierRotation(String),
     #[error("{0}")]
     Delivery(String),
     #[error("the operator has not recorded the rotation yet; it has to be Coffer's")]
@@ -283,9 +285,16 @@ impl Pending {
         matches!(self, Self::Request | Self::Sync | Self::Record | Self::Undo)
     }
 
+    /// Whether the operator has tried the refresh in vain.
+    pub(super) fn is_blocked(&self) -> bool {
+        matches!(self, Self::Readiness(_) | Self::EarlierRotation(_))
+    }
+
     pub(super) fn stage(&self) -> Stage {
         match self {
-            Self::Request | Self::Sync | Self::Readiness(_) | Self::Delay(_) => Stage::Issuing,
+            Self::Request | Self::Sync | Self::Readiness(_) | Self::Delay(_) | Self::EarlierRotation(_) => {
+                Stage::Issuing
+            }
             Self::Delivery(_) | Self::Record | Self::Undo => Stage::Delivering,
         }
     }
@@ -297,6 +306,7 @@ pub(super) fn unsynced(object: &ExternalSecret) -> Option<Pending> {
         object.status.synced != object.current() && object.spec.as_deref().is_ok_and(follows_edits);
     match Condition::ready(&object.status.conditions) {
         Some(ready) if ready.reason == DELAYED => Some(Pending::Delay(ready.message.clone())),
+        Some(ready) if ready.reason == WAITING => Some(Pending::EarlierRotation(ready.message.clone())),
         Some(ready) if !ready.holds() => Some(Pending::Readiness(ready.message.clone())),
         Some(_) if !is_edited => None,
         _ => Some(Pending::Sync),

@@ -454,7 +454,8 @@ fn a_rotation_names_what_it_has_not_revoked_or_replaced() {
         cluster.send(Method::POST, &format!("/apis/{group}/namespaces/shop/vaultdynamicsecrets"), &generator);
         json!({"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": name}}})
     });
-    let data = json!({"key": "{{ .private_key }}", "token": "{{ .client_token }}", "host": "db"});
+    let data =
+        json!({"key": "{{ .private_key }}", "token": "{{ .client_token }}", "host": "db", "salt": "db"});
     let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": "db"},
         "spec": {"dataFrom": sources, "target": {"template": {"data": data}}}});
     cluster.send(Method::POST, EXTERNAL_SECRET, &object);
@@ -465,7 +466,7 @@ fn a_rotation_names_what_it_has_not_revoked_or_replaced() {
 
     let rotation = rotate("--wait");
     let result = "of generation 1, but nothing from: VaultDynamicSecret/token.\n\
-        The values or credentials of these keys were not replaced, and are still in use: host\n";
+        The values or credentials of these keys were not replaced, and are still in use: salt\n";
     assert!(
         rotation.code == 0 && rotation.stdout.ends_with(result),
         "{}{}",

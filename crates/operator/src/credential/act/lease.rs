@@ -93,7 +93,7 @@ async fn extend(
 
 /// Deletes the record of a lease that has ended.
 async fn forget(stored: &StoredState<'_>) -> Result<(), ApiError> {
-    ended::note_revoked(stored).await?;
+    ended::note_revoked(stored, None).await?;
     stored.set_finalizer(false).await?;
     let same = Preconditions { uid: &stored.record.uid, resource_version: "" };
     stored.delete(same).await

@@ -19,6 +19,10 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
     let states = shared.caches.generator_states.select(&target.namespace, |key, state| {
         (state.retirement == Retirement::WhenUnused && state.owner_uid() == owner.uid).then(|| key.clone())
     });
+    // An emergency that is still open outlasts its request.
+    for key in states.iter().filter(|key| ledger::leaked(owner).any(|name| name == key.name)) {
+        ledger::write(&shared.api, key, &[Edit::Leaked]).await?;
+    }
     let has_target = shared.caches.secrets.get(&target).is_some();
     let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| has_target && !states.is_empty())
     else {

@@ -170,6 +170,11 @@ impl Visitor {
         }
 
         let mut progress = |line: &str| {
+            // A workload that is done is not what the rotation waits for.
+            let line = &line.strip_suffix(": done").map_or_else(
+                || line.to_owned(),
+                |it| format!("{it} has restarted, and the others are being checked"),
+            );
             (report.has_rolled, report.obstacle) = (false, shortened(line));
             report.has_resumed |= report.halt.take().is_some();
             publish(report);

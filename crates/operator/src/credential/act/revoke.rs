@@ -6,13 +6,14 @@ use coffer_providers::login::Outcome;
 use coffer_runtime::api::ApiError;
 use serde_json::Value as Json;
 
-use crate::credential::ledger;
-use crate::credential::ledger::record::Destination;
+use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::record::{Destination, Note};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
+use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::identity;
-use crate::credential::plan::Revocable;
 use crate::credential::plan::revocation::{Attempt, Evidence};
+use crate::credential::plan::{Returned, Revocable};
 use crate::generator::{Resolved, with_last_cause};
 
 /// `has_passed` says whether the credential has passed its check since its revocation began, and is kept current.
@@ -24,7 +25,13 @@ pub(crate) async fn attempt(
 ) -> Result<Attempt, ApiError> {
     let Some(issuer) = stored.issuer() else {
         let error = Some(format!("could not get generator: unknown kind {}", stored.spec.resource["kind"]));
-        return Ok(Attempt { error, evidence: Evidence::Response, former_error: None, lacks_login: false });
+        return Ok(Attempt {
+            error,
+            evidence: Evidence::Response,
+            former_error: None,
+            lacks_login: false,
+            is_unreachable: false,
+        });
     };
     let issuer = match identity::permitted_login(stored, issuer).await? {
         Ok(issuer) => issuer,
@@ -37,6 +44,7 @@ pub(crate) async fn attempt(
                 evidence,
                 former_error: None,
                 lacks_login: true,
+                is_unreachable: false,
             });
         }
     };
@@ -59,13 +67,19 @@ pub(crate) async fn attempt(
     let is_urgent = ledger::is_leaked(stored.shared, stored.key, &stored.record);
     let (observed, cause) = with_last_cause(&context);
     let error = request(&by, &stored.spec.state, is_urgent, &observed, &proof).await.err();
-    let lacks_login = error.as_ref().is_some_and(|it| recording.explains(it));
+    // The denial of a saved login can be a passing fault of the server, so only a login that is lost counts.
+    let lacks_login = error.is_some() && recording.explains(&ProviderError::NotFound);
+    let has_no_response =
+        matches!(error, Some(ProviderError::Retryable(_))) && !cause.is(Cause::StatementFailed);
+    let is_unreachable = has_no_response || cause.is(Cause::NoConnection);
     let former_error = match former {
         Some(former) => request(&former, &stored.spec.state, is_urgent, &context, &proof).await.err(),
         None => None,
     };
 
     let evidence = match values {
+        // Its values are gone, and the next survey shows whether the server still has it.
+        _ if stored.record.has_returned => Evidence::Response,
         // The command that revokes a leftover takes the end of its state, which has no holder, for a revocation.
         _ if cause.is(Cause::StaysValid) && stored.destination.is_some() => match saved {
             Some(saved)
@@ -82,7 +96,27 @@ pub(crate) async fn attempt(
         None => Evidence::Response,
     };
     let [error, former_error] = [error, former_error].map(|it| it.map(|it| it.to_string()));
-    Ok(Attempt { error, evidence, former_error, lacks_login })
+    Ok(Attempt { error, evidence, former_error, lacks_login, is_unreachable })
+}
+
+/// Gives a credential that has returned a GeneratorState, whose controller revokes it.
+pub(crate) async fn repeat(
+    owner: Owner<'_>,
+    Returned { surveyor, mark, action }: Returned,
+) -> Result<(), ApiError> {
+    let Owner { shared, object, .. } = owner;
+    let Some(surveyor) = ledger::get(shared, &owner.beside(&surveyor)).await? else { return Ok(()) };
+    let note = Note {
+        generator: Note::of(&surveyor).and_then(|it| it.generator),
+        ..Note::new(Destination::target_of(object))
+    };
+    let state =
+        ledger::record::manifest(&object.reference(), "returned", &note, &surveyor.spec["resource"], &mark);
+    let state = ledger::edited(state, &[action.edits(), &[Edit::Confirm, Edit::Returned]].concat());
+    match ledger::create(&shared.api, &object.key, &state).await {
+        Err(error) if !error.is_already_exists() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// The operator's only call that revokes a credential. An urgent one also ends its sessions.

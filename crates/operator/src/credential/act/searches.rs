@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, Rotation};
-use coffer_model::secret::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::{Urgency, WorkQueue};
 use parking_lot::Mutex;
@@ -13,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 use super::copies::Follower;
 use super::restart::{Visit, Visitor};
 use crate::credential::holders::{Inquiry, Rotations};
-use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::owner::{InvalidPolicy, Owner};
+use crate::credential::observe::target::SearchValues;
 use crate::credential::plan::findings::Report;
 use crate::credential::plan::when_unused::urgency;
 
@@ -72,7 +72,7 @@ impl Searches {
     pub(crate) fn run(&self, owner: Owner<'_>, record: &Rotation, subject: Option<Subject>) {
         let Owner { shared, object, .. } = owner;
         let (Some(subject), Ok(rotations)) = (subject, settings(owner)) else { return self.end(&object.key) };
-        if self.running.lock().contains_key(&object.key) {
+        if self.running.lock().get(&object.key).is_some_and(|it| it.subject == subject) {
             return;
         }
 
@@ -100,18 +100,24 @@ fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
     if !owner.policy.rotates() {
         return Err(format!("the annotation {RETIRE} was removed or is invalid"));
     }
+    // A mistyped time must not end the credentials that it was to keep.
+    if let Some(mistake @ InvalidPolicy::KeepFor) = owner.policy.invalid {
+        return Err(mistake.to_string());
+    }
     owner.shared.rotations_in(&owner.object.key.namespace).ok_or_else(|| UNCOVERED.to_owned())
 }
 
-/// `unlisted` has the earlier values that the companion lacks.
-pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, unlisted: &[SecretMap]) -> Option<Subject> {
+pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, values: &SearchValues) -> Option<Subject> {
     let current = record.current()?;
     let is_emergency = record.previous().iter().any(|it| owner.policy.has_leaked(it));
+    // The copies that can follow by themselves are found by their old values, so those count at first.
+    let revoked = values.revoked.iter().filter(|_| !record.revoked_copies.is_empty());
     let inquiry = Inquiry {
         secret: owner.object.target(),
         since: current.delivered,
         known: Vec::new(),
-        issued: unlisted.to_vec(),
+        issued: values.issued.clone(),
+        ignored: values.carried.iter().chain(revoked).cloned().collect(),
         is_deleted: false,
         is_cut_over: current.cut_over,
         rereads_files: rotation::rereads_files(&owner.object.annotations),

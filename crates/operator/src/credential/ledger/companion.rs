@@ -30,6 +30,8 @@ const MAX_BYTES: usize = 1 << 20;
 const MAX_GENERATIONS: usize = 8;
 /// For more keys, the record does not say which were replaced.
 const MAX_COMPARED: usize = 64;
+/// The start of the keys that have the secrets of revoked credentials.
+pub(super) const REVOKED_PREFIX: &str = "generation-revoked.";
 
 pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
     ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
@@ -105,6 +107,8 @@ pub(crate) struct Companion {
     pub(crate) record: Rotation,
     /// By the number of their generation.
     values: BTreeMap<u64, SecretMap>,
+    /// The secrets that were revoked while somebody may have held them, under their keys in the Secret.
+    pub(crate) revoked: SecretMap,
     /// The generation that `coffer rotate --undo` has requested, until the request is carried out or refused.
     pub(crate) undo: Option<String>,
 }
@@ -120,7 +124,9 @@ impl Companion {
         let record =
             record.ok_or("it has lost its annotation coffer.dev/rotation; restore that, or delete it")?;
         let values = record.generations.iter().map(|it| (it.number, it.values(&secret.data))).collect();
-        Ok(Self { record, values, undo: undo_request(secret) })
+        let mut revoked = secret.data.clone();
+        revoked.retain(|key, _| key.starts_with(REVOKED_PREFIX));
+        Ok(Self { record, values, revoked, undo: undo_request(secret) })
     }
 
     pub(crate) fn values(&self, generation: &Generation) -> Option<&SecretMap> {
@@ -156,6 +162,9 @@ impl Companion {
         new.restores = restored.map(|it| it.number);
         new.restored_from = restored.and_then(Generation::created);
         (new.logged_in, new.cut_over) = (checked.is_some(), checked == Some(Checked::CutOver));
+        let mut sharing =
+            record.generations.iter().filter(|it| it.states.iter().any(|name| states.contains(name)));
+        new.inherits_check = !new.logged_in && sharing.any(|it| it.logged_in || it.inherits_check);
         record.generations.iter_mut().for_each(|it| it.spare = false);
         let was_rolling =
             record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
@@ -176,6 +185,7 @@ impl Companion {
         record.generations.push(new);
         record.halt.clear();
         record.unconfirmed.clear();
+        record.revoked_copies.clear();
     }
 
     /// Notes what was undone, if the current generation restores the one that `request` names.
@@ -246,13 +256,18 @@ impl Companion {
         for (generation, values) in held {
             data.extend(values.iter().map(|(key, value)| (generation.prefix() + key, value.clone())));
         }
+        // The history of the target can lead the next rotation's search to the same copy.
+        if !self.record.is_verified() || !self.record.revoked_copies.is_empty() {
+            data.extend(self.revoked.clone());
+        }
         data
     }
 }
 
-/// The number of the oldest good generation that is kept.
+/// The number of the oldest good generation that is kept, from the last one that everybody has used.
 pub(crate) fn fallback(record: &Rotation) -> Option<u64> {
-    record.previous().iter().find(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number)
+    let good = record.previous().iter().filter(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number);
+    good.min_by_key(|number| (*number < record.verified, number.abs_diff(record.verified)))
 }
 
 /// Whether a generation has the credential of the GeneratorState `state`.

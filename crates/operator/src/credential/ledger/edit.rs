@@ -11,8 +11,8 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::record::{
-    COPIES, GENERATOR_STATES, LEFT, NOTE, Note, ORIGINAL, PROGRESS, Progress, READERS, SIGNATURES,
-    SURVEY_WANTED, TERM, UNCONFIRMED, WITHDRAWN,
+    COPIES, GENERATOR_STATES, LEAKED, LEFT, NOTE, Note, ORIGINAL, PROGRESS, Progress, READERS, RETURNED,
+    SIGNATURES, SURVEY, SURVEY_WANTED, Survey, TERM, UNCONFIRMED, WITHDRAWN,
 };
 use crate::context::shared::FIELD_MANAGER;
 
@@ -42,6 +42,11 @@ pub(crate) enum Edit {
     Leftovers(Vec<Leftover>),
     /// The server has to be surveyed at once.
     SurveyWanted,
+    Survey(Survey),
+    /// An emergency has named the credential.
+    Leaked,
+    /// The credential was revoked before, and its server has it again.
+    Returned,
     Progress(Progress, Vec<Condition>),
     Finalizers(Vec<String>),
 }
@@ -64,6 +69,9 @@ impl Edit {
             Self::Note(note) => (NOTE, encoded(json!(note))),
             Self::Signatures(all) => (SIGNATURES, Some(all.join(","))),
             Self::Leftovers(all) => (LEFTOVERS, encoded(json!(all)).filter(|_| !all.is_empty())),
+            Self::Survey(survey) => (SURVEY, encoded(json!(survey)).filter(|_| *survey != Survey::default())),
+            Self::Leaked => (LEAKED, flag()),
+            Self::Returned => (RETURNED, flag()),
             Self::SurveyWanted => (LEFTOVERS, Some(SURVEY_WANTED.to_owned())),
             Self::Progress(progress, conditions) => {
                 patch["status"]["conditions"] = json!(conditions);

@@ -1,19 +1,35 @@
 //! Records in the companions how a credential has ended, before its GeneratorState goes.
 
 use coffer_model::annotations::rotation::{self, Fate, RECORD, Rotation};
-use coffer_model::secret::Secret;
+use coffer_model::annotations::server::Revocation;
+use coffer_model::hash;
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::companion::REVOKED_PREFIX;
+use super::saved::Saved;
 use super::stored::StoredState;
 use crate::context::shared::FIELD_MANAGER;
+use crate::credential::ledger;
 
 const MAX_ATTEMPTS: usize = 5;
+/// The revocations that a companion remembers.
+const MAX_REVOCATIONS: usize = 20;
+/// The bytes of a remembered mark. Those of the servers that can be surveyed are shorter.
+const MAX_MARK: usize = 1024;
+/// The bytes of revoked secrets in a companion.
+const MAX_REVOKED_BYTES: usize = 16 << 10;
 
-pub(crate) async fn note_revoked(stored: &StoredState<'_>) -> Result<(), ApiError> {
+pub(crate) async fn note_revoked(stored: &StoredState<'_>, saved: Option<&Saved>) -> Result<(), ApiError> {
     let name = &stored.key.name;
-    edit(stored, |record| {
+    edit(stored, |owner, record, data| {
+        remember(stored, owner, record);
+        if let Some(saved) = saved.filter(|it| !it.is_rendered && !record.is_verified()) {
+            keep_secrets(name, saved, data);
+        }
         for generation in record.generations.iter_mut().filter(|it| it.states.contains(name)) {
             generation.revoked.insert(name.clone());
         }
@@ -27,17 +43,49 @@ pub(crate) async fn note_revoked(stored: &StoredState<'_>) -> Result<(), ApiErro
     .await
 }
 
-/// A rotation notices that by itself only for a state that one of its generations lists.
-pub(crate) async fn note_unconfirmed(stored: &StoredState<'_>) -> Result<(), ApiError> {
-    edit(stored, |record| record.unconfirmed.extend([stored.key.name.clone()])).await
+/// No server lists its leases, and the mark of an original password is that of any password which a person sets.
+fn remember(stored: &StoredState<'_>, owner: &ExternalSecret, record: &mut Rotation) {
+    let mark = &stored.spec.state;
+    let can_return =
+        stored.record.term.is_none() && !stored.record.is_original && mark.to_string().len() <= MAX_MARK;
+    if !can_return || record.revocations.iter().any(|it| it.mark == *mark && it.owner == owner.uid) {
+        return;
+    }
+    let mut revocation = Revocation::default();
+    revocation.mark = mark.clone();
+    revocation.owner.clone_from(&owner.uid);
+    revocation.leaked = ledger::is_leaked(stored.shared, stored.key, &stored.record);
+    record.revocations.push(revocation);
+    record.revocations.drain(..record.revocations.len().saturating_sub(MAX_REVOCATIONS));
 }
 
-async fn edit(stored: &StoredState<'_>, change: impl Fn(&mut Rotation)) -> Result<(), ApiError> {
+/// Adds the secrets of the GeneratorState `name` to the companion's `data`, so that their copies can be ignored.
+fn keep_secrets(name: &str, saved: &Saved, data: &mut SecretMap) {
+    let kept = data.iter().filter(|(key, _)| key.starts_with(REVOKED_PREFIX)).map(|(_, value)| value);
+    if MAX_REVOKED_BYTES < kept.chain(saved.recognized_secrets()).map(|it| it.len()).sum() {
+        return;
+    }
+    for (index, secret) in saved.recognized_secrets().enumerate() {
+        data.insert(format!("{REVOKED_PREFIX}{:.12}-{index}", hash::text_hash(name)), secret.clone());
+    }
+}
+
+/// A rotation notices that by itself only for a state that one of its generations lists.
+pub(crate) async fn note_unconfirmed(stored: &StoredState<'_>) -> Result<(), ApiError> {
+    edit(stored, |_, record, _| record.unconfirmed.extend([stored.key.name.clone()])).await
+}
+
+async fn edit(
+    stored: &StoredState<'_>,
+    change: impl Fn(&ExternalSecret, &mut Rotation, &mut SecretMap),
+) -> Result<(), ApiError> {
     for writer in stored.writers().await {
         let key = stored.beside(&rotation::companion(&writer.key.name));
         // The rotation writes it too, and a later pass could no longer see the credential pass its check.
         let mut attempts = 1;
-        while let Err(error) = try_edit(&stored.shared.api, &key, &change).await {
+        while let Err(error) =
+            try_edit(&stored.shared.api, &key, |record, data| change(&writer, record, data)).await
+        {
             if !error.is_conflict() || MAX_ATTEMPTS <= attempts {
                 return Err(error);
             }
@@ -47,12 +95,16 @@ async fn edit(stored: &StoredState<'_>, change: impl Fn(&mut Rotation)) -> Resul
     Ok(())
 }
 
-async fn try_edit(api: &Api, key: &ObjectKey, change: impl Fn(&mut Rotation)) -> Result<(), ApiError> {
+async fn try_edit(
+    api: &Api,
+    key: &ObjectKey,
+    change: impl Fn(&mut Rotation, &mut SecretMap),
+) -> Result<(), ApiError> {
     let Some(mut companion) = api.get::<Secret>(&SECRETS, key).await? else { return Ok(()) };
     let Some(before) = Rotation::of(&companion.metadata) else { return Ok(()) };
 
     let mut record = before.clone();
-    change(&mut record);
+    change(&mut record, &mut companion.data);
     if record == before {
         return Ok(());
     }

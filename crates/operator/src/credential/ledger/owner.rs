@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::login::CHECK_INTERVAL;
 use coffer_model::annotations::rotation::{
-    self, PAUSED, RETIRE, RETIRE_AFTER, REVOKE, Rotation, WHEN_UNUSED,
+    self, KEEP_FOR, PAUSED, RETIRE, RETIRE_AFTER, REVOKE, Rotation, WHEN_UNUSED,
 };
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -15,9 +16,12 @@ use coffer_types::go::duration::parse_non_negative;
 use super::record::{Record, Retirement};
 use super::saved::Saved;
 use crate::context::shared::Shared;
+use crate::context::view::View;
 
 /// A shorter deadline would end before a rollout and its searches.
 const MIN_DEADLINE: Duration = Duration::from_secs(60);
+/// A server is surveyed at least this often, because a login that nobody has marked for a week counts as overdue.
+pub(crate) const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// An ExternalSecret with a valid spec.
 #[derive(Clone, Copy)]
@@ -51,6 +55,10 @@ pub(crate) struct Policy {
     pub(crate) retirement: Retirement,
     /// Whether it has `coffer.dev/retire` at all. A mistyped value is no request to forget the earlier values.
     pub(crate) is_annotated: bool,
+    /// Whether that annotation is gone, and a credential that was issued under it has not ended. Rotations go on until then.
+    pub(crate) is_leaving: bool,
+    /// `coffer.dev/keep-for`: the least time for which a replaced credential stays valid.
+    pub(crate) keep_for: Option<Duration>,
     /// `coffer.dev/retire-after`: the time after which a replaced credential is revoked whoever holds it.
     pub(crate) retire_after: Option<Duration>,
     pub(crate) is_paused: bool,
@@ -70,36 +78,55 @@ pub(crate) enum InvalidPolicy {
     Deadline,
     #[error("the annotation {PAUSED} must be true or false")]
     Pause,
+    #[error("the annotation {KEEP_FOR} must be a duration, such as 168h")]
+    KeepFor,
+    #[error("the annotation {RETIRE_AFTER} must not be shorter than {KEEP_FOR}")]
+    EarlyDeadline,
+    #[error("the annotation {CHECK_INTERVAL} must be a duration of at most 24h, such as 6h")]
+    CheckInterval,
 }
 
 impl Policy {
-    pub(crate) fn of(object: &ExternalSecret, spec: &Spec) -> Self {
+    pub(crate) fn of(view: &View, object: &ExternalSecret, spec: &Spec) -> Self {
         let text = |name: &str| object.annotations.get(name).map(String::as_str);
         let duration = |name: &str| parse_non_negative(text(name)?).ok();
         let is_annotated = text(RETIRE).is_some();
         let is_requested = text(RETIRE) == Some(WHEN_UNUSED);
         let retire_after = duration(RETIRE_AFTER).filter(|it| MIN_DEADLINE <= *it);
+        let keep_for = duration(KEEP_FOR);
+        let is_deadline_early = retire_after.is_some() && retire_after < keep_for;
+        let is_leaving = !is_annotated
+            && is_rotatable(spec)
+            && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused);
 
         let mistakes = [
+            (text(KEEP_FOR).is_some() && keep_for.is_none(), InvalidPolicy::KeepFor),
+            (is_deadline_early, InvalidPolicy::EarlyDeadline),
             (is_annotated && !is_requested, InvalidPolicy::Retirement),
             (is_annotated && !is_rotatable(spec), InvalidPolicy::Target),
             (text(RETIRE_AFTER).is_some() && retire_after.is_none(), InvalidPolicy::Deadline),
             (text(PAUSED).is_some_and(|it| it.parse::<bool>().is_err()), InvalidPolicy::Pause),
+            (
+                text(CHECK_INTERVAL).is_some() && own_check_interval(object).is_none(),
+                InvalidPolicy::CheckInterval,
+            ),
         ];
         let rotates = is_requested && is_rotatable(spec);
         Self {
             retirement: if rotates { Retirement::WhenUnused } else { Retirement::ByAge },
             is_annotated,
-            retire_after,
+            is_leaving,
+            keep_for,
+            retire_after: retire_after.filter(|_| !is_deadline_early),
             is_paused: rotation::is_paused(&object.annotations),
-            leaked: leaked(object).filter(|_| rotates).map(str::to_owned).collect(),
+            leaked: leaked(object).filter(|_| rotates || is_leaving).map(str::to_owned).collect(),
             invalid: mistakes.into_iter().find_map(|(applies, mistake)| applies.then_some(mistake)),
         }
     }
 
     /// Whether the operator restarts and searches the holders of its replaced values.
     pub(crate) fn rotates(&self) -> bool {
-        self.retirement == Retirement::WhenUnused
+        self.retirement == Retirement::WhenUnused || self.is_leaving
     }
 
     /// Whether an emergency names a credential of `generation`.
@@ -112,6 +139,22 @@ impl Policy {
         self.is_paused
             && !record.previous().iter().any(|it| record.verified <= it.number && self.has_leaked(it))
     }
+}
+
+/// Whether the cache has such a credential of `owner`.
+pub(crate) fn owns_any(view: &View, owner: &ExternalSecret, is_such: impl Fn(&Record) -> bool) -> bool {
+    let is_own = |record: &Record| is_such(record) && record.owner_uid() == owner.uid && !record.is_copy;
+    !view.caches.generator_states.select(&owner.key.namespace, |_, it| is_own(it).then_some(())).is_empty()
+}
+
+/// The time between the periodic logins and surveys for `owner`. It is zero if the operator's checks are off.
+pub(crate) fn check_interval(view: &View, owner: Option<&ExternalSecret>) -> Duration {
+    let shortest = view.settings.login_check_interval;
+    owner.and_then(own_check_interval).filter(|_| !shortest.is_zero()).unwrap_or_default().max(shortest)
+}
+
+fn own_check_interval(owner: &ExternalSecret) -> Option<Duration> {
+    parse_non_negative(owner.annotations.get(CHECK_INTERVAL)?).ok().filter(|it| *it <= MAX_CHECK_INTERVAL)
 }
 
 fn is_rotatable(spec: &Spec) -> bool {
@@ -127,5 +170,5 @@ pub(crate) fn leaked(owner: &ExternalSecret) -> impl Iterator<Item = &str> {
 pub(crate) fn is_leaked(shared: &Shared, key: &ObjectKey, record: &Record) -> bool {
     let owner = record.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
     let owner = owner.and_then(|owner| shared.caches.external_secrets.get(&owner));
-    owner.is_some_and(|owner| leaked(&owner).any(|name| name == key.name))
+    record.is_leaked || owner.is_some_and(|owner| leaked(&owner).any(|name| name == key.name))
 }

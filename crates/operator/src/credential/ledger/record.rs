@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use coffer_model::annotations::credentials::{self, FailedRevocation, Leftover, Term};
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, OWN_GROUP, StateSpec, VERSION, group_of};
-use coffer_model::rotation_status::ListedLeftover;
 use coffer_model::{Object, eso, hash};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::Resource;
@@ -48,6 +47,12 @@ pub(super) const COPIES: &str = "coffer.dev/copies";
 pub(super) const PROGRESS: &str = "coffer.dev/ending";
 /// The signatures of a state, from the newest, with commas between them.
 pub(super) const SIGNATURES: &str = "coffer.dev/generator-signatures";
+/// Holds a [`Survey`] that has found something.
+pub(super) const SURVEY: &str = "coffer.dev/survey";
+/// Present if an emergency has named the credential. It outlasts the ExternalSecret that has the request.
+pub(super) const LEAKED: &str = "coffer.dev/leaked";
+/// Present if the state only repeats a revocation that a restore of the server has undone.
+pub(super) const RETURNED: &str = "coffer.dev/returned";
 /// The API server shortens a `generateName` to this length too.
 const PREFIX_LENGTH: usize = 58;
 
@@ -163,10 +168,32 @@ pub(crate) struct Progress {
     /// Since when the namespace has been waiting although no pod has the credential.
     pub(crate) namespace_waits_since: Option<i64>,
     pub(crate) first_attempt: Option<i64>,
+    /// Since when no attempt has reached the server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unreachable_since: Option<i64>,
     /// Whether the credential has passed its check since the first attempt began.
     pub(crate) has_passed: bool,
     /// When the condition was last written.
     pub(crate) reported: Option<i64>,
+}
+
+/// What the last survey of a credential's server has found, besides its leftovers.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Survey {
+    pub(crate) failure: Option<SurveyFailure>,
+    /// Whether the generator has another address now than at the issue.
+    pub(crate) has_moved: bool,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SurveyFailure {
+    /// The Unix time of the first failure of this kind.
+    pub(crate) since: i64,
+    /// Whether the server has not answered. Any other failure lasts until a person acts.
+    pub(crate) is_outage: bool,
+    pub(crate) message: String,
 }
 
 /// What a GeneratorState says about its credential. The cache holds this.
@@ -204,7 +231,15 @@ pub(crate) struct Record {
     /// See [`ORIGINAL`].
     pub(crate) is_original: bool,
     pub(crate) failure: Option<FailedRevocation>,
-    pub(crate) leftovers: Vec<ListedLeftover>,
+    /// The credentials that its server has without a record.
+    pub(crate) leftovers: Vec<Leftover>,
+    pub(crate) survey: Survey,
+    /// A digest of `spec.state`, by which its server knows it.
+    pub(crate) mark: u64,
+    /// See [`LEAKED`].
+    pub(crate) is_leaked: bool,
+    /// See [`RETURNED`].
+    pub(crate) has_returned: bool,
 }
 
 impl Record {
@@ -225,7 +260,11 @@ impl Record {
             needs_search: retirement == Retirement::WhenUnused && !has(UNCOPIED),
             is_copy: credentials::is_copy(metadata),
             failure: FailedRevocation::of(object),
-            leftovers: Leftover::all(metadata).into_iter().map(Into::into).collect(),
+            leftovers: Leftover::all(metadata),
+            survey: text(SURVEY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(),
+            mark: mark(&spec.state),
+            is_leaked: has(LEAKED),
+            has_returned: has(RETURNED),
             is_original: has(ORIGINAL),
             left: has(LEFT),
             readers: text(READERS)
@@ -270,6 +309,13 @@ impl Record {
     pub(crate) fn owner_uid(&self) -> &str {
         self.owner.as_ref().map_or("", |(_, uid)| uid)
     }
+}
+
+/// See [`Record::mark`].
+pub(crate) fn mark(state: &Json) -> u64 {
+    let mut sorted = state.clone();
+    sorted.sort_all_objects();
+    hash::digest(&sorted.to_string())
 }
 
 pub(crate) fn keep(object: Object) -> Option<Kept<Record>> {

@@ -4,6 +4,8 @@
 //! finalizer, so the search for holders, the revocation and its confirmation depend on none of them. The sweeper
 //! removes it after its state.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use coffer_model::Labels;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::stores::SavedLogin;
@@ -21,7 +23,13 @@ const FINALIZER: &str = "coffer.dev/saved-credential";
 /// The only key of the Secret. Another format gets another key.
 const KEY: &str = "v1.json";
 /// How the name of a secret value ends, in lower case and without separators.
-const SECRET_ENDINGS: [&str; 7] = ["password", "pass", "pwd", "secret", "secretid", "token", "key"];
+const SECRET_ENDINGS: [&str; 8] =
+    ["password", "pass", "pwd", "secret", "secretid", "token", "key", "accesskeyid"];
+/// How the name of a value ends that many credentials can share, or that lets nobody log in.
+const PUBLIC_ENDINGS: [&str; 11] =
+    ["id", "accessor", "name", "user", "login", "host", "database", "bucket", "region", "role", "account"];
+/// The length from which a value under any other name is taken for a secret, if it also looks like one.
+const MIN_RANDOM_LENGTH: usize = 16;
 /// A shorter value under the name of a secret is a placeholder, such as the `null` in Vault's `security_token`.
 const MIN_SECRET_LENGTH: usize = 8;
 
@@ -40,34 +48,66 @@ pub(crate) fn key(state: &ObjectKey) -> ObjectKey {
     internal::key(state, CREDENTIAL)
 }
 
-/// Whether `value` is literally in one of the values of `data`.
+/// Whether `value` is in one of the values of `data`: literally, or encoded as in a URL or a Docker configuration.
 pub(crate) fn contains(data: &SecretMap, value: &SecretBytes) -> bool {
-    !value.is_empty()
-        && data.values().any(|text| memchr::memmem::find(text.expose(), value.expose()).is_some())
+    let has_value = |text: &[u8]| memchr::memmem::find(text, value.expose()).is_some();
+    let has_decoded = |bytes: Vec<u8>| has_value(SecretBytes::from(bytes).expose());
+    let has_encoded = |text: &[u8]| {
+        let words = text.split(|it| !it.is_ascii_alphanumeric() && !b"+/".contains(it));
+        let mut decoded =
+            words.filter(|it| value.len() < it.len()).filter_map(|it| STANDARD_NO_PAD.decode(it).ok());
+        decoded.any(has_decoded) || text.contains(&b'%') && has_decoded(percent_decoded(text))
+    };
+    !value.is_empty() && data.values().any(|text| has_value(text.expose()) || has_encoded(text.expose()))
+}
+
+fn percent_decoded(text: &[u8]) -> Vec<u8> {
+    let mut parts = text.split(|it| *it == b'%');
+    let mut decoded = Vec::with_capacity(text.len());
+    decoded.extend(parts.next().unwrap_or_default());
+    for part in parts {
+        let escape = part
+            .split_at_checked(2)
+            .and_then(|(hex, rest)| Some((u8::from_str_radix(str::from_utf8(hex).ok()?, 16).ok()?, rest)));
+        let (first, rest) = escape.unwrap_or((b'%', part));
+        decoded.extend([first].iter().chain(rest));
+    }
+    decoded
+}
+
+/// Whether a value lets its holder log in. A service or a manifest chooses the keys, so its form counts too.
+fn is_secret(key: &str, value: &SecretBytes) -> bool {
+    let key = key.to_lowercase().replace(['_', '-'], "");
+    let ends_with = |endings: &[&str]| endings.iter().any(|word| key.ends_with(word));
+    // A URL, a mail address, a time and a sentence have one of these characters. A host name has no capital.
+    let bytes = value.expose();
+    let is_host = bytes.contains(&b'.') && !bytes.iter().any(u8::is_ascii_uppercase);
+    let is_random =
+        MIN_RANDOM_LENGTH <= bytes.len() && !is_host && !bytes.iter().any(|it| b":@ ".contains(it));
+    !key.contains("public") && (ends_with(&SECRET_ENDINGS) || is_random && !ends_with(&PUBLIC_ENDINGS))
 }
 
 impl Saved {
-    /// Whether one of the values is literally in `data`.
-    pub(crate) fn occurs_in(&self, data: &SecretMap) -> bool {
-        self.values.values().any(|value| contains(data, value))
+    /// The values that let a holder log in. A host or a user name can be part of another credential too. If none is
+    /// recognized, any may be the secret.
+    pub(crate) fn secrets(&self) -> Vec<&SecretBytes> {
+        let recognized = Vec::from_iter(self.recognized_secrets());
+        match recognized.is_empty() {
+            true => self.values.values().filter(|it| MIN_SECRET_LENGTH <= it.len()).collect(),
+            false => recognized,
+        }
     }
 
-    /// The values that let a holder log in. A host or a user name can be part of another credential too.
-    ///
-    /// A service or a manifest chooses the keys, so they are recognized by name. If none is, any may be the secret.
-    pub(crate) fn secrets(&self) -> Vec<&SecretBytes> {
-        let is_secret = |key: &str| {
-            let key = key.to_lowercase().replace(['_', '-'], "");
-            SECRET_ENDINGS.iter().any(|word| key.ends_with(word)) && !key.contains("public")
-        };
-        let named =
-            self.values.iter().filter(|(key, value)| is_secret(key) && MIN_SECRET_LENGTH <= value.len());
-        let named = Vec::from_iter(named.map(|(_, value)| value));
-        if named.is_empty() {
-            Vec::from_iter(self.values.values().filter(|it| MIN_SECRET_LENGTH <= it.len()))
-        } else {
-            named
-        }
+    pub(crate) fn recognized_secrets(&self) -> impl Iterator<Item = &SecretBytes> {
+        self.values
+            .iter()
+            .filter(|(key, value)| MIN_SECRET_LENGTH <= value.len() && is_secret(key, value))
+            .map(|(_, value)| value)
+    }
+
+    /// Whether one of the values is in `data`.
+    pub(crate) fn occurs_in(&self, data: &SecretMap) -> bool {
+        self.values.values().any(|value| contains(data, value))
     }
 
     /// What is saved for the GeneratorState `state`, with its Secret. `None` if that is absent or has other content.
@@ -136,12 +176,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_secret_is_found_in_a_url_and_in_a_docker_configuration() {
+        for (text, expected) in [
+            ("100% https://ci:7Kq2%2FWv9@git", true),
+            (r#"{"auth":"Y2k6N0txMi9Xdjk="}"#, true),
+            ("7Kq2%2", false),
+        ] {
+            let data = [("key".to_owned(), text.to_owned().into())].into();
+            assert_eq!(contains(&data, &"7Kq2/Wv9".to_owned().into()), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn only_the_secret_parts_of_a_credential_identify_it() {
         for (values, expected) in [
             ("username=shop_db_a password=7Kq2xWv9 host=db.example.com", "7Kq2xWv9"),
             ("secret_id=7Kq2xWv9 secret_id_accessor=an-accessor role_id=the-same-role", "7Kq2xWv9"),
             ("API-KEY=7Kq2xWv9 refreshToken=9vWx2qK7 security_token=null", "7Kq2xWv9 9vWx2qK7"),
             ("db_pass=7Kq2xWv9 public_key=the-same-for-all", "7Kq2xWv9"),
+            (
+                "account_key=constant pat=7Kq2xWv97Kq2xWv9 api=git.eu-1.example.com",
+                "constant 7Kq2xWv97Kq2xWv9",
+            ),
             ("pat=7Kq2xWv9 url=git.example.com user=ci", "7Kq2xWv9 git.example.com"),
         ] {
             let pairs = values.split(' ').filter_map(|it| it.split_once('='));

@@ -2,18 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::eso::external_secret::Manifest;
+use coffer_model::secret::Secret;
+use coffer_providers::contract::Relation;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::{ApiError, SECRETS};
-use serde::de::IgnoredAny;
 
 use super::pushed::Copies;
 use super::readers::{self, Lag, Readers};
 use crate::credential::holders::{Inquiry, MAX_HOLDERS, Sighting};
+use crate::credential::ledger;
 use crate::credential::ledger::record::{Destination, Retirement};
-use crate::credential::ledger::saved::Saved;
+use crate::credential::ledger::saved::{Saved, contains};
 use crate::credential::ledger::stored::StoredState;
 use crate::credential::plan::{Hold, Seen};
+use crate::generator::Resolved;
 use crate::push_record::object::PUSH_SECRETS;
 
 /// Looks at the destination, its pods, the whole cluster and the readers, and stops at the first holder.
@@ -26,14 +30,14 @@ pub(crate) async fn holders(
 ) -> Result<Seen, ApiError> {
     // It has no owner, so a person has deleted it.
     let Some(destination) = &stored.destination else { return Ok(Seen::default()) };
-    let mut holder = of_destination(stored, destination).await?;
+    let mut holder = of_destination(stored, destination, saved).await?;
     if let Some(name) = destination.secret()
         && holder.is_none()
         && stored.record.retirement == Retirement::WhenUnused
     {
         holder = match search(stored, name, saved, known).await {
             // The search takes time, in which the Secret can have been restored.
-            None => of_destination(stored, destination).await?,
+            None => of_destination(stored, destination, saved).await?,
             found => found,
         };
     }
@@ -56,7 +60,11 @@ pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     }
 }
 
-async fn of_destination(stored: &StoredState<'_>, holder: &Destination) -> Result<Option<Hold>, ApiError> {
+async fn of_destination(
+    stored: &StoredState<'_>,
+    holder: &Destination,
+    saved: Option<&Saved>,
+) -> Result<Option<Hold>, ApiError> {
     let api = &stored.shared.api;
     if let Err(stale) = stored.shared.caches.require_current() {
         return Ok(Some(Hold::Stale(stale)));
@@ -68,13 +76,17 @@ async fn of_destination(stored: &StoredState<'_>, holder: &Destination) -> Resul
         Destination::Stores if stored.record.withdrawn.is_some() && !stored.record.left => Ok(None),
         Destination::Stores => Ok(Some(Hold::Stores { is_for_good: is_left_in_stores(stored).await? })),
         Destination::Secret(name) => {
-            if api.get::<IgnoredAny>(&SECRETS, &stored.beside(name)).await?.is_some() {
-                return Ok(Some(Hold::Target { kind: SECRETS.kind.to_owned(), name: name.clone() }));
-            }
-            match has_pods(stored).await {
-                Some(true) => return Ok(Some(Hold::Pod(name.clone()))),
-                None => return Ok(Some(Hold::UnknownPods)),
-                Some(false) => {}
+            match api.get::<Secret>(&SECRETS, &stored.beside(name)).await? {
+                // The search finds the pods that are older than this Secret.
+                Some(secret) if is_unrelated(stored, &secret, saved) => {}
+                Some(_) => {
+                    return Ok(Some(Hold::Target { kind: SECRETS.kind.to_owned(), name: name.clone() }));
+                }
+                None => match has_pods(stored).await {
+                    Some(true) => return Ok(Some(Hold::Pod(name.clone()))),
+                    None => return Ok(Some(Hold::UnknownPods)),
+                    Some(false) => {}
+                },
             }
             let copies = Copies::read(stored.shared, &stored.key.namespace).await?;
             Ok(copies.holder(name, &stored.key.name, &stored.record).map(|it| Hold::Pushed(it.to_owned())))
@@ -90,11 +102,58 @@ async fn of_destination(stored: &StoredState<'_>, holder: &Destination) -> Resul
     }
 }
 
+/// Whether somebody has created `secret` in the place of the deleted target, with other values.
+fn is_unrelated(stored: &StoredState<'_>, secret: &Secret, saved: Option<&Saved>) -> bool {
+    let secrets = saved.filter(|it| !it.is_rendered).map(Saved::secrets).unwrap_or_default();
+    stored.record.retirement == Retirement::WhenUnused
+        && stored.object.metadata.deletion_timestamp <= secret.metadata.creation_timestamp
+        && secret.label(MANAGED_LABEL).is_none()
+// The search asks the cache whether there is such a Secret.
+&& stored.shared.caches.secrets.get(&stored.beside(secret.metadata.name.as_deref().unwrap_or_default())).is_some_and(|it| !it.managed)
+        && !secrets.is_empty()
+        && !secrets.into_iter().any(|it| contains(&secret.data, it))
+}
+
+/// The GeneratorState of a kept credential that has the same identifier on the same server.
+pub(crate) async fn twin(stored: &StoredState<'_>) -> Result<Option<String>, ApiError> {
+    let StoredState { shared, record, .. } = stored;
+    // A state without an identifier revokes nothing, and a person has requested one without a destination.
+    let applies = !stored.spec.state.is_null() && record.destination.is_some();
+    let Some(issuer) = stored.issuer().filter(|_| applies) else { return Ok(None) };
+    let candidates = shared.caches.generator_states.select(&stored.key.namespace, |key, other| {
+        // Of several that are deleted together, the last one is revoked.
+        let outlives = !other.deleting || record.deadline.is_some() || record.issued < other.issued;
+        let is_kept = other.deadline.is_none() && !other.is_copy && outlives;
+        (other.mark == record.mark && is_kept && key != stored.key).then(|| key.clone())
+    });
+    for key in candidates {
+        let other =
+            ledger::get(shared, &key).await?.and_then(|it| Resolved::recorded(shared, &it.spec["resource"]));
+        if other
+            .is_some_and(|it| it.resource == issuer.resource || issuer.relation(&it) != Relation::Unrelated)
+        {
+            return Ok(Some(key.name));
+        }
+    }
+    Ok(None)
+}
+
 /// Whether `object` will write `holder` again, so that its readers outlast a gap, as in a rename.
 fn creates(object: &ExternalSecret, holder: &Destination) -> bool {
     let policy = object.spec.as_deref().ok().map(|spec| spec.target.creation);
     Destination::target_of(object) == *holder
         && policy.is_some_and(|it| !matches!(it, CreationPolicy::Merge | CreationPolicy::None))
+}
+
+/// Whether the owner is gone and has no successor.
+pub(crate) async fn is_orphaned(stored: &StoredState<'_>) -> Result<bool, ApiError> {
+    match (&stored.destination, &stored.record.owner) {
+        (None, _) => Ok(false),
+        (Some(Destination::Stores), Some((name, _))) => {
+            Ok(stored.shared.look_up(&PUSH_SECRETS, &stored.beside(name)).await?.is_none())
+        }
+        _ => Ok(stored.writers().await.is_empty()),
+    }
 }
 
 /// Whether neither a deadline nor a PushSecret is left that could end the credential.
@@ -131,7 +190,8 @@ async fn search(
         is_cut_over: false,
         known: Vec::from_iter(earlier),
         issued: vec![saved.values.clone()],
-        is_deleted: true,
+        ignored: Vec::new(),
+        is_deleted: stored.shared.caches.secrets.get(&stored.beside(name)).is_none_or(|it| it.managed),
     };
     match rotations.holders.inspect(inquiry).search().await {
         Sighting::Nobody { .. } | Sighting::Untried => None,

@@ -10,6 +10,7 @@ use super::login::{LoginContext, Setting};
 use crate::credential::ledger;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::stored::StoredState;
 
 impl Owner<'_> {
     /// Describes the sessions that a kept generation has or may have.
@@ -53,6 +54,11 @@ impl Owner<'_> {
             let Some(object) = ledger::get(shared, &key).await? else { continue };
             let StateSpec { state, .. } = eso::decode_partly(&object.spec);
             if let Some(by) = Box::pin(super::identity::generator_of(shared, &key, &object)).await? {
+                // After a failover, only the new address answers.
+                let by = StoredState::new(shared, &key, &object)
+                    .present(&by)
+                    .await?
+                    .map_or(by, |(_, present)| present);
                 let sessions =
                     by.generator().sessions(by.spec(), &state, &by.context(&context.provider)).await;
                 all.extend(sessions.unwrap_or_else(|error| Some(Sessions::Unknown(error.to_string()))));

@@ -1,74 +1,206 @@
-//! Lists the credentials that a server has enabled for a namespace, and that have no GeneratorState there.
+//! Logs in as the administrator, and lists the credentials that the server has enabled without a GeneratorState.
 //!
-//! They are only shown, because another cluster may be using them.
+//! The results go into the surveying state. A leftover is only shown, because another cluster may be using it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use coffer_model::annotations::credentials::{self, Leftover};
-use coffer_providers::contract::ValidCredential;
+use coffer_model::annotations::credentials::Leftover;
+use coffer_model::hash;
+use coffer_providers::contract::{ProviderError, Relation, ValidCredential};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::identity;
+use crate::context::lockouts::LoginId;
+use crate::context::schedule;
+use crate::context::view::View;
 use crate::credential::ledger::Edit;
-use crate::credential::ledger::record::GENERATOR_STATES;
+use crate::credential::ledger::owner::{MAX_CHECK_INTERVAL, check_interval};
+use crate::credential::ledger::record::{GENERATOR_STATES, Note, Record, Survey, SurveyFailure};
 use crate::credential::ledger::stored::StoredState;
-use crate::generator::Resolved;
+use crate::credential::plan::findings::shortened;
+use crate::generator::{self, GeneratorName, Resolved, Unresolved};
 
-const INTERVAL: Duration = Duration::from_secs(300);
+/// The longest pause after a failed survey.
+const RETRY: Duration = Duration::from_secs(300);
 
-/// The monotonic time of the next survey of each state.
+/// The surveys of the states whose servers can list their credentials.
 #[derive(Default)]
-pub(crate) struct Surveys(Mutex<HashMap<ObjectKey, Duration>>);
+pub(crate) struct Surveys {
+    schedule: Mutex<HashMap<ObjectKey, Scheduled>>,
+    added: Notify,
+}
+
+struct Scheduled {
+    /// The monotonic time of the next survey.
+    next: Duration,
+    /// With their digest at the last survey.
+    inputs: Option<(Inputs, u64)>,
+}
+
+/// The objects whose edit calls for a survey at once: the generator, and the Secrets of its administrator.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Inputs {
+    namespace: String,
+    generator: GeneratorName,
+    logins: Vec<String>,
+}
+
+impl Inputs {
+    fn of(stored: &StoredState<'_>) -> Option<Self> {
+        let note = Note::of(stored.object).filter(|_| !stored.record.deleting)?;
+        Some(Self {
+            namespace: stored.key.namespace.clone(),
+            generator: note.generator?,
+            logins: note.logins,
+        })
+    }
+
+    /// Their digest, and why the generator cannot be used.
+    async fn read(&self, view: &View) -> Result<(u64, Option<String>), ApiError> {
+        let generator = match generator::resolve(view, &self.namespace, &self.generator.clone().into()).await
+        {
+            Err(Unresolved::Api(error)) => return Err(error),
+            result => result.map(|it| it.digest()).map_err(String::from),
+        };
+        let version = |name: &String| {
+            Some(view.caches.secrets.get_versioned(&ObjectKey::new(&self.namespace, name))?.0)
+        };
+        Ok((hash::digest(&(&generator, Vec::from_iter(self.logins.iter().map(version)))), generator.err()))
+    }
+}
 
 impl Surveys {
     /// Surveys the server if that is due, and returns the time until the next survey.
     pub(crate) async fn run(&self, stored: &StoredState<'_>) -> Result<Option<Duration>, ApiError> {
+        let StoredState { shared, record, .. } = stored;
         // A copy does not keep its credential, and must not tell the server that it does.
-        let issuer = stored
-            .issuer()
-            .filter(|it| it.is_ours(stored.shared) && stored.record.confirmed && !stored.record.is_copy);
+        let issuer = stored.issuer().filter(|it| it.is_ours(shared) && record.confirmed && !record.is_copy);
         let Some(issuer) = issuer else { return Ok(None) };
-        let now = stored.shared.clock.monotonic();
-        let is_wanted = stored.wants_survey();
-        if let Some(next) = self.0.lock().get(stored.key).filter(|next| now < **next && !is_wanted) {
-            return Ok(Some(next.saturating_sub(now)));
+        let wait =
+            self.schedule.lock().get(stored.key).map(|it| it.next.saturating_sub(shared.clock.monotonic()));
+        if wait.is_some_and(|it| !it.is_zero()) && !stored.wants_survey() {
+            return Ok(wait);
         }
 
         let Ok(issuer) = identity::permitted_login(stored, issuer).await? else { return Ok(None) };
-        let generator = stored.present(&issuer).await?.map_or(issuer, |(_, present)| present);
-        match find(stored, &generator).await {
-            Ok(Some(leftovers)) => show(stored, &leftovers).await?,
+        // A kind that cannot compare its specs cannot list its credentials either, and so costs no request.
+        let inputs = Inputs::of(stored).filter(|_| issuer.relation(&issuer) != Relation::Unrelated);
+        let (digest, unusable) = match &inputs {
+            Some(inputs) => inputs.read(shared).await?,
+            None => (0, None),
+        };
+        let present = stored.present(&issuer).await?;
+        let unusable = unusable.filter(|_| present.is_none());
+        let (relation, by) = present.unwrap_or((Relation::SameServer, issuer));
+
+        let login = LoginId {
+            account: hash::digest(&(&stored.key.namespace, by.digest())),
+            attempt: hash::digest(&(&record.uid, digest)),
+        };
+        let (leftovers, error) = match find(stored, &by, login).await {
             Ok(None) => return Ok(None),
+            Ok(Some(leftovers)) => (leftovers, unusable.map(ProviderError::Config)),
             Err(error) => {
-                tracing::warn!(state = %stored.key, %error, "cannot list the credentials on a server")
+                tracing::warn!(state = %stored.key, %error, "cannot list the credentials on a server");
+                (record.leftovers.clone(), Some(error))
             }
-        }
-        self.0.lock().insert(stored.key.clone(), now + INTERVAL);
-        Ok(Some(INTERVAL))
+        };
+        let pause = match shared.lockouts.wait(login, shared.clock.monotonic()) {
+            Some((wait, _)) => wait,
+            None if error.is_some() => until_next(stored).min(RETRY),
+            None => until_next(stored),
+        };
+        let survey =
+            Survey { failure: error.map(|it| failure(stored, &it)), has_moved: relation == Relation::Moved };
+        store(stored, leftovers, survey).await?;
+
+        let scheduled =
+            Scheduled { next: shared.clock.monotonic() + pause, inputs: inputs.map(|it| (it, digest)) };
+        self.schedule.lock().insert(stored.key.clone(), scheduled);
+        self.added.notify_one();
+        Ok(Some(pause))
     }
 
     /// Makes the surveys of the chosen states due, and returns those.
     pub(crate) fn forget(&self, is_chosen: impl Fn(&ObjectKey) -> bool) -> Vec<ObjectKey> {
-        self.0.lock().extract_if(|key, _| is_chosen(key)).map(|(key, _)| key).collect()
+        self.schedule.lock().extract_if(|key, _| is_chosen(key)).map(|(key, _)| key).collect()
     }
+
+    /// The inputs of all surveys, once there are any.
+    pub(crate) async fn inputs(&self) -> BTreeSet<Inputs> {
+        loop {
+            let all = BTreeSet::from_iter(
+                self.schedule.lock().values().filter_map(|it| Some(it.inputs.clone()?.0)),
+            );
+            if !all.is_empty() {
+                return all;
+            }
+            self.added.notified().await;
+        }
+    }
+
+    /// Makes the surveys due that have seen another version of `inputs`, and returns their states.
+    pub(crate) async fn forget_outdated(&self, view: &View, inputs: &Inputs) -> Vec<ObjectKey> {
+        let Ok((digest, _)) = inputs.read(view).await else { return Vec::new() };
+        let is_outdated =
+            |it: &Scheduled| it.inputs.as_ref().is_some_and(|(own, seen)| own == inputs && *seen != digest);
+        self.schedule.lock().extract_if(|_, it| is_outdated(it)).map(|(key, _)| key).collect()
+    }
+}
+
+/// A survey comes together with its owner's login check. With checks off, it is daily.
+fn until_next(stored: &StoredState<'_>) -> Duration {
+    let key = stored.beside(stored.record.owner.as_ref().map_or("", |(name, _)| name));
+    let interval = check_interval(stored.shared, stored.shared.caches.external_secrets.get(&key).as_deref());
+    let interval = if interval.is_zero() { MAX_CHECK_INTERVAL } else { interval.min(MAX_CHECK_INTERVAL) };
+    schedule::until_phase(&key, interval, stored.shared.clock.now())
+}
+
+/// The first message of a kind stays, because one with a request ID would cause a write at each attempt.
+fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
+    let is_outage = matches!(error, ProviderError::Retryable(_));
+    let known = stored.record.survey.failure.clone().filter(|it| it.is_outage == is_outage);
+    known.unwrap_or_else(|| SurveyFailure {
+        since: stored.shared.clock.now().as_second(),
+        is_outage,
+        message: shortened(&error.to_string()),
+    })
 }
 
 /// `None` if the service cannot list its credentials.
 async fn find(
     stored: &StoredState<'_>,
     by: &Resolved,
-) -> Result<Option<Vec<Leftover>>, Box<dyn std::error::Error + Send + Sync>> {
-    let (_, context) = stored.shared.resolver.connections.cleanup_context(&stored.key.namespace);
+    login: LoginId,
+) -> Result<Option<Vec<Leftover>>, ProviderError> {
+    let StoredState { shared, key, .. } = stored;
+    if let Some((_, cause)) = shared.lockouts.wait(login, shared.clock.monotonic()) {
+        return Err(ProviderError::Auth(cause));
+    }
+    // An emergency has to issue, which the remembered copy of a deleted Secret does not allow.
+    let (_, context) = match stored.record.deleting {
+        true => shared.resolver.connections.cleanup_context(&key.namespace),
+        false => shared.resolver.connections.generator_context(&key.namespace),
+    };
     let context = by.context(&context);
     let survey = || by.generator().survey(by.spec(), &stored.spec.state, &context);
-    let Some(mut unknown) = survey().await? else { return Ok(None) };
+    let listed = survey().await;
+    match &listed {
+        Ok(_) => shared.lockouts.accepted(login),
+        Err(ProviderError::Auth(cause)) => shared.lockouts.rejected(login, cause, shared.clock.monotonic()),
+        Err(_) => {}
+    }
+    let Some(mut unknown) = listed? else { return Ok(None) };
 
     // A state is created before its credential is enabled, so the list that follows the survey lacks no new one.
+    // A credential that has returned stays listed until the server no longer has it.
     if !unknown.is_empty() {
-        let mut states = stored.shared.list(GENERATOR_STATES.path(&stored.key.namespace, "", "")).await?;
-        states.retain(|it| !credentials::is_copy(&it.metadata));
+        let states = shared.list(GENERATOR_STATES.path(&key.namespace, "", "")).await;
+        let mut states = states.map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        states.retain(|it| matches!(Record::of(it), Record { is_copy: false, has_returned: false, .. }));
         unknown.retain(|valid| states.iter().all(|it| it.spec["state"] != valid.state));
     }
     // It does lack the state of a credential that was revoked in between.
@@ -86,14 +218,15 @@ fn leftover(valid: ValidCredential) -> Leftover {
     leftover.overdue = valid.is_overdue;
     leftover.has_sessions = valid.has_sessions;
     leftover.last_use = valid.last_use;
+    leftover.takes_last_slot = valid.takes_last_slot;
     leftover.state = valid.state;
     leftover
 }
 
-async fn show(stored: &StoredState<'_>, leftovers: &[Leftover]) -> Result<(), ApiError> {
-    stored.shared.metrics.rotations.set_leftovers(stored.key, leftovers);
-    if Leftover::all(&stored.object.metadata) == leftovers && !stored.wants_survey() {
+async fn store(stored: &StoredState<'_>, leftovers: Vec<Leftover>, survey: Survey) -> Result<(), ApiError> {
+    stored.shared.metrics.rotations.set_leftovers(stored.key, &leftovers);
+    if stored.record.leftovers == leftovers && stored.record.survey == survey && !stored.wants_survey() {
         return Ok(());
     }
-    stored.edit(&[Edit::Leftovers(leftovers.to_vec())]).await
+    stored.edit(&[Edit::Leftovers(leftovers), Edit::Survey(survey)]).await
 }

@@ -3,27 +3,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::Credentials;
-use coffer_model::annotations::rotation::{Fate, Rotation};
+use coffer_model::annotations::rotation::{Fate, Generation, Rotation};
 use coffer_model::secret::{Secret, SecretMap};
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
 
 use crate::credential::ledger::Ledger;
-use crate::credential::ledger::companion::is_listed;
 use crate::credential::ledger::owner::Owner;
-use crate::credential::ledger::saved::contains;
+use crate::credential::ledger::saved::{Saved, contains};
 use crate::credential::plan::when_unused::awaits_successor;
 use crate::credential::plan::{Hold, Presence, Seen};
+use crate::generator;
+
+/// What a search needs beyond the values in the companion.
+#[derive(Default)]
+pub(crate) struct SearchValues {
+    /// The values of replaced credentials that no generation has as they were issued.
+    pub(crate) issued: Vec<SecretMap>,
+    /// The secrets that the target still has from another source. Under their former keys, they would look replaced.
+    pub(crate) carried: Vec<SecretBytes>,
+    /// The secrets that are revoked, and that the target does not have.
+    pub(crate) revoked: Vec<SecretBytes>,
+}
 
 impl Owner<'_> {
     /// What is known about each credential that the ledger names. `undelivered` are those that a refresh is about to write.
-    ///
-    /// It also returns the saved values of the credentials that no generation lists, which a search needs.
     pub(crate) async fn observe(
         &self,
         ledger: &Ledger,
         (target, named): (Option<&Secret>, Option<&Credentials>),
         undelivered: &[String],
-    ) -> Result<(BTreeMap<String, Seen>, Vec<SecretMap>), ApiError> {
+    ) -> Result<(BTreeMap<String, Seen>, SearchValues), ApiError> {
         let rotation = &ledger.companion.record;
         let found = self.found_by_value(target, ledger).await?;
         let mut all = BTreeMap::new();
@@ -38,16 +48,41 @@ impl Owner<'_> {
             all.insert(name.clone(), Seen { presence, is_leaked, ..Seen::default() });
         }
 
-        let mut unlisted = Vec::new();
-        for (name, record) in &ledger.records {
-            if record.needs_values() && record.deadline.is_none() && !is_listed(rotation, name) {
-                match self.saved(name).await? {
-                    Some(saved) => unlisted.push(saved.values),
-                    None => all.entry(name.clone()).or_default().holder = Some(Hold::LostValues),
+        let mut values = SearchValues::default();
+        for (name, record) in
+            ledger.records.iter().filter(|(_, it)| it.needs_values() && it.deadline.is_none())
+        {
+            let listing = Vec::from_iter(rotation.generations.iter().filter(|it| it.states.contains(name)));
+            let is_generated =
+                |it: &&Generation| it.credentials().is_none_or(|it| it.states().any(|it| it == name));
+            if !listing.is_empty() && listing.iter().all(is_generated) {
+                continue;
+            }
+            match self.saved(name).await? {
+                Some(saved) if found.contains(name) && !record.is_original && !saved.is_rendered => {
+                    values.carried.extend(saved.recognized_secrets().cloned())
                 }
+                Some(saved) => values.issued.push(saved.values),
+                None if listing.is_empty() => {
+                    all.entry(name.clone()).or_default().holder = Some(Hold::LostValues)
+                }
+                None => {}
             }
         }
-        Ok((all, unlisted))
+        let revoked = ledger
+            .companion
+            .revoked
+            .values()
+            .filter(|secret| target.is_some_and(|it| !contains(&it.data, secret)));
+        values.revoked.extend(revoked.cloned());
+        Ok((all, values))
+    }
+
+    /// Whether a generator issues the credentials of one account, which has room for two.
+    pub(crate) async fn has_two_slots(&self) -> bool {
+        let generators =
+            generator::resolve_all(self.shared, self.object, self.spec).await.unwrap_or_default();
+        generators.values().flatten().any(|it| it.generator().account(it.spec()).is_some())
     }
 
     /// The GeneratorStates whose credential `target` has without naming it.
@@ -126,4 +161,11 @@ impl Owner<'_> {
         }
         Ok(names)
     }
+}
+
+/// Whether `target` has a saved secret of the GeneratorState `state`.
+pub(crate) async fn has_secret(api: &Api, target: &ObjectKey, state: &ObjectKey) -> Result<bool, ApiError> {
+    let Some((saved, _)) = Saved::read(api, state).await? else { return Ok(false) };
+    let target = api.get::<Secret>(&SECRETS, target).await?;
+    Ok(target.is_some_and(|it| saved.secrets().into_iter().any(|secret| contains(&it.data, secret))))
 }

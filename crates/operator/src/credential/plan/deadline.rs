@@ -71,7 +71,7 @@ fn retirable(record: &Rotation) -> impl Iterator<Item = &Generation> {
 }
 
 /// When the target lost `generation`, or a later time.
-fn replaced(record: &Rotation, generation: &Generation) -> Timestamp {
+pub(super) fn replaced(record: &Rotation, generation: &Generation) -> Timestamp {
     let successor = record.generations.iter().find(|it| generation.number < it.number);
     generation.replaced.or(successor.map(|it| it.delivered)).unwrap_or(Timestamp::MAX)
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::login::WAITING;
 use coffer_model::annotations::rotation::{Rotation, Stage};
 use coffer_model::eso::Condition;
 use coffer_resolver::spec::ExternalSecret;
@@ -48,7 +49,8 @@ pub(crate) fn note(
     now: Timestamp,
 ) -> Option<Timestamp> {
     record.stuck_refresh.clear();
-    let ready = Condition::ready(&object.status.conditions).filter(|it| !it.holds())?;
+    let ready =
+        Condition::ready(&object.status.conditions).filter(|it| !it.holds() || it.reason == WAITING)?;
     let version = object.synced_version(None);
     let failing = failing.filter(|it| it.version == version);
     let time = failing.as_ref().and_then(|it| it.since.checked_add(TOLERANCE).ok());

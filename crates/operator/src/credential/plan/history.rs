@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::annotations::history::{Entry, Outcome, Trigger};
-use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_model::annotations::rotation::Rotation;
 use coffer_types::time::Timestamp;
 
 const MAX_ENTRIES: usize = 20;
@@ -27,10 +27,11 @@ pub(crate) fn update(before: &Rotation, record: &mut Rotation, trigger: Trigger,
         entry.retired = entry.retired.or(has_ended.then_some(now));
     }
 
+    let is_at_rest = record.is_at_rest();
     let Some(entry) = record.history.last_mut() else { return };
-    if record.stage == Stage::Finished {
+    if is_at_rest {
         // An earlier release has not recorded when it finished.
-        let was_finished = before.stage == Stage::Finished && before.verified == record.verified;
+        let was_finished = before.is_at_rest() && before.verified == record.verified;
         entry.finished = entry.finished.or((!was_finished).then_some(now));
         entry.outcome = if record.unconfirmed.is_empty() { Outcome::Finished } else { Outcome::Unconfirmed };
         record.restarted.clear();

@@ -1,7 +1,8 @@
 //! Decides what happens to each credential. Pure.
 //!
 //! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
-//! The two policies say how long a replaced credential is needed: `by_age` and `when_unused`.
+//! The two policies say how long a replaced credential is needed: `by_age` and `when_unused`. A rotation also has a
+//! least time (`keep`), a latest time (`deadline`), the findings of surveys (`server`), and a `status`.
 
 pub(crate) mod by_age;
 mod deadline;
@@ -11,11 +12,15 @@ pub(crate) mod findings;
 mod forecast;
 pub(crate) mod history;
 mod hold;
+mod keep;
 pub(crate) mod revocation;
+mod server;
+pub(crate) mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coffer_types::time::Timestamp;
+use serde_json::Value as Json;
 
 use self::by_age::Issue;
 pub(crate) use self::hold::Hold;
@@ -83,6 +88,8 @@ pub(crate) struct Seen {
     pub(crate) presence: Presence,
     /// Whether an emergency names it.
     pub(crate) is_leaked: bool,
+    /// The GeneratorState of a kept credential that its server knows by the same identifier.
+    pub(crate) twin: Option<String>,
     /// Who else may have it. A rotation's search covers whole generations, and is in [`RotationFacts`].
     pub(crate) holder: Option<Hold>,
     /// The ExternalSecrets that may have read it, if they were looked for.
@@ -138,6 +145,15 @@ pub(crate) struct Plan {
     /// For [`Occasion::Rotation`], the record from which the status follows. It is stored before any action is taken,
     /// which rules out the undo of what they revoke.
     pub(crate) rotation: Advance,
+    /// The revoked credentials that their server has again. Each gets a new record.
+    pub(crate) returned: Vec<Returned>,
+}
+
+pub(crate) struct Returned {
+    /// The GeneratorState whose survey has found it.
+    pub(crate) surveyor: String,
+    pub(crate) mark: Json,
+    pub(crate) action: Action,
 }
 
 pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> Plan {
@@ -158,8 +174,16 @@ pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> 
         Some((name.clone(), action(credential, need, observed.occasion, now)))
     });
 
-    let mut plan = Plan { actions: actions.collect(), rotation };
+    let mut plan = Plan { actions: actions.collect(), rotation, returned: Vec::new() };
     if let Occasion::Rotation(facts) = observed.occasion {
+        for (surveyor, revocation) in server::returned(ledger, facts, &mut plan.rotation, now) {
+            let seen = Seen { is_leaked: revocation.leaked, ..Seen::default() };
+            plan.returned.push(Returned {
+                surveyor,
+                mark: revocation.mark,
+                action: revoke(&seen, observed.occasion, now),
+            });
+        }
         when_unused::summarize(ledger, (observed, facts), now, &mut plan);
     }
     plan
@@ -186,10 +210,10 @@ fn action(
     }
     // 3. An emergency, or the deadline of its GeneratorState, overrides the policy and every holder.
     if seen.is_leaked || record.is_past_deadline(now) {
-        return revoke(occasion, now);
+        return revoke(seen, occasion, now);
     }
     // 4. It is revoked when neither the policy nor a holder needs it.
-    let Some(hold) = need.or_else(|| seen.holder.clone()) else { return revoke(occasion, now) };
+    let Some(hold) = need.or_else(|| seen.holder.clone()) else { return revoke(seen, occasion, now) };
     // 5. A namespace that is being deleted does not wait for ever.
     let notes = reader_notes(record, seen, &hold, now);
     if let Occasion::Deletion { namespace_wait: Some(wait) } = occasion
@@ -207,7 +231,12 @@ pub(crate) fn depends_on_holders(record: &Record, now: Timestamp) -> bool {
 }
 
 /// A revocation is first recorded, so that it survives a kill, and then carried out by the controller of that record.
-fn revoke(occasion: Occasion<'_>, now: Timestamp) -> Action {
+fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
+    if let Some(twin) = &seen.twin {
+        return Action::Abandon(format!(
+            "its revocation would also end GeneratorState {twin}, which has the same identifier"
+        ));
+    }
     let time = match occasion {
         Occasion::Deletion { .. } | Occasion::Discard { is_recorded: false } => {
             return Action::Revoke(Revocable(()));
@@ -217,7 +246,7 @@ fn revoke(occasion: Occasion<'_>, now: Timestamp) -> Action {
         // No jump of the clock can put this deadline into the future.
         Occasion::Rotation(_) | Occasion::FullServer { .. } => Timestamp::UNIX_EPOCH,
     };
-    Action::Order(vec![Edit::Revoke(time)])
+    Action::Order([Edit::Revoke(time)].into_iter().chain(seen.is_leaked.then_some(Edit::Leaked)).collect())
 }
 
 /// A reader lets go by a refresh after the withdrawal, so both the reader and that time have to be recorded.

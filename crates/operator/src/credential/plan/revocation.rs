@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const NAMESPACE_LIMIT: Duration = Duration::from_secs(300);
 /// How long a revocation may fail or lack a confirmation. A service needs some time to spread it to its replicas.
 pub(crate) const REVOCATION_LIMIT: Duration = Duration::from_secs(120);
+/// How long the credential of a deleted owner waits for a connection. Its server was probably deleted with it.
+const UNREACHABLE_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// What the server has said about a credential after the request to revoke it.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,6 +34,22 @@ pub(crate) struct Attempt {
     pub(crate) former_error: Option<String>,
     /// Whether the error lasts until a deleted object is restored.
     pub(crate) lacks_login: bool,
+    /// Whether the request has not reached the present server.
+    pub(crate) is_unreachable: bool,
+}
+
+/// The circumstances of an attempt.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Circumstances {
+    /// The time since the first attempt.
+    pub(crate) trying_for: Duration,
+    /// For how long no attempt has reached the server.
+    pub(crate) unreachable_for: Duration,
+    /// See [`super::Occasion::Deletion`].
+    pub(crate) namespace_wait: Option<Duration>,
+    /// Whether its owner is gone and has no successor.
+    pub(crate) is_orphaned: bool,
+    pub(crate) is_leaked: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -44,12 +62,8 @@ pub(crate) enum Conclusion {
     Retry(String),
 }
 
-/// `trying_for` is the time since the first attempt, and `namespace_wait` is as in [`super::Occasion::Deletion`].
-pub(crate) fn conclude(
-    attempt: &Attempt,
-    trying_for: Duration,
-    namespace_wait: Option<Duration>,
-) -> Conclusion {
+pub(crate) fn conclude(attempt: &Attempt, circumstances: Circumstances) -> Conclusion {
+    let Circumstances { trying_for, unreachable_for, namespace_wait, is_orphaned, is_leaked } = circumstances;
     let is_late = REVOCATION_LIMIT <= trying_for;
     let cause = match (&attempt.evidence, &attempt.error) {
         (Evidence::Refused, _) | (Evidence::Response, None) => match &attempt.former_error {
@@ -72,6 +86,11 @@ pub(crate) fn conclude(
     };
     if namespace_wait.is_some_and(|wait| NAMESPACE_LIMIT <= wait || attempt.lacks_login) {
         return Conclusion::Abandoned(format!("its namespace was deleted, and {cause}"));
+    }
+    if is_orphaned && !is_leaked && UNREACHABLE_LIMIT <= unreachable_for {
+        return Conclusion::Abandoned(format!(
+            "its owner was deleted, and its server has not been reached for seven days: {cause}"
+        ));
     }
     Conclusion::Retry(cause)
 }
@@ -97,8 +116,12 @@ mod tests {
             (Evidence::Response, true, true, 9000, "Retry"),
         ] {
             let [error, former_error] = [has_failed, has_former].map(|it| it.then(|| "500".to_owned()));
-            let attempt = Attempt { error, evidence, former_error, lacks_login: false };
-            let conclusion = conclude(&attempt, Duration::from_secs(seconds), None);
+            let attempt =
+                Attempt { error, evidence, former_error, lacks_login: false, is_unreachable: false };
+            let conclusion = conclude(
+                &attempt,
+                Circumstances { trying_for: Duration::from_secs(seconds), ..Circumstances::default() },
+            );
             assert!(
                 format!("{conclusion:?}").starts_with(expected),
                 "{conclusion:?}: {:?}",

@@ -72,6 +72,7 @@ fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
         named: Some(&Default::default()),
         is_delivered: true,
         is_isolated: false,
+        has_two_slots: false,
         report: Ok(Report { proof: Some(untried), ..Report::waiting() }),
         sessions: None,
         refreshes: &Refreshes::default(),

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::history::Trigger;
-use coffer_model::annotations::login::REJECTED;
-use coffer_model::annotations::rotation::{Fate, Generation, RETIRE_AFTER, Rotation, Stage};
+use coffer_model::annotations::login::{REJECTED, WAITING};
+use coffer_model::annotations::rotation::{Fate, Generation, KEEP_FOR, RETIRE_AFTER, Rotation, Stage};
+use coffer_model::rotation_status::STALLED;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::time::{Timestamp, rfc3339};
 
@@ -18,7 +19,10 @@ use super::by_age::Reserved;
 use super::failing::{self, Failing};
 use super::findings::Report;
 use super::hold::Hold;
-use super::{Action, Needs, Observed, Plan, Presence, State, deadline, expiry, forecast, history};
+use super::revocation::REVOCATION_LIMIT;
+use super::{
+    Action, Needs, Observed, Plan, Presence, State, deadline, expiry, forecast, history, keep, server, status,
+};
 use crate::context::schedule;
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::companion::{fallback, is_listed};
@@ -44,6 +48,8 @@ pub(crate) struct RotationFacts<'a> {
     /// Whether the target has the values of the last generation.
     pub(crate) is_delivered: bool,
     pub(crate) is_isolated: bool,
+    /// Whether its credentials take the two slots of one account. It is looked up only for `coffer.dev/keep-for`.
+    pub(crate) has_two_slots: bool,
     /// What the search for holders has found for the last generation, or why there can be no search.
     pub(crate) report: Result<Report, String>,
     /// The open sessions of an earlier user, once the search has found no holder.
@@ -130,6 +136,7 @@ pub(super) fn advance<'a>(
 ) -> Needs<'a> {
     next.record = restated(ledger, facts);
     let record = &mut next.record;
+    keep::date_generations(record, facts.policy, now);
     if record.generations.is_empty() || !facts.is_delivered {
         record.stage = Stage::Delivering;
         record.obstacle = format!("Secret {} does not have the values of the last refresh", record.target);
@@ -139,8 +146,17 @@ pub(super) fn advance<'a>(
     // No generation lists a credential that was never delivered, that the team has made, or that a predecessor has left.
     let replaced = in_state(ledger, observed, State::Replaced);
     let is_searchable = |name: &String| observed.credentials[name].holder.is_none();
-    let has_unlisted = replaced.iter().any(|name| !is_listed(record, name) && is_searchable(name));
-    let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept);
+    let unlisted =
+        Vec::from_iter(replaced.iter().filter(|name| !is_listed(record, name) && is_searchable(name)));
+    let waiting = BTreeMap::from_iter(
+        unlisted
+            .iter()
+            .filter_map(|name| Some((**name, keep::unlisted_until(record, &ledger.records[**name], now)?))),
+    );
+
+    // Nothing is searched for while credentials only wait for their time. A new search follows its end.
+    let has_unlisted = waiting.len() < unlisted.len();
+    let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept && it.kept_until.is_none());
     let needs_proof = !record.is_verified() || has_kept || has_unlisted;
     let evidence = if needs_proof { weigh_search(ledger, facts, now, next) } else { Evidence::Open };
     next.search = needs_proof && evidence != Evidence::Proven;
@@ -148,6 +164,11 @@ pub(super) fn advance<'a>(
         next.record.stage = Stage::Finished;
     }
     release_generations(ledger, (observed, facts), evidence, now, next);
+    let ends = Vec::from_iter(
+        next.record.previous().iter().filter_map(|it| it.kept_until).chain(waiting.values().copied()),
+    );
+    next.record.kept_until = ends.iter().copied().max().filter(|_| !next.search);
+    next.wake.extend(ends);
 
     let is_needed = |name: &String| {
         // An early refresh keeps the credentials that are not expiring, so generations can share them.
@@ -155,7 +176,7 @@ pub(super) fn advance<'a>(
             |fate| next.record.generations.iter().any(|it| it.fate == fate && it.states.contains(name));
         match is_listed(&next.record, name) {
             true => has_fate(Fate::Kept) || !has_fate(Fate::Retiring),
-            false => is_searchable(name) && evidence != Evidence::Proven,
+            false => is_searchable(name) && (evidence != Evidence::Proven || waiting.contains_key(name)),
         }
     };
     replaced.into_iter().map(|name| (name, is_needed(name).then_some(Hold::Rotation))).collect()
@@ -167,11 +188,19 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
     retarget(&mut record, facts.object.target().name);
     record.synced.clone_from(&facts.object.status.synced);
     record.isolated = facts.is_isolated;
+    record.leaving = facts.policy.is_leaving;
+    if let [first] = record.generations.as_mut_slice()
+        && first.number == 1
+        && facts.spec.has_generators()
+    {
+        // With a generator, the time of the refresh is that of its values.
+        first.generated = first.generated.or(facts.object.status.refresh_time);
+    }
     if let Some(current) = record.current().filter(|_| facts.policy.is_annotated) {
         record.begun = current.number;
     }
     record.generations.iter_mut().for_each(|generation| update_expiry(generation, &ledger.records));
-    (record.stuck, record.clear, record.obstacle) = Default::default();
+    (record.stuck, record.clear, record.obstacle, record.kept_until) = Default::default();
     record
 }
 
@@ -188,6 +217,19 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
             return Evidence::Open;
         }
     };
+    // A copy of a revoked value needs no person. The search starts again without those values, and finds any other.
+    let copies = Vec::from_iter(report.holders.iter().flatten().filter(|it| is_copy(it)).cloned());
+    if report.is_stuck
+        && !copies.is_empty()
+        && record.revoked_copies.is_empty()
+        && !ledger.companion.revoked.is_empty()
+    {
+        let text =
+            "a copy may still have a revoked value, which holds nothing; coffer rotate --status names it";
+        next.warnings.push(("RevokedValueCopied", text.to_owned()));
+        record.revoked_copies = copies;
+        report.is_stuck = false;
+    }
     if let Some(sessions) = &facts.sessions {
         next.warnings.extend(await_sessions(sessions, current, &mut report, now));
     }
@@ -238,6 +280,12 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
     Evidence::Open
 }
 
+/// Whether a holder, as `[NAMESPACE:]KIND/NAME`, only stores a value.
+fn is_copy(holder: &str) -> bool {
+    let kind = holder.split('/').next().and_then(|it| it.rsplit(':').next());
+    matches!(kind, Some("Secret" | "ConfigMap"))
+}
+
 /// Takes the proof out of `report` for as long as `sessions` delay it. Returns the warning once they no longer do.
 fn await_sessions(
     sessions: &str,
@@ -265,7 +313,8 @@ fn release_generations(
     next: &mut Advance,
 ) {
     let record = &mut next.record;
-    let may_pass_holders = evidence == Evidence::Open && !facts.is_rejected() && facts.is_running(record);
+    let may_pass_holders =
+        next.search && evidence == Evidence::Open && !facts.is_rejected() && facts.is_running(record);
     let pinned = facts.report.iter().find_map(|it| it.pinned.as_ref()).filter(|_| may_pass_holders);
     let unread = pinned.map(|it| deadline::unread(record, &it.reads)).unwrap_or_default();
     let deadlines =
@@ -280,6 +329,7 @@ fn release_generations(
     let seen = |name: &String| observed.credentials.get(name).filter(|it| it.presence == Presence::Absent);
     let is_released = |generation: &Generation| match evidence {
         _ if generation.states.iter().filter_map(seen).any(|it| it.is_leaked) => true,
+        _ if generation.kept_until.is_some() => false,
         Evidence::Untried { fallback } => generation.number != fallback,
         Evidence::Proven => true,
         Evidence::Open => {
@@ -305,9 +355,13 @@ fn release_generations(
             generation.fate = Fate::Unused;
         } else if !own.is_empty() {
             generation.fate = Fate::Revoked;
-        } else if generation.number < record.verified {
+        } else if generation.number < record.verified
+            && (generation.kept_until.is_none() || !generation.states.is_empty())
+        {
+            // It has no credential, or the target still has all of them.
             generation.fate = Fate::Unused;
         }
+        generation.kept_until.take_if(|_| generation.fate != Fate::Kept);
     }
 }
 
@@ -321,12 +375,25 @@ fn outlasts_retirement(generation: &Generation) -> bool {
 
 /// Completes the record once the actions are known.
 pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Timestamp, plan: &mut Plan) {
-    let Plan { actions, rotation: next } = plan;
+    let Plan { actions, rotation: next, .. } = plan;
     let record = &mut next.record;
-    if record.stage == Stage::Finished
-        && let Some(remainder) = remainder(ledger, observed, actions)
-    {
-        (record.stage, record.stuck, record.obstacle) = remainder;
+    if record.stage == Stage::Finished {
+        if let Some(remainder) =
+            remainder(ledger, observed, actions).or_else(|| undone_revocation(record, now))
+        {
+            (record.stage, record.stuck, record.obstacle) = remainder;
+            record.kept_until = None;
+        } else if let Some(end) = record.kept_until.filter(|_| record.keep_for.is_some()) {
+            // The default time is no part of the rotation, which has finished.
+            record.stage = Stage::Retiring;
+            record.obstacle = format!("{KEEP_FOR} keeps a replaced credential valid until {}", rfc3339(end));
+        }
+    }
+    record.emergency_obstacle = server::emergency_obstacle(ledger, facts, &mut next.wake, now);
+    if record.keep_for != facts.stored.keep_for || record.begun != facts.stored.begun {
+        let slots = if facts.has_two_slots { 2 } else { MAX_LIVE };
+        next.warnings
+            .extend(keep::exhaustion(record, facts.spec, slots).map(|text| ("KeepForTooLong", text)));
     }
 
     // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
@@ -335,11 +402,18 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
         && !awaits_successor(facts.policy, facts.named);
     next.hold = (may_wait && is_full(record))
         .then(|| format!("{MAX_LIVE} credentials are valid already, and {}", record.obstacle));
-    let refresh = (facts.refreshes.failing.clone(), next.hold.is_some());
+    let lacks_slot = may_wait && facts.object.status.conditions.iter().any(|it| it.reason == WAITING);
+    let refresh = (facts.refreshes.failing.clone(), next.hold.is_some() || lacks_slot);
     next.wake.extend(failing::note(facts.object, (facts.stored, record), refresh, now));
     next.wake.extend(urgency(record));
     next.search &= facts.is_running(record);
-    next.reserved = Reserved::States(unsettled(record));
+    // A credential keeps its policy, unless this operator cannot search for its holders at all.
+    let searched = ledger
+        .records
+        .iter()
+        .filter(|(_, it)| it.retirement == Retirement::WhenUnused && facts.report.is_ok());
+    next.reserved =
+        Reserved::States(searched.map(|(name, _)| name.clone()).chain(unsettled(record)).collect());
 
     let is_emergency = facts.stored.current().is_some_and(|it| facts.policy.has_leaked(it));
     history::update(
@@ -351,6 +425,18 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
     let named = facts.named.cloned().unwrap_or_default();
     record.next =
         forecast::next_issue((facts.object, facts.spec), &named, &ledger.terms(), facts.refreshes.last);
+
+    let status = status::of(facts.object, record, now);
+    let is_hidden = record.is_at_rest() && facts.object.status.ready() == "True";
+    record.stalled =
+        status.holding(STALLED).filter(|_| is_hidden).map(|it| it.message.clone()).unwrap_or_default();
+}
+
+/// Like [`remainder`], while the server lists a credential that was revoked.
+fn undone_revocation(record: &Rotation, now: Timestamp) -> Option<(Stage, bool, String)> {
+    let since = record.revocations.iter().filter_map(|it| it.returned).min()?;
+    let obstacle = "the server has enabled a revoked credential again, as after a restore".to_owned();
+    Some((Stage::Retiring, REVOCATION_LIMIT <= schedule::span(since, now), obstacle))
 }
 
 /// What keeps a rotation unfinished although it needs no search: its stage, whether it is stuck, and the obstacle.
@@ -383,6 +469,7 @@ fn remainder(
 pub(crate) fn needs_companion(ledger: &Ledger) -> bool {
     ledger.records.values().any(|it| it.needs_values() || it.term.is_some())
         || is_unfinished(&ledger.companion.record)
+        || !ledger.companion.record.unconfirmed.is_empty()
 }
 
 /// Notes the name of the target. One that was renamed becomes a holder, because its pods keep its values.

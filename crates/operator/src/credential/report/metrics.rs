@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use coffer_model::annotations::credentials::Leftover;
 use coffer_model::annotations::rotation::{Fate, Rotation, Stage};
+use coffer_model::rotation_status::Status;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::time::Timestamp;
@@ -88,10 +89,21 @@ impl Gauges {
         }
     }
 
+    /// `None` removes the series.
+    pub(crate) fn set_status(&self, key: &ObjectKey, status: Option<&Status>) {
+        let labels = [key.name.as_str(), &key.namespace];
+        match status {
+            Some(status) => self.stuck.set(&labels, f64::from(status.needs_person())),
+            None => self.stuck.remove_starting_with(&labels),
+        }
+    }
+
     /// `None` removes a series.
     pub(crate) fn set(&self, key: &ObjectKey, expires: Option<Timestamp>, record: Option<&Rotation>) {
         let labels = [key.name.as_str(), &key.namespace];
         let open = record.filter(|it| !matches!(it.stage, Stage::Issuing | Stage::Finished));
+        // The wait of `coffer.dev/keep-for`, and the search after it, do not make a rotation slow.
+        let working = open.filter(|it| it.stuck || !it.is_verified());
         let held = open.filter(|it| !it.is_verified() && !it.clear).into_iter().flat_map(Rotation::previous);
         let deadline = held
             .filter(|it| it.fate == Fate::Kept)
@@ -100,8 +112,7 @@ impl Gauges {
         let seconds = |time: Timestamp| time.as_duration().as_secs_f64();
         for (family, value) in [
             (&self.expiry, expires.map(seconds)),
-            (&self.started, open.and_then(Rotation::started).map(seconds)),
-            (&self.stuck, record.map(|it| f64::from(it.stuck))),
+            (&self.started, working.and_then(Rotation::started).map(seconds)),
             (&self.deadline, deadline.map(seconds)),
             (&self.last_change, record.and_then(|it| it.current()?.created()).map(seconds)),
             (&self.next, record.and_then(|it| it.next).map(seconds)),

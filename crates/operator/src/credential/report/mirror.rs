@@ -17,9 +17,10 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::rotation_status::{PATIENCE, ROTATIONS};
+use super::rotation_status::ROTATIONS;
 use crate::api::denial;
 use crate::context::shared::Shared;
+use crate::credential::plan::status::PATIENCE;
 use crate::internal::FIELD_MANAGER;
 
 /// After this time, it notices a deleted object, a new CRD or a new permission.
@@ -67,6 +68,7 @@ impl Mirror {
         // The garbage collector deletes the object of a deleted ExternalSecret.
         let Some(owner) = self.shared.caches.external_secrets.get(&key).filter(|it| !it.deleting) else {
             self.records.lock().remove(&key);
+            self.shared.metrics.rotations.set_status(&key, None);
             return Outcome::Done;
         };
         let status = self
@@ -74,6 +76,7 @@ impl Mirror {
             .lock()
             .get(&key)
             .map(|record| super::rotation_status::of(&owner, record, self.shared.clock.now()));
+        self.shared.metrics.rotations.set_status(&key, status.as_ref());
         let pause = if owner.status.ready() == "False" { PATIENCE } else { REREAD };
         let (result, next) = match status {
             Some(status) => (self.write(&owner, status).await, Outcome::After(pause)),
@@ -138,7 +141,7 @@ impl Mirror {
         let lists = self.shared.caches.generator_states.select(&owner.key.namespace, |_, state| {
             (state.owner_uid() == owner.uid && !state.is_copy).then(|| state.leftovers.clone())
         });
-        Vec::from_iter(BTreeSet::from_iter(lists.into_iter().flatten()))
+        Vec::from_iter(BTreeSet::from_iter(lists.into_iter().flatten().map(ListedLeftover::from)))
     }
 }
 

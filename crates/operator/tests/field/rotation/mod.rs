@@ -4,6 +4,7 @@ mod delay;
 mod deletion;
 mod held;
 mod identity;
+mod keeping;
 mod login;
 mod other_source;
 pub(crate) mod outside;
@@ -11,6 +12,7 @@ mod selector;
 mod server;
 pub(crate) mod site;
 mod status;
+mod surveys;
 mod undo;
 
 use coffer_model::annotations::rotation::{Fate, REFRESH_AT, RETIRE, ROTATE, Stage, UNDO};
@@ -33,6 +35,23 @@ impl Site {
         site.start().await;
         site.deploy(2);
         site
+    }
+
+    /// With tokens that have a check, on a server that lists them. The first rotation has finished.
+    async fn surveyed(object: Json) -> Self {
+        let mut site = Self::new(rotated(object), (10_000_000, 10_000_000), 0, None);
+        site.outside().checks = true;
+        site.outside().issues_tokens = true;
+        site.outside().lists = true;
+        site.start().await;
+        site.deploy(2);
+        site.pass(60).await;
+        site
+    }
+
+    /// Moves the wall clock, which costs no reconciles.
+    fn skip_days(&self, days: u64) {
+        self.world.clock.set_wall(self.world.clock.now().checked_add(seconds(days * 86_400)).unwrap());
     }
 
     /// Fails if a credential was revoked while somebody held it.
@@ -627,7 +646,7 @@ async fn a_refresh_waits_while_four_credentials_are_valid() {
         site.rotate_and_pass(60).await;
     }
     assert_eq!(site.live(), [1, 2, 3, 4]);
-    assert!(site.ready().starts_with("False") && site.message().contains("4 credentials are valid"));
+    assert!(site.ready() == "True RefreshWaiting" && site.message().contains("4 credentials are valid"));
     site.emergency();
     site.pass(10).await;
     assert_eq!(site.live(), [1, 2, 3, 5]);

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Sighting, StaleCopy};
 use coffer_providers::contract::{
     Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError, Relation, SecretMap,
+    ValidCredential,
 };
 use coffer_providers::login::{Outcome, Sessions};
 use coffer_runtime::api::ObjectKey;
@@ -110,6 +111,16 @@ pub(crate) struct Outside {
     pub(crate) has_copy_with_stale_pods: bool,
     /// The values of emergencies.
     pub(crate) leaked: BTreeSet<String>,
+    /// Whether its server lists its credentials.
+    pub(crate) lists: bool,
+    pub(crate) has_two_slots: bool,
+    pub(crate) rejects_administrator: bool,
+    /// For each survey, the lease that has made it, and the valid ones unless the administrator was rejected.
+    pub(crate) surveys: Vec<(usize, Option<Vec<usize>>)>,
+    /// Whether every token gets the identifier of the first.
+    pub(crate) repeats_identifier: bool,
+    /// Whether a search says that the copy needs a person.
+    pub(crate) names_copy: bool,
     pub(crate) violations: Vec<String>,
     /// An instant, and the calls in it.
     calls: (Duration, u64),
@@ -245,11 +256,18 @@ impl Services {
         }
         let Some(current) = self.delivered() else { return found("the Secret is missing") };
         let visible = Vec::from_iter(outside.workloads.iter().filter(|it| it.hidden_until <= now));
-        let earlier = self.api.get(SECRETS, "ns", COMPANION).map(|it| data(&it)).unwrap_or_default();
+        let mut earlier = self.api.get(SECRETS, "ns", COMPANION).map(|it| data(&it)).unwrap_or_default();
+        earlier.retain(|_, value| inquiry.ignored.iter().all(|it| it.expose() != value.as_bytes()));
         if visible.iter().any(|it| is_stale(it, &current)) {
             found("a pod is stale or not ready")
         } else if earlier.values().any(|it| *it != current && outside.copy.as_ref() == Some(it)) {
-            found("a copy has an earlier value")
+            match outside.names_copy {
+                true => Sighting::Stuck {
+                    obstacle: "correct the copy".to_owned(),
+                    names: vec!["ConfigMap/copy".to_owned()],
+                },
+                false => found("a copy has an earlier value"),
+            }
         } else if outside.has_unchecked_holder {
             Sighting::Stuck { obstacle: "an Ingress cannot be checked".to_owned(), names: Vec::new() }
         } else {
@@ -301,7 +319,7 @@ impl Generator for Services {
             // Only a renewal tells the maximum lifetime.
             issued.lifetime = (!outside.issues_tokens).then(|| Lifetime::new(self.wall(ends), None));
             *(if outside.issues_tokens { &mut issued.generated.state } else { &mut issued.lease }) =
-                Some(json!(id));
+                Some(json!(if outside.repeats_identifier { 1 } else { id }));
             issued
         };
         self.call(SERVER, issue).await
@@ -335,8 +353,39 @@ impl Generator for Services {
         self.outside.lock().checks && self.mistake != Some(Mistake::TrustsRevocation)
     }
 
-    fn relation(&self, _: &Json, _: &Json) -> Relation {
-        if self.outside.lock().checks { Relation::SameServer } else { Relation::Unrelated }
+    fn relation(&self, issued: &Json, present: &Json) -> Relation {
+        match self.outside.lock().checks {
+            true if issued["host"] == present["host"] => Relation::SameServer,
+            true => Relation::Moved,
+            false => Relation::Unrelated,
+        }
+    }
+
+    async fn survey(
+        &self,
+        _: &Json,
+        lease: &Json,
+        _: &ProviderContext,
+    ) -> Result<Option<Vec<ValidCredential>>, ProviderError> {
+        if !self.outside.lock().lists {
+            return Ok(None);
+        }
+        let survey = |outside: &mut Outside, now| {
+            let live = (!outside.rejects_administrator).then(|| outside.live(now));
+            outside.surveys.push((index(lease) + 1, live.clone()));
+            let others = live?.into_iter().filter(|id| json!(id) != *lease).map(|id| {
+                let mut valid = ValidCredential::default();
+                valid.name = id.to_string();
+                valid.state = json!(id);
+                valid.takes_last_slot = outside.has_two_slots;
+                valid
+            });
+            Some(others.collect())
+        };
+        self.call(SERVER, survey)
+            .await?
+            .map(Some)
+            .ok_or_else(|| ProviderError::Auth("wrong password".to_owned()))
     }
 
     fn identity_recipient(&self, spec: &Json, _: &Json) -> Option<String> {

@@ -91,7 +91,7 @@ async fn a_rejected_credential_is_not_ready_until_it_works_again() {
     site.pass(3600).await;
     assert!(site.outside().rejections < 9);
     site.outside().leases[0].works = true;
-    site.pass(900).await;
+    site.pass(960).await;
     assert_eq!((site.ready().as_str(), site.live()), (READY, vec![1]));
 }
 

@@ -164,6 +164,22 @@ impl Site {
         text.map(|text| serde_json::from_str(text).unwrap()).unwrap_or_default()
     }
 
+    /// The condition of the Rotation that holds and its reason, or "" without a Rotation.
+    pub(crate) fn condition(&self) -> String {
+        let rotation = self.world.api.get("rotations", "ns", NAME).unwrap_or_default();
+        let mut conditions = rotation["status"]["conditions"].as_array().into_iter().flatten();
+        let holding = conditions.find(|it| it["status"] == "True");
+        holding.map(|it| format!("{} {}", it["type"], it["reason"]).replace('"', "")).unwrap_or_default()
+    }
+
+    /// Makes a store that has `value` the source.
+    pub(crate) fn read_from_store(&self, value: &str) {
+        self.world.store("store", json!({}));
+        self.world.remote.set("token", value);
+        let from_store = crate::world::external_secret("store", "24h", &["token=token"]);
+        self.world.api.edit(ES, "ns", NAME, |it| it["spec"] = from_store["spec"].clone());
+    }
+
     pub(crate) fn live(&self) -> Vec<usize> {
         self.outside().live(self.world.clock.monotonic())
     }

@@ -84,5 +84,7 @@ async fn a_rotation_needs_no_crd_and_its_object_follows_the_annotation() {
     assert!(site.status().history.iter().map(|it| it.generation).eq(3..=22));
     site.annotate(RETIRE, Json::Null);
     site.pass(10).await;
+    assert_eq!(site.status().valid, 1, "it stays until its last credential has ended");
+    site.rotate_and_pass(100).await;
     assert_eq!(site.world.api.get(ROTATIONS, "ns", NAME), None);
 }

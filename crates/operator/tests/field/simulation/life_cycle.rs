@@ -1,20 +1,26 @@
 //! Two clusters share one server, among deletions in any order, restores, kills, outages and revocations that have no
 //! effect. The server is the oracle for the six invariants of a credential, whose numbers start the violations.
 //!
+//! Further events restore the server, change the source to a store with the same value, remove the annotations and
+//! reject the administrator. A violation that starts with "status" is about what the Rotation says.
+//!
 //! The clusters take turns, and pass the server's leases to each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::NOTE;
-use coffer_model::annotations::rotation::{Fate, Generation, Stage};
+use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, Stage, WHEN_UNUSED};
+use coffer_model::rotation_status::Question;
+use coffer_resolver::spec::ExternalSecret;
 use coffer_sim::random::SeededRandom;
+use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
 use super::faults::Weather;
 use super::rotation::pick;
 use crate::generators::STATES;
-use crate::rotation::outside::{Mistake, SEARCH, SERVER, Workload, number};
-use crate::rotation::site::{NAME, Site, leased, rotated};
+use crate::rotation::outside::{Mistake, SEARCH, SERVER, Workload, number, value};
+use crate::rotation::site::{COMPANION, NAME, Site, leased, rotated};
 use crate::world::{ES, SECRETS, encode, seconds};
 
 const STEPS: usize = 12;
@@ -31,6 +37,12 @@ struct Counts {
     cut_overs: u64,
     revoked: u64,
     abandoned: u64,
+    revived: u64,
+    revoked_again: u64,
+    same_values: u64,
+    removed_annotations: u64,
+    statuses: u64,
+    ready_after_survey: u64,
 }
 
 struct Cluster {
@@ -39,6 +51,8 @@ struct Cluster {
     issued: BTreeSet<usize>,
     /// The lease of each GeneratorState that it has had.
     recorded: BTreeMap<String, usize>,
+    /// The leases that it has reported as revoked, each with the [`Self::identity`] of that time.
+    reported: BTreeMap<usize, [Json; 2]>,
 }
 
 impl Cluster {
@@ -51,7 +65,7 @@ impl Cluster {
         site.outside().checks = true;
         site.outside().issues_tokens = true;
         site.outside().workloads.resize_with(2, Workload::default);
-        Self { site, issued: BTreeSet::new(), recorded: BTreeMap::new() }
+        Self { site, issued: BTreeSet::new(), recorded: BTreeMap::new(), reported: BTreeMap::new() }
     }
 
     fn objects(&self) -> Vec<(&'static str, Json)> {
@@ -78,6 +92,30 @@ impl Cluster {
         }
     }
 
+    /// The UIDs of the ExternalSecret and its companion. Others do not remember their revocations.
+    fn identity(&self) -> [Json; 2] {
+        [(ES, NAME), (SECRETS, COMPANION)].map(|(kind, name)| {
+            self.site.world.api.get(kind, "ns", name).unwrap_or_default()["metadata"]["uid"].take()
+        })
+    }
+
+    /// Gives the ExternalSecret its generator and its annotation back.
+    fn revert(&self) {
+        if self.is_edited() {
+            self.site.world.api.edit(ES, "ns", NAME, |it| {
+                it["spec"] = leased("24h")["spec"].take();
+                it["metadata"]["annotations"][RETIRE] = WHEN_UNUSED.into();
+            });
+        }
+    }
+
+    fn is_edited(&self) -> bool {
+        let object = self.site.world.api.get(ES, "ns", NAME);
+        object.is_some_and(|it| {
+            it["spec"]["dataFrom"].is_null() || it["metadata"]["annotations"][RETIRE].is_null()
+        })
+    }
+
     fn current(&self) -> Option<usize> {
         number(&self.site.services.delivered()?)
     }
@@ -98,6 +136,7 @@ impl Cluster {
     fn is_settled(&self) -> bool {
         let api = &self.site.world.api;
         api.get(ES, "ns", NAME).is_some()
+            && !self.is_edited()
             && self.site.ready() == "True SecretSynced"
             && self.site.record().stage == Stage::Finished
             && api.count(STATES, "ns") == 1
@@ -111,11 +150,20 @@ struct Run<'a> {
     backup: Vec<(&'static str, Json)>,
     seed: u64,
     random: SeededRandom,
+    /// Chooses the further events, if the run has them. The others stay the same for a seed.
+    further: Option<SeededRandom>,
+    /// The leases that a restore of the server has made valid again.
+    revived: BTreeSet<usize>,
     counts: &'a mut Counts,
     history: Vec<String>,
 }
 
-fn run(seed: u64, mistake: Option<Mistake>, counts: &mut Counts) -> Result<(), String> {
+fn run(
+    seed: u64,
+    mistake: Option<Mistake>,
+    has_further_events: bool,
+    counts: &mut Counts,
+) -> Result<(), String> {
     let [here, other] = [0, 1].map(|ordinal| Cluster::new(ordinal, seed, mistake));
     let mut run = Run {
         here,
@@ -123,6 +171,8 @@ fn run(seed: u64, mistake: Option<Mistake>, counts: &mut Counts) -> Result<(), S
         backup: Vec::new(),
         seed,
         random: SeededRandom::new(seed),
+        further: has_further_events.then(|| SeededRandom::new(seed ^ 0x5eed)),
+        revived: BTreeSet::new(),
         counts,
         history: Vec::new(),
     };
@@ -147,6 +197,7 @@ impl Run<'_> {
             }
             self.disturb();
             self.act().await?;
+            self.further_event().await?;
             self.pass(pick(&self.random, &[0, 0, 1, 4, 50])).await?;
         }
         for _ in 0..2 {
@@ -198,6 +249,7 @@ impl Run<'_> {
         site.outside().ignores_revocations = false;
         site.outside().workloads[1].is_pinned = false;
         site.outside().copy = None;
+        site.outside().rejects_administrator = false;
     }
 
     async fn act(&mut self) -> Result<(), String> {
@@ -210,7 +262,10 @@ impl Run<'_> {
         let exists = api.get(ES, "ns", NAME).is_some();
         match what {
             "rotate" if exists => self.here.site.rotate(),
-            "emergency" if exists => self.here.site.emergency(),
+            "emergency" if exists => {
+                self.here.revert();
+                self.here.site.emergency();
+            }
             "bad" if exists => {
                 for is_bad in [true, false] {
                     self.here.site.outside().issues_bad_ones = is_bad;
@@ -225,6 +280,58 @@ impl Run<'_> {
             "back up" => self.backup = self.here.objects(),
             "restore" => self.restore().await,
             _ => self.here.apply(),
+        }
+        Ok(())
+    }
+
+    async fn further_event(&mut self) -> Result<(), String> {
+        let Some(random) = &self.further else { return Ok(()) };
+        let what = pick(
+            random,
+            &[
+                "server restore",
+                "same value",
+                "no annotations",
+                "administrator",
+                "revert",
+                "",
+                "",
+                "",
+                "",
+                "",
+            ],
+        );
+        self.history.push(what.to_owned());
+        let site = &self.here.site;
+        let exists = site.world.api.get(ES, "ns", NAME).is_some();
+        match what {
+            "server restore" => {
+                let mut revived = self.here.revoked();
+                revived.retain(|it| self.here.reported.contains_key(it));
+                for lease in &revived {
+                    site.outside().leases[lease - 1].is_revoked = false;
+                    // Whoever has kept a revoked value has no claim to it.
+                    site.outside().leaked.insert(value(*lease));
+                }
+                site.outside().surveys.clear();
+                self.counts.revived += revived.len() as u64;
+                self.revived.extend(&revived);
+                if !revived.is_empty() {
+                    self.pass(300).await?;
+                }
+            }
+            "same value" if exists && let Some(lease) = self.here.current() => {
+                site.read_from_store(&value(lease));
+                self.counts.same_values += 1;
+                self.pass(50).await?;
+            }
+            "no annotations" if exists => {
+                site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
+                self.counts.removed_annotations += 1;
+            }
+            "administrator" => site.outside().rejects_administrator = true,
+            "revert" => self.here.revert(),
+            _ => {}
         }
         Ok(())
     }
@@ -319,6 +426,7 @@ impl Run<'_> {
 
     /// Lets time pass with a garbage collector, starts an operator whenever there is none, and checks the result.
     async fn pass(&mut self, time: u64) -> Result<(), String> {
+        self.here.site.outside().lists = self.further.is_some();
         let revoked = self.here.revoked();
         let known = self.here.site.outside().leases.len();
         for time in BTreeSet::from([0, time]) {
@@ -331,6 +439,10 @@ impl Run<'_> {
             for state in self.here.site.world.api.all(STATES) {
                 let lease = usize::try_from(state["spec"]["state"].as_u64().unwrap()).unwrap();
                 self.here.recorded.insert(state["metadata"]["name"].as_str().unwrap().to_owned(), lease);
+                // What is issued without the annotation is retired without a look at its pods.
+                if !state["metadata"]["annotations"][NOTE].as_str().unwrap().contains("traced") {
+                    self.here.site.outside().leaked.insert(value(lease));
+                }
             }
         }
         self.here.issued.extend(known + 1..=self.here.site.outside().leases.len());
@@ -340,7 +452,60 @@ impl Run<'_> {
         let fates = Vec::from_iter(record.generations.iter().map(|it| (self.here.lease_of(it), it.fate)));
         let leases = format!("{:?} of {:?}", self.here.current(), self.here.site.live());
         self.history.push(format!("{time} s: {leases}, {fates:?} {} {}", record.stage, record.obstacle));
-        self.check(&(&self.here.revoked() - &revoked))
+        let just_revoked = &self.here.revoked() - &revoked;
+        self.counts.revoked_again += just_revoked.intersection(&self.revived).count() as u64;
+        let identity = self.here.identity();
+        for lease in fates.into_iter().filter_map(|(lease, fate)| lease.filter(|_| fate == Fate::Revoked)) {
+            if self.here.issued.contains(&lease) {
+                self.here.reported.entry(lease).or_insert_with(|| identity.clone());
+            }
+        }
+        self.check(&just_revoked)?;
+        if self.further.is_some() { self.check_status() } else { Ok(()) }
+    }
+
+    /// The Rotation, the command and the metric agree, and Ready is true of the server as the last survey saw it.
+    fn check_status(&mut self) -> Result<(), String> {
+        let site = &self.here.site;
+        let object = site.world.api.get(ES, "ns", NAME).and_then(|it| ExternalSecret::parse(&it));
+        let shown = site.condition();
+        let Some(object) = object.filter(|it| !it.deleting && !shown.is_empty()) else { return Ok(()) };
+        let record = site.record();
+        let status = coffer_operator::rotation_status::of(&object, &record, site.world.clock.now());
+        let is_ready = shown.starts_with("Ready");
+        let exits_with_zero = status.answer(Question::Finished) == Some(true);
+        let is_stuck = site
+            .metrics
+            .render()
+            .lines()
+            .any(|it| it.starts_with("coffer_rotation_stuck{") && it.ends_with(" 1"));
+        if !shown.ends_with(&status.conditions[0].reason)
+            || exits_with_zero != (is_ready || shown.ends_with("EmergencyImpossible"))
+            || is_stuck != shown.starts_with("Stalled")
+        {
+            return Err(format!(
+                "status: {shown}, but the command has {:?} and the metric {is_stuck}",
+                status.reason
+            ));
+        }
+        self.counts.statuses += 1;
+
+        let current = self.here.current().filter(|_| is_ready && !self.here.is_edited());
+        let survey = site.outside().surveys.iter().rfind(|(by, _)| Some(*by) == current).cloned();
+        let Some((current, listed)) = survey else { return Ok(()) };
+        self.counts.ready_after_survey += 1;
+        let listed = listed.ok_or("status: Ready although the administrator is rejected")?;
+        let states = site.world.api.all(STATES);
+        let should_have_ended = |lease: &usize| {
+            let has_state =
+                self.here.issued.contains(lease) && states.iter().any(|it| it["spec"]["state"] == *lease);
+            *lease != current && (has_state || self.here.reported.get(lease) == Some(&self.here.identity()))
+        };
+        match listed.iter().find(|it| site.live().contains(it) && should_have_ended(it)) {
+            Some(lease) => Err(format!("status: Ready although lease {lease} is valid")),
+            None if !listed.contains(&current) => Err("status: Ready without a working lease".to_owned()),
+            None => Ok(()),
+        }
     }
 
     fn check(&self, just_revoked: &BTreeSet<usize>) -> Result<(), String> {
@@ -353,7 +518,9 @@ impl Run<'_> {
         }
 
         let record = site.record();
-        let is_valid = |it: &Generation| self.here.lease_of(it).is_some_and(|it| site.live().contains(&it));
+        let is_valid = |it: &Generation| {
+            self.here.lease_of(it).is_some_and(|it| site.live().contains(&it) && !self.revived.contains(&it))
+        };
         if record.generations.iter().any(|it| it.fate == Fate::Revoked && is_valid(it)) {
             return Err("3: a valid lease is reported as revoked".to_owned());
         }
@@ -377,6 +544,7 @@ impl Run<'_> {
         self.clear();
         self.history.push("calm".to_owned());
         for _ in 0..CALM / 50 {
+            self.here.revert();
             self.here.apply();
             self.pass(50).await?;
             self.start_pods();
@@ -389,14 +557,16 @@ impl Run<'_> {
 
     /// A kill can come between the issue of a token and its record, so only recorded ones count.
     fn check_server(&mut self) -> Result<(), String> {
-        let Cluster { site, issued, recorded } = &self.here;
+        let Cluster { site, issued, recorded, .. } = &self.here;
         let mut working = site.live();
         working.retain(|it| site.outside().leases[it - 1].works && issued.contains(it));
         let Some(current) = self.here.current().filter(|it| working.contains(it)) else {
             return Err("1: the target has no working lease of its own".to_owned());
         };
 
-        working.retain(|it| *it != current && recorded.values().any(|lease| lease == it));
+        working.retain(|it| {
+            *it != current && !self.revived.contains(it) && recorded.values().any(|lease| lease == it)
+        });
         self.counts.abandoned += working.len() as u64;
         match working.iter().find(|it| !self.here.has_reported(**it)) {
             Some(lease) => Err(format!("4: lease {lease} is valid, and has neither a record nor a report")),
@@ -410,7 +580,7 @@ fn no_seed_breaks_an_invariant() {
     let first = super::number("COFFER_SEED", 0);
     let seeds = super::number("COFFER_SEEDS", 8);
     let mut total = Counts::default();
-    let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, &mut total).err()?));
+    let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, true, &mut total).err()?));
     let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
     assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
@@ -424,7 +594,7 @@ fn no_seed_breaks_an_invariant() {
 
 #[test]
 fn an_interrupted_issue_on_a_lying_server_is_reported() {
-    assert_eq!(run(1805, None, &mut Counts::default()), Ok(()));
+    assert_eq!(run(1805, None, false, &mut Counts::default()), Ok(()));
 }
 
 #[test]
@@ -439,7 +609,8 @@ fn planted_mistakes_are_caught() {
         (Mistake::LosesSavedValues, 2, "6: "),
     ] {
         let catches = |seed: &u64| {
-            run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.starts_with(expected))
+            run(*seed, Some(mistake), false, &mut Counts::default())
+                .is_err_and(|found| found.starts_with(expected))
         };
         let seed = (first..first + 100).find(catches);
         assert!(seed.is_some(), "{mistake:?}");

@@ -17,6 +17,8 @@ const MAX_ENABLED: usize = 100;
 const MAX_SUFFIX: usize = 3;
 /// A login is overdue when its operator has been silent for so many whole days.
 const DUE_DAYS: i64 = 7;
+/// The name of a leaked login rests for so many issues. A pooler would let its old clients in again under that name.
+const LEAKED_REST: u64 = 20;
 const SECONDS_PER_DAY: i64 = 86_400;
 
 /// One issue of a login.
@@ -50,6 +52,9 @@ pub(super) struct Mark {
     /// Whether Coffer has disabled it. Somebody else may have done so on purpose.
     #[serde(rename = "coffer.dev/retired", default, skip_serializing_if = "Option::is_none")]
     pub(super) is_retired: Option<bool>,
+    /// If an emergency has disabled it, the highest serial of the namespace at that time.
+    #[serde(rename = "coffer.dev/leaked", default, skip_serializing_if = "Option::is_none")]
+    pub(super) leaked_at: Option<u64>,
 }
 
 impl Mark {
@@ -95,6 +100,10 @@ impl<'a> Logins<'a> {
             Some((mark, login.is_enabled))
         });
         marked.filter(|(mark, _)| mark.namespace == self.namespace)
+    }
+
+    pub(super) fn last_serial(&self) -> u64 {
+        self.own().map(|(mark, _)| mark.serial).max().unwrap_or_default()
     }
 
     /// The first name that is absent, or whose login can be used again.
@@ -145,6 +154,7 @@ impl<'a> Logins<'a> {
         mark.namespace == self.namespace
             && mark.database.as_ref().is_none_or(|it| *it == self.spec.database)
             && mark.is_retired != Some(false)
+            && mark.leaked_at.is_none_or(|it| it.saturating_add(LEAKED_REST) <= self.last_serial())
     }
 }
 
@@ -191,6 +201,8 @@ mod tests {
             (false, json!({"coffer.dev/retired": true, "coffer.dev/database": "shop"}), "app_a"),
             (true, json!({"coffer.dev/retired": true}), "app_b"),
             (false, json!({"coffer.dev/retired": false}), "app_b"),
+            (false, json!({"coffer.dev/leaked": 1, "coffer.dev/serial": 20}), "app_b"),
+            (false, json!({"coffer.dev/leaked": 1, "coffer.dev/serial": 21}), "app_a"),
             (false, json!({"coffer.dev/database": "billing"}), "app_b"),
             (false, json!({"coffer.dev/namespace": "other"}), "app_b"),
             (false, json!({"coffer.dev/namespace": null}), "app_b"),

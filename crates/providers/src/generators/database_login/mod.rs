@@ -6,6 +6,7 @@ mod role;
 mod spec;
 mod user;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,7 +18,7 @@ use self::spec::Spec;
 use self::user::Account;
 use super::issuing;
 use crate::contract::{
-    Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError, Relation, Result,
+    Cause, Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError, Relation, Result,
     SecretMap, ValidCredential, config, parse,
 };
 use crate::login::sql::{Connection, Database};
@@ -47,13 +48,19 @@ async fn administer<T, F: Future<Output = Result<T>>>(
 
 async fn disable(spec: &Spec, state: &Json, ends_sessions: bool, context: &ProviderContext) -> Result<()> {
     let state = parse(state, "invalid state")?;
+    let has_connected = &AtomicBool::new(false);
     let work = |server| async move {
+        has_connected.store(true, Ordering::Relaxed);
         match spec.user {
             Some(_) => Account::lock(server, spec, context).await?.remove(&state, ends_sessions).await,
             None => role::disable(server, spec, state, ends_sessions, context).await,
         }
     };
-    administer(spec, context, work).await
+    administer(spec, context, work).await.map_err(|error| match error {
+        _ if !has_connected.load(Ordering::Relaxed) => context.caused_by(Cause::NoConnection, error),
+        ProviderError::Retryable(_) => context.caused_by(Cause::StatementFailed, error),
+        _ => error,
+    })
 }
 
 fn values(database: Database, username: &str, password: String) -> SecretMap {

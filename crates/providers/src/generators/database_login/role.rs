@@ -9,7 +9,7 @@ use serde_json::json;
 use super::logins::{self, Logins, Mark, State};
 use super::spec::Spec;
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, ValidCredential, config};
-use crate::login::sql::{Connection, Grant};
+use crate::login::sql::{Connection, Grant, Progress};
 
 async fn read_logins<'a>(
     server: &mut dyn Connection,
@@ -47,15 +47,19 @@ pub(super) async fn enable(
     };
 
     let last = logins.get(username).and_then(|it| it.mark.as_ref());
-    let predecessor = logins.predecessor(state);
+    // Whoever has a leaked login can give it a setting with which its successor fails the check.
+    let is_repeated_emergency = state.claim.is_emergency && progress == Progress::Enabled;
+    let predecessor = logins.predecessor(state).filter(|_| !is_repeated_emergency);
+    let serial = last.filter(|it| it.state.id == state.id).map(|it| it.serial);
     let mark = Mark {
         namespace: namespace.to_owned(),
         state: state.clone(),
         copied: Vec::new(),
         database: Some(spec.database.clone()),
-        serial: predecessor.map_or(0, |it| it.serial).saturating_add(1),
+        serial: serial.unwrap_or(logins.last_serial().saturating_add(1)),
         due: Some(logins::due(context.clock().now())),
         is_retired: Some(false),
+        leaked_at: None,
     };
     let grant = Grant {
         username,
@@ -70,7 +74,11 @@ pub(super) async fn enable(
         privileges: &spec.privileges,
         requires_tls: spec.requires_tls(),
     };
-    server.enable(&grant).await
+    let mut warnings = server.enable(&grant).await?;
+    if is_repeated_emergency && grant.copied.iter().any(|it| it.is_from_predecessor()) {
+        warnings.push(format!("the emergency's first attempt has failed, so the login {username:?} lacks the settings that were made on the leaked login"));
+    }
+    Ok(warnings)
 }
 
 pub(super) async fn disable(
@@ -100,8 +108,10 @@ pub(super) async fn disable(
         _ => return Ok(()),
     };
 
-    if login.is_enabled {
-        server.write_mark(&username, &Mark { is_retired: Some(true), ..mark.clone() }.encode()).await?;
+    if login.is_enabled || ends_sessions {
+        let is_retired = if login.is_enabled { Some(true) } else { mark.is_retired };
+        let leaked_at = ends_sessions.then(|| logins.last_serial()).or(mark.leaked_at);
+        server.write_mark(&username, &Mark { is_retired, leaked_at, ..mark.clone() }.encode()).await?;
     }
     server.disable(&username).await?;
     if ends_sessions { server.end_sessions(&username).await } else { Ok(()) }
@@ -135,6 +145,7 @@ pub(super) async fn survey(
             is_overdue: due.is_some_and(|due| due <= now.as_second()),
             has_sessions: sessions.ok().map(|count| 0 < count),
             last_use: None,
+            takes_last_slot: false,
             state: json!(state),
         });
     }

@@ -136,6 +136,7 @@ impl<'a> Account<'a> {
             name: password.state.id.chars().take(NAME_LENGTH).collect(),
             owner: password.state.claim.owner.clone(),
             is_overdue: matches!(password.keeper, Keeper::Operator(_)) && !self.is_kept(password),
+            takes_last_slot: self.kept_at_issue().is_none(),
             state: json!(password.state),
             ..ValidCredential::default()
         };

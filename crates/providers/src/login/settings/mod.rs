@@ -76,6 +76,12 @@ pub(crate) struct Copied {
     digest: String,
 }
 
+impl Copied {
+    pub(crate) fn is_from_predecessor(&self) -> bool {
+        self.from == Source::Predecessor
+    }
+}
+
 fn digest_of(value: &str) -> String {
     HEXLOWER.encode(&digest(&SHA256, value.as_bytes()).as_ref()[..8])
 }

@@ -420,6 +420,8 @@ pub struct ValueSearch {
     given: Arc<[Given]>,
     /// See [`Self::with_issued`].
     issued: Vec<SecretMap>,
+    /// See [`Self::ignoring`].
+    ignored: Vec<SecretBytes>,
     seen: Mutex<BTreeMap<ObjectKey, Seen>>,
     /// The names of keys that contain a value.
     names: Arc<Mutex<BTreeSet<String>>>,
@@ -471,6 +473,12 @@ impl ValueSearch {
     #[must_use]
     pub fn with_issued(self, issued: Vec<SecretMap>) -> Self {
         Self { issued, ..self }
+    }
+
+    /// Takes nothing that contains one of these `secrets` for an old value, such as a URL with a revoked password.
+    #[must_use]
+    pub fn ignoring(self, secrets: Vec<SecretBytes>) -> Self {
+        Self { ignored: secrets, ..self }
     }
 
     /// The issued values that `subject` no longer has. A template can have put an unchanged one under any key.
@@ -586,6 +594,8 @@ impl ValueSearch {
         let old = seen.iter().filter(|(key, value)| {
             needles.current.get(key) != Some(value) && !needles.is_current(key, value)
         });
+        let ignored = Vec::from_iter(self.ignored.iter().cloned().map(Needle));
+        let old = old.filter(|(_, value)| !ignored.iter().any(|it| it.is_in(&Views::new(value.0.expose()))));
         let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
         let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
         needles.old = old.chain(given.map(|form| (None, form))).collect();

@@ -13,8 +13,9 @@ use crate::credential::ledger::record::{self, Destination, Retirement};
 use crate::credential::ledger::{self, Edit, Ledger};
 use crate::credential::observe::pushed::Copies;
 use crate::credential::observe::readers::Readers;
+use crate::credential::observe::target::has_secret;
 use crate::credential::plan::by_age::Issue;
-use crate::credential::plan::{Action, Hold, Occasion, Seen};
+use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
 use crate::credential::report;
 
 /// The pause between two looks at a stale cache.
@@ -24,6 +25,8 @@ const STALE_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Earlier {
     issue: Issue,
     ledger: Ledger,
+    /// Whether the entry still has a generator.
+    has_successor: bool,
     /// The resource versions of those that have no final action yet, by their names.
     undecided: BTreeMap<String, String>,
 }
@@ -57,7 +60,7 @@ impl Run {
         let recorded = recorded_readers(&earlier);
         let stale = self.shared.caches.require_current().err().map(Hold::Stale);
         let mut readers = BTreeMap::new();
-        for Earlier { issue, ledger, undecided } in &mut earlier {
+        for Earlier { issue, ledger, undecided, has_successor } in &mut earlier {
             let mut credentials = BTreeMap::new();
             for name in undecided.keys() {
                 let record = &ledger.records[name];
@@ -67,9 +70,17 @@ impl Run {
                     .entry(secret.map(str::to_owned))
                     .or_insert_with(|| self.readers(copies, secret, &recorded));
                 let holder = readers.holder(&self.shared, copies, (&key, record), secret).or(stale.clone());
+                // After a change of its source, a store can deliver any of them.
+                let is_delivered = match secret.filter(|_| !*has_successor) {
+                    Some(secret) => {
+                        has_secret(&self.shared.api, &ObjectKey::new(&key.namespace, secret), &key).await?
+                    }
+                    None => false,
+                };
+                let presence = Presence::delivered_if(is_delivered);
                 credentials.insert(
                     name.clone(),
-                    Seen { holder, readers: Some(readers.ids(Some(record))), ..Seen::default() },
+                    Seen { presence, holder, readers: Some(readers.ids(Some(record))), ..Seen::default() },
                 );
             }
 
@@ -165,7 +176,12 @@ impl Run {
             *destination == self.destination || destination.secret().is_some_and(is_deleted)
         };
 
-        let mut earlier = Earlier { issue, ledger: Ledger::default(), undecided: BTreeMap::new() };
+        let mut earlier = Earlier {
+            issue,
+            ledger: Ledger::default(),
+            has_successor: new.is_some(),
+            undecided: BTreeMap::new(),
+        };
         for key in keys {
             if let Some((version, record)) = caches.generator_states.get_versioned(&key)
                 && earlier.issue.may_retire(&key.name, &record)

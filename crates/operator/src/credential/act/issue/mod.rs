@@ -110,6 +110,8 @@ pub(crate) struct Run {
     pub(crate) labels: Labels,
     /// Whether it has recorded a credential that the team has put into the target.
     pub(crate) has_original: bool,
+    /// Whether a generator has failed only because an earlier rotation has yet to free a slot.
+    pub(crate) awaits_rotation: bool,
     /// The keys whose values are credentials that get revoked.
     revocable: BTreeSet<String>,
     /// The keys whose older credentials a complete delivery retires.
@@ -137,6 +139,7 @@ impl Run {
             reserved: Reserved::default(),
             labels: Labels::new(),
             has_original: false,
+            awaits_rotation: false,
             former_places: Vec::new(),
             revocable: BTreeSet::new(),
             superseded: Vec::new(),
@@ -243,6 +246,8 @@ impl Run {
             }
             Err(error) => Err(error),
         };
+        self.awaits_rotation = self.retirement == Retirement::WhenUnused
+            && matches!(result, Err(Error::Held(_) | Error::Revoking(_)));
         result.map_err(|error| error.to_string())
     }
 

@@ -169,7 +169,11 @@ impl Run {
             Destination::Object { kind, name, .. } => format!("{kind}/{name}"),
             Destination::Stores => owner.clone(),
         };
-        let claim = Claim::new(owner, target);
+        let mut claim = Claim::new(owner, target);
+        let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
+            (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
+        });
+        claim.is_emergency = own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record));
         let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),
             Prepared::Full(valid) => self.make_room(key, &valid).await?,

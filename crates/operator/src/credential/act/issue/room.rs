@@ -52,6 +52,10 @@ impl Run {
         context: &ProviderContext,
     ) -> Result<(), Error> {
         let valid = by.generator().survey(by.spec(), &Json::Null, context).await?.unwrap_or_default();
+        // A revocation has freed a slot since the refusal.
+        if valid.len() < 2 {
+            return Ok(());
+        }
         self.make_room(key, &Vec::from_iter(valid.into_iter().map(|it| it.state))).await.map(drop)
     }
 

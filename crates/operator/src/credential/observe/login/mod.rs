@@ -5,6 +5,7 @@ mod setting;
 
 use std::time::Duration;
 
+use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::contract::{ProviderContext, ProviderError};
 use coffer_providers::login::{Outcome, Sessions, Target};
@@ -13,7 +14,9 @@ use coffer_runtime::api::SECRETS;
 
 pub(crate) use self::setting::Setting;
 use self::setting::{Authority, Login};
+use crate::context::lockouts::LoginId;
 use crate::context::schedule;
+use crate::context::shared::Shared;
 use crate::context::view::View;
 use crate::generated::{Generation, writer};
 use crate::generator::Resolved;
@@ -24,13 +27,13 @@ const AUTHORITY_KEY: &str = "ca.crt";
 
 /// What the checks of one ExternalSecret work with.
 pub(crate) struct LoginContext<'a> {
-    view: &'a View,
+    view: &'a Shared,
     object: &'a ExternalSecret,
     pub(crate) provider: ProviderContext,
 }
 
 impl<'a> LoginContext<'a> {
-    pub(crate) fn new(view: &'a View, object: &'a ExternalSecret) -> Self {
+    pub(crate) fn new(view: &'a Shared, object: &'a ExternalSecret) -> Self {
         Self { view, object, provider: view.resolver.connections.generator_context(&object.key.namespace).1 }
     }
 
@@ -68,11 +71,51 @@ pub(crate) enum Probe {
 }
 
 impl Probe {
-    /// `None` if its generator has no check.
+    /// `None` if its generator has no check. While its account rests, the last rejection stands.
     pub(crate) async fn run(&self, context: &LoginContext<'_>) -> Option<Outcome> {
-        match self {
-            Self::Annotated(both) => Some(both.0.try_login(&both.1, context).await),
-            Self::Generated(by, values) => by.check(values, &context.provider).await,
+        let lockouts = &context.view.lockouts;
+        let login = self.id(context.object);
+        if let Some((_, cause)) = lockouts.wait(login, context.view.clock.monotonic()) {
+            return Some(Outcome::Rejected(cause));
+        }
+        let outcome = match self {
+            Self::Annotated(both) => both.0.try_login(&both.1, context).await,
+            Self::Generated(by, values) => by.check(values, &context.provider).await?,
+        };
+        match &outcome {
+            Outcome::Accepted => lockouts.accepted(login),
+            Outcome::Rejected(cause) => lockouts.rejected(login, cause, context.view.clock.monotonic()),
+            _ => {}
+        }
+        Some(outcome)
+    }
+
+    /// How much longer its account rests.
+    pub(crate) fn rest(&self, context: &LoginContext<'_>) -> Option<Duration> {
+        context
+            .view
+            .lockouts
+            .wait(self.id(context.object), context.view.clock.monotonic())
+            .map(|(left, _)| left)
+    }
+
+    fn id(&self, object: &ExternalSecret) -> LoginId {
+        let (account, secret) = match self {
+            Self::Annotated(both) => {
+                let Login { target, credential } = &both.1;
+                (
+                    hash::digest(&(target.to_string(), &credential.username)),
+                    hash::digest(&credential.password.expose()),
+                )
+            }
+            Self::Generated(by, values) => (
+                hash::digest(&(by.digest(), values.get("username").map(|it| it.expose()))),
+                hash::fingerprint(&(), values),
+            ),
+        };
+        LoginId {
+            account: hash::digest(&(&object.key.namespace, account)),
+            attempt: hash::digest(&(secret, object.synced_version(None))),
         }
     }
 }

@@ -1,0 +1,88 @@
+//! What the surveys of the current credentials' servers mean for a rotation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::server::{EmergencyObstacle, Revocation};
+use coffer_types::time::Timestamp;
+use serde_json::Value as Json;
+
+use super::revocation::REVOCATION_LIMIT;
+use super::when_unused::{Advance, RotationFacts};
+use crate::context::schedule;
+use crate::credential::ledger::Ledger;
+use crate::credential::ledger::record::{self, Record};
+
+/// A server that has not answered for less than this many seconds is no fault.
+const SHORT_OUTAGE: i64 = 600;
+/// The pause before a revocation that has had no effect is ordered again.
+const REPEAT_PAUSE: Duration = Duration::from_secs(60);
+
+/// The credentials that the target has from its generators.
+fn generated<'a>(ledger: &'a Ledger, facts: &RotationFacts<'_>) -> Vec<(&'a String, &'a Arc<Record>)> {
+    let named = facts.named.into_iter().flat_map(Credentials::states);
+    named.filter_map(|name| ledger.records.get_key_value(name)).filter(|(_, it)| !it.is_copy).collect()
+}
+
+fn is_recorded(ledger: &Ledger, mark: &Json) -> bool {
+    ledger.records.values().any(|it| !it.is_copy && it.mark == record::mark(mark))
+}
+
+/// Notes which remembered revocations the server has undone, and returns those to repeat now, with their surveyors.
+///
+/// Only the exact mark counts, and only in the record of the ExternalSecret that has revoked it. A pause holds all but
+/// the leaked ones, so that a person can enable an old credential on purpose.
+pub(super) fn returned(
+    ledger: &Ledger,
+    facts: &RotationFacts<'_>,
+    next: &mut Advance,
+    now: Timestamp,
+) -> Vec<(String, Revocation)> {
+    let surveyors = generated(ledger, facts);
+    let mut due = Vec::new();
+    next.record.revocations.retain(|it| it.owner == facts.object.uid);
+    for revocation in &mut next.record.revocations {
+        let surveyor =
+            surveyors.iter().find(|(_, it)| it.leftovers.iter().any(|it| it.state == revocation.mark));
+        let Some((surveyor, _)) = surveyor else {
+            (revocation.returned, revocation.repeated) = (None, None);
+            continue;
+        };
+        next.wake.extend(revocation.returned.get_or_insert(now).checked_add(REVOCATION_LIMIT));
+        next.wake.extend(now.checked_add(REPEAT_PAUSE));
+
+        let is_held = !facts.is_delivered || facts.policy.is_paused && !revocation.leaked;
+        let is_recent = revocation.repeated.is_some_and(|time| schedule::span(time, now) < REPEAT_PAUSE);
+        if !is_held && !is_recent && !is_recorded(ledger, &revocation.mark) {
+            revocation.repeated = Some(now);
+            next.warnings.push((
+                "RevokedAgain",
+                format!("the server has enabled the revoked credential {} again", revocation.mark),
+            ));
+            due.push(((*surveyor).clone(), revocation.clone()));
+        }
+    }
+    due
+}
+
+/// An emergency needs the administrator, and a slot that is free or that one of the owner's credentials can free.
+pub(super) fn emergency_obstacle(
+    ledger: &Ledger,
+    facts: &RotationFacts<'_>,
+    wake: &mut Vec<Timestamp>,
+    now: Timestamp,
+) -> Option<EmergencyObstacle> {
+    generated(ledger, facts).into_iter().find_map(|(_, record)| {
+        if let Some(failure) = &record.survey.failure {
+            let lasting = failure.since.saturating_add(SHORT_OUTAGE);
+            if !failure.is_outage || lasting <= now.as_second() {
+                return Some(EmergencyObstacle::Administrator(failure.message.clone()));
+            }
+            wake.extend(Timestamp::from_second(lasting));
+        }
+        let leftover =
+            record.leftovers.iter().find(|it| it.takes_last_slot && !is_recorded(ledger, &it.state))?;
+        Some(EmergencyObstacle::Leftover(leftover.name.clone()))
+    })
+}

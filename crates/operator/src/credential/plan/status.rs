@@ -1,0 +1,83 @@
+//! The one status of a rotation, which the Rotation object, the metric and `coffer rotate` show.
+//!
+//! `coffer_model::rotation_status` turns these facts and the record into a condition. The first row that applies counts:
+//!
+//! | Facts | Condition |
+//! |---|---|
+//! | The current credential is rejected or has expired, or the record is halted or stuck. | Stalled |
+//! | A credential was abandoned since the last delivery, or an emergency has a [`shortfall`]. | Stalled |
+//! | A refresh fails. | Reconciling, and Stalled after [`PATIENCE`] |
+//! | A stage is left other than the wait of `keep`, or a refresh is pending. | Reconciling, or Stalled in a pause |
+//! | The last survey has found that no emergency could run. | Stalled |
+//! | None of these applies. | Ready |
+
+use std::time::Duration;
+
+use coffer_model::annotations::credentials::{Credentials, STORES};
+use coffer_model::annotations::login::{DELAYED, WAITING};
+use coffer_model::annotations::rotation::{self, ROTATE, Rotation};
+use coffer_model::eso::Condition;
+use coffer_model::rotation_status::{Emergency, Owner, Shortfall, Status};
+use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
+use coffer_types::time::Timestamp;
+
+/// A refresh that fails or is held for this long needs a person.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The status of an ExternalSecret with this `record`, without leftovers.
+pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status {
+    let follows_edits =
+        object.spec.as_deref().is_ok_and(|it| it.is_periodic() || it.refresh == RefreshPolicy::OnChange);
+    let is_edited = follows_edits && object.status.synced != object.current();
+
+    let mut owner = Owner::default();
+    owner.namespace = &object.key.namespace;
+    owner.name = &object.key.name;
+    owner.target = object.target().name;
+    owner.ready = Condition::ready(&object.status.conditions);
+    let failed = owner.ready.filter(|it| !it.holds()).and_then(|it| it.last_transition_time.parse().ok());
+    owner.has_lasting_failure =
+        failed.is_some_and(|since| PATIENCE <= crate::context::schedule::span(since, now));
+    owner.is_paused = rotation::is_paused(&object.annotations);
+    owner.is_pending = is_edited
+        || record.synced != object.status.synced
+        || object.annotations.contains_key(ROTATE)
+        || owner.ready.is_some_and(|it| it.reason == DELAYED || it.reason == WAITING);
+    owner.shortfall = shortfall(object, record).filter(|_| !owner.is_pending);
+    Status::new(&owner, record)
+}
+
+/// What the last emergency has left valid. It counts until its annotation is removed, as the next request does.
+fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
+    let Emergency { states, mut unrevocable, .. } = Emergency::of(&object.annotations)?;
+    let current = record.current()?;
+    let generated = current.credentials().unwrap_or_default();
+    let mut in_target = current.states.iter().filter(|name| states.contains(name));
+    if current.credentials().is_some() && in_target.any(|name| generated.states().all(|it| it != name)) {
+        return Some(Shortfall::StillDelivered);
+    }
+
+    for foreign in record.previous().iter().filter(|it| it.has_foreign_credential()) {
+        let name = format!("generation {}", foreign.number);
+        if !unrevocable.contains(&name) {
+            unrevocable.push(name);
+        }
+    }
+    if !unrevocable.is_empty() {
+        return Some(Shortfall::Unrecorded(unrevocable));
+    }
+
+    // A source that was added after the emergency has leaked nothing.
+    record.previous().iter().find(|it| it.states.iter().any(|name| states.contains(name)))?;
+    let sources = unrevocable_sources(object.spec.as_deref().ok()?, &generated);
+    (!sources.is_empty()).then_some(Shortfall::Unrevocable(sources))
+}
+
+/// The sources that issue a value at each refresh, and whose values Coffer cannot revoke.
+pub fn unrevocable_sources(spec: &Spec, credentials: &Credentials) -> Vec<String> {
+    let has_state =
+        |index: usize| credentials.entries.get(&index.to_string()).is_some_and(|it| !it.state.is_empty());
+    let generators = spec.generators().filter(|(index, _)| !has_state(*index));
+    let leases = credentials.entries.contains_key(STORES).then(|| "the leases of the stores".to_owned());
+    generators.map(|(_, it)| format!("{}/{}", it.kind, it.name)).chain(leases).collect()
+}

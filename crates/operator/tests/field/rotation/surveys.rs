@@ -1,0 +1,113 @@
+//! What the periodic surveys and checks find, and what they cost.
+
+use coffer_model::annotations::login::CHECK_INTERVAL;
+use coffer_model::annotations::rotation::PAUSED;
+
+use super::*;
+
+const IMPOSSIBLE: &str = "Stalled EmergencyImpossible";
+const ROTATED: &str = "Ready Rotated";
+
+#[tokio::test]
+async fn a_restore_of_the_server_undoes_no_revocation() {
+    let mut site = Site::surveyed(leased("24h")).await;
+    site.rotate_and_pass(100).await;
+    site.emergency();
+    site.pass(100).await;
+    site.annotate(PAUSED, "true".into());
+    site.outside().leases.iter_mut().for_each(|it| it.is_revoked = false);
+    site.pass(430).await;
+    assert_eq!((site.live(), &*site.condition()), (vec![1, 3], "Stalled RevocationFailed"));
+
+    site.annotate(PAUSED, Json::Null);
+    site.pass(5).await;
+    assert_eq!((site.live(), &*site.condition()), (vec![3], ROTATED));
+}
+
+#[tokio::test]
+async fn a_rejected_administrator_is_stalled_and_not_locked_out() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outside().rejects_administrator = true;
+    site.outside().surveys.clear();
+    site.pass(300).await;
+    assert_eq!((&*site.condition(), &*site.ready()), (IMPOSSIBLE, READY));
+    site.pass(1500).await;
+    assert_eq!(site.outside().surveys.len(), 4);
+
+    site.outside().rejects_administrator = false;
+    site.world.api.put("tokens", "ns", "t", json!({"spec": {"isCorrected": true}}));
+    site.pass(20).await;
+    assert_eq!((site.live(), &*site.condition()), (vec![1], ROTATED));
+}
+
+#[tokio::test]
+async fn only_a_long_outage_is_a_fault() {
+    let site = Site::surveyed(leased("24h")).await;
+    for (outage, time, expected) in
+        [(Some(SERVER), 590, ROTATED), (Some(SERVER), 320, IMPOSSIBLE), (None, 300, ROTATED)]
+    {
+        site.weather().outage = outage;
+        site.pass(time).await;
+        assert_eq!(site.condition(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_leftover_is_a_fault_only_in_the_last_slot() {
+    let site = Site::surveyed(leased("24h")).await;
+    let foreign = outside::Lease { is_revoked: false, ..site.outside().leases[0] };
+    site.outside().leases.push(foreign);
+    for (has_two_slots, expected) in [(false, ROTATED), (true, IMPOSSIBLE)] {
+        site.outside().has_two_slots = has_two_slots;
+        site.pass(300).await;
+        assert_eq!((site.live(), &*site.condition()), (vec![1, 2], expected));
+    }
+}
+
+#[tokio::test]
+async fn an_edit_of_the_address_refreshes_once_and_keeps_the_other_values() {
+    let site = Site::surveyed(with_password(leased("24h"))).await;
+    let password = site.world.secret(NAME).unwrap().remove("password");
+    site.world.api.put("tokens", "ns", "t", json!({"spec": {"host": "replica"}}));
+    site.pass(20).await;
+    assert_eq!(site.state().0, 2);
+    site.pass(400).await;
+    assert_eq!(site.state(), (2, vec![2], Stage::Finished));
+    assert!(site.world.secret(NAME).unwrap().remove("password") == password);
+}
+
+#[tokio::test]
+async fn a_longer_interval_or_none_lets_the_server_sleep() {
+    for has_checks in [false, true] {
+        let mut site = Site::surveyed(leased("24h")).await;
+        match has_checks {
+            true => site.annotate(CHECK_INTERVAL, "6h".into()),
+            false => site.world.options.login_check_interval = seconds(0),
+        }
+        site.start().await;
+        site.pass(1).await;
+        site.outside().surveys.clear();
+        site.pass(1000).await;
+        assert!(site.outside().surveys.len() <= 1);
+        assert_eq!(site.live(), [1]);
+    }
+}
+
+#[tokio::test]
+async fn no_fifth_rejection_follows_within_a_quarter_of_an_hour() {
+    for is_rotating in [false, true] {
+        let mut site = Site::surveyed(leased("24h")).await;
+        site.outside().leases[0].works = false;
+        site.outside().issues_bad_ones = true;
+        if is_rotating {
+            site.rotate();
+        }
+        for _ in 0..100 {
+            if site.outside().rejections < 4 {
+                site.pass(10).await;
+            }
+        }
+        site.pass(900).await;
+        assert_eq!(site.outside().rejections, 4);
+    }
+}

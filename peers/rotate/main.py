@@ -28,6 +28,7 @@ import pools
 import previews
 import recipes
 import roles
+import runbooks
 import shared_administrator
 import status
 import tutorial
@@ -59,6 +60,7 @@ CLUSTER_WIDE: dict[str, Callable[[Path], None]] = {
 }
 NAMESPACED: dict[str, Callable[[Path], None]] = {
     "recipes": recipes.run,
+    "runbooks": runbooks.run,
     "contract": partial(loopback.run, "contract.py"),
     "accounts": accounts.run,
     "access-keys": partial(loopback.run, "access_keys.py"),

@@ -104,6 +104,9 @@ impl Controller {
                             let rejection = self.rejected_login(object, spec, &stored).boxed().await;
                             End { is_rejected: matches!(rejection, Ok(Some(_))), ..end }
                         }
+                        Ending::OwnedByExternalSecret if self.awaits_hand_over(object) => {
+                            Ending::Conflict.into()
+                        }
                         _ => end,
                     }
                 }

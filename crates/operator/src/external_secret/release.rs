@@ -1,6 +1,7 @@
 //! The owner references of a target outside a refresh: after a change of the policy, and when the ExternalSecret is deleted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_model::annotations::OWNER_LABEL;
 use coffer_model::hash;
@@ -19,10 +20,35 @@ use super::target;
 use crate::api::cascade::Propagation;
 use crate::api::object::controller_reference;
 use crate::context::caches::is_anchor;
+use crate::context::schedule;
 use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Stored, writer};
 
+/// How long a new ExternalSecret waits for the Secret of a deleted one before it reports a conflict.
+const HAND_OVER: Duration = Duration::from_secs(60);
+
 impl Controller {
+    /// Whether `object` is new, and its target still belongs to a deleted ExternalSecret. That passes by itself, and
+    /// Argo CD would fail the sync of a rename at the first Ready=False.
+    pub(super) fn awaits_hand_over(&self, object: &ExternalSecret) -> bool {
+        let now = self.shared.clock.now();
+        let is_new = object.status.ready().is_empty()
+            && object.created.is_some_and(|it| schedule::span(it, now) < HAND_OVER);
+        let caches = &self.shared.caches;
+        let target = caches.secrets.get(&object.target()).unwrap_or_default();
+        let is_rival = |it: &ExternalSecret| {
+            !it.deleting
+                && it.uid != object.uid
+                && (it.uid == target.controller
+                    || it.creation() == Some(CreationPolicy::Owner) && it.target() == object.target())
+        };
+        is_new
+            && caches
+                .external_secrets
+                .select(&object.key.namespace, |_, it| is_rival(it).then_some(()))
+                .is_empty()
+    }
+
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
     /// fail or never come, because deleting the ExternalSecret would delete the Secret. A deleted ExternalSecret
     /// also leaves its Secret to a successor that waits for it, as after a rename.

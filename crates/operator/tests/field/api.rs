@@ -165,6 +165,13 @@ impl Server {
         self.state.lock().version += count;
     }
 
+    /// Keeps the present state of an object for lists at an earlier version.
+    pub(crate) fn remember(&self, plural: &str, namespace: &str, name: &str) {
+        let object = self.get(plural, namespace, name).unwrap();
+        let version = object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
+        self.state.lock().history.insert(version, (place(plural, namespace, name), object));
+    }
+
     pub(crate) fn remember_secrets(&self) {
         self.state.lock().remembers_secrets = true;
     }

@@ -50,6 +50,7 @@ async fn synced(target: Json, of_owner: &Json, of_secret: &Json) -> Json {
     let operator = world.start("operator", |_| {}).await;
     let first = marks(&world, SECRETS);
 
+    world.pass(seconds(10)).await;
     world.remote.set("k", "two");
     world.api.edit(ES, "ns", "es", |it| it["spec"]["refreshInterval"] = "2h".into());
     world.pass(seconds(10)).await;

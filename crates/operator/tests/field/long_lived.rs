@@ -88,6 +88,9 @@ async fn a_restored_password_outlasts_harmless_edits() {
                         world.api.delete_object(SECRETS, "ns", "t");
                         world.settle().await;
                     }
+                    if loss == "rename" {
+                        world.api.delete_object(SECRETS, "ns", "t.generated");
+                    }
                     world.api.put(ES, "ns", "es", es.clone());
                     world.pass(seconds(5)).await;
                 }

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::collector;
-use crate::target_world::{SYNCED, apply, password, setting, state, yearly};
+use crate::target_world::{FAILED, SYNCED, apply, password, setting, state, yearly};
 use crate::world::{ES, SECRETS, World, seconds};
 
 const DAY: u64 = 24 * 3600;
@@ -44,6 +44,7 @@ async fn returns(first: &Json, deletion: Deletion, name: &str, successor: &Json)
     world.start("operator", |_| {}).await.end().await;
     let before = world.secret("t");
 
+    world.api.remember(ES, "ns", "es");
     match deletion {
         Deletion::Foreground => collector::delete(&world, "es", "t", "foregroundDeletion"),
         Deletion::SecretFirst => world.api.delete_object(SECRETS, "ns", "t"),
@@ -146,4 +147,24 @@ async fn a_password_that_has_moved_leaves_nothing_behind() {
     apply(&world, "es", &password(json!({"name": "u"}))).await;
     world.pass(seconds(4300)).await;
     assert!(world.secret("u").is_some() && world.secret("t.generated").is_none());
+}
+
+#[tokio::test]
+async fn a_rename_reports_no_conflict_unless_the_collector_takes_over_a_minute() {
+    let world = setting();
+    let _operator = world.start("operator", |_| {}).await;
+    apply(&world, "old", &ordinary()).await;
+    let before = world.secret("t");
+    world.api.delete_object(ES, "ns", "old");
+    world.settle().await;
+
+    apply(&world, "new", &ordinary()).await;
+    assert_eq!(state(&world, "new"), "- -");
+    world.pass(seconds(150)).await;
+    assert_eq!(state(&world, "new"), FAILED);
+    world.pass_collecting(seconds(5)).await;
+    assert!(state(&world, "new") == SYNCED && world.secret("t") == before);
+
+    apply(&world, "rival", &ordinary()).await;
+    assert_eq!(state(&world, "rival"), FAILED);
 }

@@ -125,7 +125,7 @@ async fn a_kill_at_any_write_changes_no_delivered_password() {
 }
 
 #[tokio::test]
-async fn a_successor_renders_from_the_record_which_goes_with_the_last_of_them() {
+async fn a_successor_renders_from_the_record_which_expires_after_the_last_of_them() {
     for object in objects() {
         let world = setting();
         world.api.put(ES, "ns", "old", object.clone());
@@ -140,7 +140,8 @@ async fn a_successor_renders_from_the_record_which_goes_with_the_last_of_them() 
         assert!(value(&world, "t") == before && state(&world, "es") == SYNCED, "{object}");
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;
-        assert_eq!(world.api.count(SECRETS, "ns"), 0);
+        assert_eq!(world.api.count(SECRETS, "ns"), 1);
+        assert!(crate::recreation::has_end(&world, "t.generated"));
         operator.end().await;
     }
 }

@@ -154,7 +154,8 @@ def statements(page: str, heading: str) -> str:
 def first_user(api: str, server: Server) -> None:
     """An application leaves the server's first user by the statements of the guides, which no superuser runs."""
     first = {"username": "first", "password": secrets.token_hex(12), "database": "shop"}
-    server.query(f"""CREATE ROLE first LOGIN CREATEROLE CREATEDB PASSWORD '{first["password"]}';
+    server.query(f"""SET log_statement = none;
+        CREATE ROLE first LOGIN CREATEROLE CREATEDB PASSWORD '{first["password"]}';
         GRANT pg_signal_backend TO first WITH ADMIN OPTION""")
     server.query("CREATE DATABASE shop; CREATE DATABASE blog", first | {"database": "postgres"})
     schema = """CREATE EXTENSION citext; CREATE TYPE size AS ENUM ('s'); CREATE TABLE orders (id serial, size size);

@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: read
-      packages: write
+      packages: read
     outputs:
       is-new: ${{ steps.release.outputs.is-new }}
     steps:
@@ -42,7 +42,7 @@ jobs:
       - id: release
         run: |
           assets=$(gh api --paginate "repos/$GITHUB_REPOSITORY/releases" \
-            --jq '.[] | select(.tag_name == env.GITHUB_REF_NAME) | .assets[].name')
+            --jq '.[] | select(.tag_name == env.GITHUB_REF_NAME and (.draft | not)) | .assets[].name')
           grep --line-regexp SHA256SUMS <<<"$assets" || echo is-new=true >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
@@ -201,9 +201,10 @@ jobs:
       # The release exists already if the tag was created on its page, or if this job is repeated.
       - run: |
           gh release view "$GITHUB_REF_NAME" >/dev/null ||
-            gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE" --notes "$NOTES"
+            gh release create "$GITHUB_REF_NAME" --draft --verify-tag --prerelease="$PRERELEASE" --notes "$NOTES"
           find target/packages -type f ! -name SHA256SUMS -exec gh release upload "$GITHUB_REF_NAME" --clobber {} +
           gh release upload "$GITHUB_REF_NAME" --clobber target/packages/SHA256SUMS
+          gh release edit "$GITHUB_REF_NAME" --draft=false
         env:
           GH_TOKEN: ${{ github.token }}
           PRERELEASE: ${{ contains(github.ref_name, '-') }}

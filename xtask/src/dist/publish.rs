@@ -129,7 +129,11 @@ impl Publication {
     fn push_chart(&self, package: &Path, image: &Image) -> anyhow::Result<String> {
         let name = self.repository.chart();
         // Helm puts the chart's annotations and the time into the manifest, so a second push would change its digest.
-        if !self.published_manifest(&name)?.is_some_and(|manifest| manifest.contains(&image.digest)) {
+        if self.published_manifest(&name)?.is_some_and(|manifest| manifest.contains(&image.digest)) {
+            eprintln!(
+                "xtask: {name}:{VERSION} is already published and stays; an edited chart needs a new version"
+            );
+        } else {
             let mut helm = Command::new("helm");
             helm.arg("push").arg(package).arg(format!("oci://{}", self.repository.charts()));
             stdout(helm.args(self.plain_http.then_some("--plain-http")))?;

@@ -41,7 +41,7 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
         () = subject.clock.sleep(flags.timeout) => {
             return Err(Failure::timed_out(format!("ExternalSecret {key} has not synced after {:?}", flags.timeout))
                 .next(format!(
-                    "the request stays, and the operator keeps trying; the events in `kubectl describe -n {} externalsecret {}` have the cause",
+                    "the request stays, and the operator keeps trying; for the cause of a failure, see the events in `kubectl describe -n {} externalsecret {}`",
                     key.namespace, key.name
                 )));
         }

@@ -3,10 +3,12 @@
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey};
 
+use crate::api::cascade::Propagation;
 use crate::context::shared::Shared;
 use crate::context::view::View;
+use crate::credential::plan;
+use crate::credential::ledger::{Edit, self};
 use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Record, Retirement};
-use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::pushed::{Copies, is_copy, may_have, places_of};
 use crate::credential::observe::readers::Readers;
 use crate::push_record::ledger::Receipt;
@@ -16,27 +18,38 @@ use crate::push_record::object::PushSecret;
 /// search would find its pods.
 pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Result<(), ApiError> {
     let target = owner.target();
-    let states = shared.caches.generator_states.select(&target.namespace, |key, state| {
-        (state.retirement == Retirement::WhenUnused && state.owner_uid() == owner.uid).then(|| key.clone())
+    let now = shared.clock.now();
+    let states = shared.caches.generator_states.select(&target.namespace, |key, record| {
+        let is_searched = record.retirement == Retirement::WhenUnused && plan::depends_on_holders(record, now);
+        (is_searched && record.owner_uid() == owner.uid).then(|| key.clone())
     });
     // An emergency that is still open outlasts its request.
     for key in states.iter().filter(|key| ledger::leaked(owner).any(|name| name == key.name)) {
         ledger::write(&shared.api, key, &[Edit::Leaked]).await?;
     }
-    let has_target = shared.caches.secrets.get(&target).is_some();
-    let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| has_target && !states.is_empty())
-    else {
-        return Ok(());
+    let is_needed = !states.is_empty() && shared.caches.secrets.get(&target).is_some();
+    let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| is_needed) else { return Ok(()) };
+
+    let holders = rotations.holders.clone();
+    let api = shared.api.clone();
+    let search = async move {
+        let copies = holders.copies(&target).await?;
+        for key in states.iter().filter(|_| !copies.is_empty()) {
+            ledger::write(&api, key, &[Edit::Copies(copies.clone())]).await?;
+        }
+        Ok::<_, ApiError>(())
     };
-    let copies = rotations.holders.copies(&target).await?;
-    if copies.is_empty() {
-        return Ok(());
+    if Propagation::shown(&owner.finalizers) != Some(Propagation::Foreground) {
+        return search.await;
     }
 
-    let edits = [Edit::Copies(copies)];
-    for key in &states {
-        ledger::write(&shared.api, key, &edits).await?;
-    }
+    // The target does not wait for the finalizer then, so holding that would only hold the tool that deletes a hook.
+    let key = owner.key.clone();
+    tokio::spawn(coffer_runtime::lease::within_term(async move {
+        if let Err(error) = search.await {
+            tracing::warn!(external_secret = %key, %error, "cannot note the copies of a deleted target");
+        }
+    }));
     Ok(())
 }
 

@@ -136,6 +136,7 @@ impl Controller {
         if let Some(probe) = &pause.watched
             && let Some(Outcome::Rejected(_)) = probe.run(&self.login_context(object)).await
         {
+            probe.end_rest(&self.login_context(object));
             self.remember(object, |memory| memory.pause = None);
             return None;
         }

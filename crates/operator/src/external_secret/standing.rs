@@ -112,9 +112,13 @@ impl Controller {
             return Ok(CredentialStatus::default());
         };
         let policy = Policy::of(&self.shared, object, spec);
+        let is_emergency = policy.leaked.iter().any(|name| {
+            self.shared.caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some()
+        });
         let share = Share::of(&object.annotations);
         let invalid = policy
             .invalid
+            .filter(|it| !is_emergency || it.stops_emergency())
             .map(|it| it.to_string())
             .or(share.clone().err())
             .or_else(|| Setting::of(object).err());
@@ -160,7 +164,9 @@ impl Controller {
         let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, reserved } = step;
         (standing.deadlines, standing.undone, standing.reserved) = (deadlines, undone, reserved);
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
-        if has_moved && !writer::never_refreshes(spec) && !spec.target.immutable {
+        // An undo has chosen the former address.
+        if has_moved && standing.undone.is_none() && !writer::never_refreshes(spec) && !spec.target.immutable
+        {
             standing
                 .due
                 .extend(self.moved_entries(object, &credentials).map(|key| (key, Timestamp::UNIX_EPOCH)));

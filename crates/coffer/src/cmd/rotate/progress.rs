@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{FORCE_SYNC, Generation, RETIRE, ROTATE, Rotation, Stage};
+use coffer_model::annotations::rotation::{
+    FORCE_SYNC, Generation, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
+};
 use coffer_model::rotation_status::{Question, Shortfall, Status};
 use coffer_operator::rotation_status;
 use coffer_resolver::spec::ExternalSecret;
@@ -162,6 +164,11 @@ impl Watcher {
                 let is_stuck = pending.is_blocked() && rotation.stuck_refresh == object.synced_version(None);
                 (rotation.stage, rotation.obstacle, rotation.stuck) =
                     (pending.stage(), pending.to_string(), is_stuck);
+                if let (Pending::EarlierRotation(_), Some(end)) = (pending, rotation.kept_until) {
+                    rotation.obstacle = format!(
+                        "the refresh waits for a credential that is kept until {end} at the latest; to go on, shorten {KEEP_FOR}"
+                    );
+                }
                 let is_glance = matches!(self.request, Request::Status(_)) && !self.waits;
                 is_stuck.then_some(Ending::Stuck).or(is_glance.then_some(Ending::Unfinished))
             }
@@ -233,6 +240,7 @@ impl Watcher {
             Request::Status(_) if is_finished && rotation.previous().is_empty() => {
                 return Some(Ending::Unknown);
             }
+            Request::Undo(_) if rotation.stuck => Question::Finishes,
             _ if self.waits => Question::Finishes,
             Request::Status(_) => Question::Finished,
             _ => Question::Delivered,

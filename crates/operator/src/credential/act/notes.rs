@@ -6,11 +6,11 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use crate::api::cascade::Propagation;
 use crate::context::shared::Shared;
 use crate::context::view::View;
-use crate::credential::plan;
-use crate::credential::ledger::{Edit, self};
 use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Record, Retirement};
+use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::pushed::{Copies, is_copy, may_have, places_of};
 use crate::credential::observe::readers::Readers;
+use crate::credential::plan;
 use crate::push_record::ledger::Receipt;
 use crate::push_record::object::PushSecret;
 
@@ -20,7 +20,8 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
     let target = owner.target();
     let now = shared.clock.now();
     let states = shared.caches.generator_states.select(&target.namespace, |key, record| {
-        let is_searched = record.retirement == Retirement::WhenUnused && plan::depends_on_holders(record, now);
+        let is_searched =
+            record.retirement == Retirement::WhenUnused && plan::depends_on_holders(record, now);
         (is_searched && record.owner_uid() == owner.uid).then(|| key.clone())
     });
     // An emergency that is still open outlasts its request.

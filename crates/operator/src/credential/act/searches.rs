@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::copies::Follower;
 use super::restart::{Visit, Visitor};
 use crate::credential::holders::{Inquiry, Rotations};
-use crate::credential::ledger::owner::{InvalidPolicy, Owner};
+use crate::credential::ledger::owner::Owner;
 use crate::credential::observe::target::SearchValues;
 use crate::credential::plan::findings::Report;
 use crate::credential::plan::when_unused::urgency;
@@ -100,10 +100,7 @@ fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
     if !owner.policy.rotates() {
         return Err(format!("the annotation {RETIRE} was removed or is invalid"));
     }
-    // A mistyped time must not end the credentials that it was to keep.
-    if let Some(mistake @ InvalidPolicy::KeepFor) = owner.policy.invalid {
-        return Err(mistake.to_string());
-    }
+
     owner.shared.rotations_in(&owner.object.key.namespace).ok_or_else(|| UNCOVERED.to_owned())
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{self, Rotation};
+use coffer_model::annotations::rotation;
 use coffer_model::secret::Secret;
 use coffer_resolver::stores::SavedLogin;
 use coffer_runtime::api::{ApiError, CONFIG_MAPS, SECRETS};
@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::Value as Json;
 
 use crate::context::schedule;
+use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::record::{Destination, Note};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
@@ -115,14 +116,14 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
     let Some((owner, _)) = &stored.record.owner else { return Ok(None) };
     let companion =
         stored.shared.api.get::<Secret>(&SECRETS, &stored.beside(&rotation::companion(owner))).await?;
-    let Some(companion) = companion else { return Ok(None) };
-    let generations = Rotation::of(&companion.metadata).unwrap_or_default().generations;
+    let Some(companion) = companion.and_then(|it| Companion::read(&it).ok()) else { return Ok(None) };
+    let generations = &companion.record.generations;
     let Some(generation) = generations.iter().rfind(|it| it.states.contains(&stored.key.name)) else {
         return Ok(None);
     };
 
     let mut target = Secret::new(&stored.key.namespace, owner);
-    target.data = generation.values(&companion.data);
+    target.data = companion.values(generation).cloned().unwrap_or_default();
     target.metadata.annotations = Some(generation.annotations.clone());
     let issued = || {
         let owner = stored.shared.caches.external_secrets.get(&stored.beside(owner))?;

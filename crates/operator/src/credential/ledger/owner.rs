@@ -86,6 +86,13 @@ pub(crate) enum InvalidPolicy {
     CheckInterval,
 }
 
+impl InvalidPolicy {
+    /// An emergency does not depend on the times for keeping and checking a credential.
+    pub(crate) fn stops_emergency(self) -> bool {
+        !matches!(self, Self::KeepFor | Self::EarlyDeadline | Self::CheckInterval)
+    }
+}
+
 impl Policy {
     pub(crate) fn of(view: &View, object: &ExternalSecret, spec: &Spec) -> Self {
         let text = |name: &str| object.annotations.get(name).map(String::as_str);
@@ -97,7 +104,7 @@ impl Policy {
         let is_deadline_early = retire_after.is_some() && retire_after < keep_for;
         let is_leaving = !is_annotated
             && is_rotatable(spec)
-            && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused);
+            && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused && it.follows_edits);
 
         let mistakes = [
             (text(KEEP_FOR).is_some() && keep_for.is_none(), InvalidPolicy::KeepFor),

@@ -137,6 +137,10 @@ pub(crate) struct Note {
     pub(crate) logins: Vec<String>,
     #[serde(default, rename = "traced", skip_serializing_if = "Retirement::is_by_age")]
     pub(crate) retirement: Retirement,
+    /// Whether a new address of its generator replaces it, and its rotation outlasts `coffer.dev/retire`. Earlier
+    /// releases have not set this, so an upgrade acts on no edit from before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) follows_edits: bool,
     /// Where the corrections of the generator's spec are found once the owner has gone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) generator: Option<GeneratorName>,
@@ -150,6 +154,7 @@ impl Note {
             issued: String::new(),
             logins: Vec::new(),
             retirement: Retirement::ByAge,
+            follows_edits: false,
             generator: None,
         }
     }
@@ -234,6 +239,8 @@ pub(crate) struct Record {
     /// The credentials that its server has without a record.
     pub(crate) leftovers: Vec<Leftover>,
     pub(crate) survey: Survey,
+    /// See [`Note::follows_edits`].
+    pub(crate) follows_edits: bool,
     /// A digest of `spec.state`, by which its server knows it.
     pub(crate) mark: u64,
     /// See [`LEAKED`].
@@ -265,6 +272,7 @@ impl Record {
             mark: mark(&spec.state),
             is_leaked: has(LEAKED),
             has_returned: has(RETURNED),
+            follows_edits: note.as_ref().is_some_and(|note| note.follows_edits),
             is_original: has(ORIGINAL),
             left: has(LEFT),
             readers: text(READERS)

@@ -113,8 +113,10 @@ impl Surveys {
             None if error.is_some() => until_next(stored).min(RETRY),
             None => until_next(stored),
         };
-        let survey =
-            Survey { failure: error.map(|it| failure(stored, &it)), has_moved: relation == Relation::Moved };
+        let survey = Survey {
+            failure: error.map(|it| failure(stored, &it)),
+            has_moved: relation == Relation::Moved && record.follows_edits,
+        };
         store(stored, leftovers, survey).await?;
 
         let scheduled =

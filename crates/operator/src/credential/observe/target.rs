@@ -165,7 +165,10 @@ impl Owner<'_> {
 
 /// Whether `target` has a saved secret of the GeneratorState `state`.
 pub(crate) async fn has_secret(api: &Api, target: &ObjectKey, state: &ObjectKey) -> Result<bool, ApiError> {
-    let Some((saved, _)) = Saved::read(api, state).await? else { return Ok(false) };
+    // Rendered values include those of the other sources, which stay through any rotation.
+    let Some((saved, _)) = Saved::read(api, state).await?.filter(|(it, _)| !it.is_rendered) else {
+        return Ok(false);
+    };
     let target = api.get::<Secret>(&SECRETS, target).await?;
     Ok(target.is_some_and(|it| saved.secrets().into_iter().any(|secret| contains(&it.data, secret))))
 }

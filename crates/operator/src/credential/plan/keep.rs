@@ -10,16 +10,22 @@ use coffer_resolver::spec::Spec;
 use coffer_types::time::Timestamp;
 
 use super::deadline;
-use crate::credential::ledger::owner::Policy;
+use crate::credential::ledger::owner::{InvalidPolicy, Policy};
 use crate::credential::ledger::record::Record;
 
 const DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Sets `kept_until` of each generation whose time has not passed.
 pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Timestamp) {
-    // The credentials keep their policy when its annotations are removed together.
-    record.keep_for =
-        policy.keep_for.map(|it| it.as_secs()).or(record.keep_for.filter(|_| !policy.is_annotated));
+    record.keep_for = match policy.keep_for {
+        Some(time) => Some(time.as_secs()),
+        // A mistyped time must not end the credentials that it was to keep.
+        None if policy.invalid == Some(InvalidPolicy::KeepFor) => {
+            record.keep_for.max(Some(DEFAULT.as_secs()))
+        }
+        // The credentials keep their policy when its annotations are removed together.
+        None => record.keep_for.filter(|_| !policy.is_annotated),
+    };
 
     let last_leaked = record.previous().iter().rfind(|it| policy.has_leaked(it)).map(|it| it.number);
     let is_untested = record.current().is_some_and(|it| !it.logged_in);

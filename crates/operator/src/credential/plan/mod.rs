@@ -192,6 +192,9 @@ pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> 
 type Needs<'a> = Vec<(&'a String, Option<Hold>)>;
 
 /// The rules for one credential. The first that matches applies.
+///
+/// One thing comes before them: a person can set `spec.garbageCollectionDeadline` of any GeneratorState. That deletes
+/// the state, whose target is then only a holder, so rule 3 revokes even a credential that was current.
 fn action(
     (record, seen): (&Record, &Seen),
     need: Option<Hold>,
@@ -204,7 +207,7 @@ fn action(
             "this state is a copy, so its original may still need it, or have revoked it and freed its name";
         return Action::Abandon(why.to_owned());
     }
-    // 2. Nothing revokes what the destination has or is about to get, not even an emergency.
+    // 2. No plan orders the end of what the destination has or is about to get, not even an emergency.
     if matches!(State::of(record, seen), State::Prepared | State::Current) {
         return Action::Keep(Hold::Current, Vec::new());
     }

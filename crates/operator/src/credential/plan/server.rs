@@ -39,7 +39,12 @@ pub(super) fn returned(
     next: &mut Advance,
     now: Timestamp,
 ) -> Vec<(String, Revocation)> {
-    let surveyors = generated(ledger, facts);
+    // Without a generator, a store may deliver the very credential that has returned, so that is only reported.
+    let mut surveyors = generated(ledger, facts);
+    let may_be_delivered = surveyors.is_empty() || !facts.is_delivered;
+    if surveyors.is_empty() {
+        surveyors.extend(ledger.records.iter().filter(|(_, it)| !it.is_copy && it.deadline.is_none()));
+    }
     let mut due = Vec::new();
     next.record.revocations.retain(|it| it.owner == facts.object.uid);
     for revocation in &mut next.record.revocations {
@@ -52,7 +57,7 @@ pub(super) fn returned(
         next.wake.extend(revocation.returned.get_or_insert(now).checked_add(REVOCATION_LIMIT));
         next.wake.extend(now.checked_add(REPEAT_PAUSE));
 
-        let is_held = !facts.is_delivered || facts.policy.is_paused && !revocation.leaked;
+        let is_held = may_be_delivered || facts.policy.is_paused && !revocation.leaked;
         let is_recent = revocation.repeated.is_some_and(|time| schedule::span(time, now) < REPEAT_PAUSE);
         if !is_held && !is_recent && !is_recorded(ledger, &revocation.mark) {
             revocation.repeated = Some(now);

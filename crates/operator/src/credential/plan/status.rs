@@ -9,7 +9,7 @@
 //! | A refresh fails. | Reconciling, and Stalled after [`PATIENCE`] |
 //! | A stage is left other than the wait of `keep`, or a refresh is pending. | Reconciling, or Stalled in a pause |
 //! | The last survey has found that no emergency could run. | Stalled |
-//! | None of these applies. | Ready |
+//! | None of these applies, also in a pause. | Ready |
 
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status 
         || record.synced != object.status.synced
         || object.annotations.contains_key(ROTATE)
         || owner.ready.is_some_and(|it| it.reason == DELAYED || it.reason == WAITING);
+    // A refresh that only waits for a kept credential is part of that wait, which has a date.
+    owner.is_pending &= record.kept_until.is_none() || owner.ready.is_none_or(|it| it.reason != WAITING);
     owner.shortfall = shortfall(object, record).filter(|_| !owner.is_pending);
     Status::new(&owner, record)
 }
@@ -67,8 +69,6 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
         return Some(Shortfall::Unrecorded(unrevocable));
     }
 
-    // A source that was added after the emergency has leaked nothing.
-    record.previous().iter().find(|it| it.states.iter().any(|name| states.contains(name)))?;
     let sources = unrevocable_sources(object.spec.as_deref().ok()?, &generated);
     (!sources.is_empty()).then_some(Shortfall::Unrevocable(sources))
 }

@@ -189,6 +189,8 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
     record.synced.clone_from(&facts.object.status.synced);
     record.isolated = facts.is_isolated;
     record.leaving = facts.policy.is_leaving;
+    // A delivery ends the report of an abandoned credential, unless that one has leaked.
+    record.unconfirmed.extend(facts.stored.unconfirmed.intersection(&facts.policy.leaked).cloned());
     if let [first] = record.generations.as_mut_slice()
         && first.number == 1
         && facts.spec.has_generators()
@@ -218,7 +220,7 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
         }
     };
     // A copy of a revoked value needs no person. The search starts again without those values, and finds any other.
-    let copies = Vec::from_iter(report.holders.iter().flatten().filter(|it| is_copy(it)).cloned());
+    let copies = Vec::from_iter(report.holders.iter().flatten().filter(|it| only_stores(it)).cloned());
     if report.is_stuck
         && !copies.is_empty()
         && record.revoked_copies.is_empty()
@@ -281,7 +283,7 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
 }
 
 /// Whether a holder, as `[NAMESPACE:]KIND/NAME`, only stores a value.
-fn is_copy(holder: &str) -> bool {
+fn only_stores(holder: &str) -> bool {
     let kind = holder.split('/').next().and_then(|it| it.rsplit(':').next());
     matches!(kind, Some("Secret" | "ConfigMap"))
 }

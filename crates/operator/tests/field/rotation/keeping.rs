@@ -50,6 +50,9 @@ async fn a_mistake_about_keep_for_is_named_and_revokes_nothing() {
         site.pass(200).await;
         assert!(site.message().contains(name), "{}", site.message());
         assert_eq!(site.live(), [1, 2]);
+        site.emergency();
+        site.pass(5).await;
+        assert!(!site.live().contains(&2), "it holds no emergency");
     }
 }
 

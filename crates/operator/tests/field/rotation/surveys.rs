@@ -111,3 +111,14 @@ async fn no_fifth_rejection_follows_within_a_quarter_of_an_hour() {
         assert_eq!(site.outside().rejections, 4);
     }
 }
+
+#[tokio::test]
+async fn an_undo_goes_back_to_the_former_address() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.pin(true);
+    site.world.api.put("tokens", "ns", "t", json!({"spec": {"host": "wrong"}}));
+    site.pass(20).await;
+    site.undo(1);
+    site.pass(100).await;
+    assert_eq!((site.state(), site.outside().leases.len()), ((1, vec![1], Stage::Finished), 2));
+}

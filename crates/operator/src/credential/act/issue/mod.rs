@@ -454,6 +454,7 @@ impl Run {
                 .map(|it| it.name)
                 .collect(),
             retirement: self.retirement,
+            follows_edits: true,
             generator: resolved.name.clone(),
             ..Note::new(self.destination.clone())
         };
@@ -530,7 +531,14 @@ impl Run {
         let Some(state) = &issued.state else { return true };
         let name = issued.state_name().unwrap_or_default();
         let ledger = Ledger::new([(name.to_owned(), Record::default())]);
-        let seen = Seen { presence: Presence::delivered_if(issued.exposed), ..Seen::default() };
+        // The controller of a recorded one looks for its twin.
+        let mark = record::mark(&state["spec"]["state"]);
+        let mut twins = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
+            let is_kept = it.confirmed && it.deadline.is_none() && it.owner_uid() == self.owner.uid;
+            (!issued.recorded && is_kept && it.mark == mark).then(|| key.name.clone())
+        });
+        let seen =
+            Seen { presence: Presence::delivered_if(issued.exposed), twin: twins.pop(), ..Seen::default() };
         let occasion = Occasion::Discard { is_recorded: issued.recorded };
         match self.plan(&ledger, occasion, [(name.to_owned(), seen)].into()).remove(name) {
             Some(Action::Revoke(proof)) => {

@@ -39,7 +39,9 @@ impl Run {
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         resolved.remember(&self.shared);
         let context = resolved.context(&context).with_warning_observer(self.warning_observer());
-        let issued = match (self.unfinished(resolved, &secret).await?, self.undelivered.issued.remove(key)) {
+        let unfinished = self.unfinished(resolved, &secret).await?;
+        let is_repeated = unfinished.is_some();
+        let issued = match (unfinished, self.undelivered.issued.remove(key)) {
             (Some(stored), Some(known)) if stored.credential.state == known.credential.state => {
                 Issued { exposed: known.exposed, ..stored }
             }
@@ -74,6 +76,13 @@ impl Run {
         self.revocable.insert(key.to_owned());
         self.supersede(key);
 
+        // A repeated activation in an emergency drops the leaked login's settings, which only a failed check justifies.
+        if is_repeated
+            && self.replaces_leaked_login(resolved)
+            && resolved.check(&prepared.data, &context).await == Some(Outcome::Accepted)
+        {
+            return Ok(prepared.data);
+        }
         let (context, cause) = with_last_cause(&context);
         let activated = resolved.generator().activate(resolved.spec(), &prepared, &context).await;
         // Its values do not work, so nobody can need them, and the next attempt prepares others.
@@ -95,6 +104,15 @@ impl Run {
             return Err(Error::Untried(why));
         }
         Ok(prepared.data)
+    }
+
+    /// Whether an emergency names a credential of the owner. The passwords of one account inherit nothing from each other.
+    fn replaces_leaked_login(&self, by: &Resolved) -> bool {
+        let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
+            (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
+        });
+        let has_logins = by.generator().capacity().is_some() && by.generator().account(by.spec()).is_none();
+        has_logins && own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record))
     }
 
     /// Reports a generator's warning as an event of the owner, and in the log, which outlasts the event.
@@ -170,10 +188,7 @@ impl Run {
             Destination::Stores => owner.clone(),
         };
         let mut claim = Claim::new(owner, target);
-        let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
-            (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
-        });
-        claim.is_emergency = own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record));
+        claim.is_emergency = self.replaces_leaked_login(resolved);
         let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),
             Prepared::Full(valid) => self.make_room(key, &valid).await?,

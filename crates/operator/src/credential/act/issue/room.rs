@@ -14,6 +14,7 @@ use crate::credential::ledger::record::{self, GENERATOR_STATES, Record, Retireme
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::{self, Edit, Ledger};
 use crate::credential::observe::pushed::Copies;
+use crate::credential::observe::target::has_secret;
 use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
 use crate::credential::report;
 use crate::generated::writer;
@@ -132,8 +133,13 @@ impl Run {
             }
             let state = ObjectKey::new(namespace, name);
             let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
+            let mut is_delivered = self.is_in_secret(name, record).await? == Some(true);
+            if let Some(secret) = secret.filter(|_| !is_delivered) {
+                is_delivered =
+                    has_secret(&self.shared.api, &ObjectKey::new(namespace, secret), &state).await?;
+            }
             let seen = Seen {
-                presence: Presence::delivered_if(self.is_in_secret(name, record).await? == Some(true)),
+                presence: Presence::delivered_if(is_delivered),
                 is_leaked: ledger::is_leaked(&self.shared, &state, record),
                 holder: self.readers(&copies, secret, &record.readers).holder(
                     &self.shared,

@@ -84,10 +84,18 @@ impl Probe {
         };
         match &outcome {
             Outcome::Accepted => lockouts.accepted(login),
+            // A database's user is often created or enabled minutes later, and its checks have their own pauses.
+            Outcome::Rejected(_) if matches!(self, Self::Annotated(both) if !both.1.target.takes_token()) => {
+            }
             Outcome::Rejected(cause) => lockouts.rejected(login, cause, context.view.clock.monotonic()),
             _ => {}
         }
         Some(outcome)
+    }
+
+    /// Lets its account be tried again, because its server has changed.
+    pub(crate) fn end_rest(&self, context: &LoginContext<'_>) {
+        context.view.lockouts.accepted(self.id(context.object));
     }
 
     /// How much longer its account rests.

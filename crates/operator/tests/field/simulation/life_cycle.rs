@@ -479,7 +479,9 @@ impl Run<'_> {
             .render()
             .lines()
             .any(|it| it.starts_with("coffer_rotation_stuck{") && it.ends_with(" 1"));
-        if !shown.ends_with(&status.conditions[0].reason)
+        // Without a companion, as in a namespace that is being deleted, the command only fails.
+        let has_other_reason = record.current().is_some() && !shown.ends_with(&status.conditions[0].reason);
+        if has_other_reason
             || exits_with_zero != (is_ready || shown.ends_with("EmergencyImpossible"))
             || is_stuck != shown.starts_with("Stalled")
         {

@@ -142,8 +142,11 @@ impl Controller {
             let Some(issuer) = self.issuer(object, entry).await?.or_else(|| present.cloned()) else {
                 continue;
             };
-            // An edit of a generator must not send the present credential to another server.
-            let by = present.filter(|it| issuer.relation(it) == Relation::SameServer).unwrap_or(&issuer);
+            // An edit of a generator must not send the present credential to another server or database.
+            let by = present
+                .filter(|it| issuer.relation(it) == Relation::SameServer)
+                .filter(|it| it.spec()["database"] == issuer.spec()["database"])
+                .unwrap_or(&issuer);
             let replaces = present.is_some_and(|it| it.generator().replaces_rejected(it.spec()));
             probes.push((Probe::Generated(by.clone(), entry.values.clone()), replaces));
         }

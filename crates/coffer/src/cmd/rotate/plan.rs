@@ -185,6 +185,9 @@ impl Plan {
         }
         let status = format!("see: {}", subject.rotate("--status"));
         let restored = choose(record, wanted, subject.clock.now()).map_err(|refusal| match refusal {
+            Refusal::NoneLeft if record.synced != subject.object.status.synced => {
+                Failure::problem("the operator has not recorded the last refresh yet").next("repeat the command")
+            }
             Refusal::NoneLeft => Failure::problem(
                 "no earlier value can be restored: each has failed, has expired or was retired",
             )

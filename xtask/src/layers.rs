@@ -20,10 +20,11 @@ const LAYERS: &[&[&str]] = &[
 /// These do not import each other either.
 const CONTROLLERS: &[&str] = &["external_secret", "notify", "push_secret", "store", "sweeper"];
 
-/// The caches, the settings and the metrics hold these types, so any layer may name them.
+/// The caches, the settings and the metrics hold these types, and a PushSecret has an expiry. Any layer may name them.
 const HELD_TYPES: &[&str] = &[
     "crate::credential::holders",
     "crate::credential::ledger::record",
+    "crate::credential::plan::expiry",
     "crate::credential::report::metrics",
 ];
 

@@ -39,7 +39,9 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
     let now = shared.clock.now();
     match meta.lifetime.as_deref() {
         None => return Ok(Outcome::Done),
-        Some(Lifetime::Until(end)) if now < *end => return Ok(Outcome::After(schedule::span(now, *end))),
+        Some(Lifetime::Until(end) | Lifetime::OfTarget(_, _, Some(end))) if now < *end => {
+            return Ok(Outcome::After(schedule::span(now, *end)));
+        }
         Some(Lifetime::Until(_)) => {}
         Some(Lifetime::OfState(name)) => {
             let state = ObjectKey::new(&key.namespace, name);
@@ -52,7 +54,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             saved::remove_finalizer(&shared.api, key).await?;
             return internal::delete(&shared.api, key, "").await.map(|()| Outcome::Done);
         }
-        Some(Lifetime::OfTarget(name, created)) => {
+        Some(Lifetime::OfTarget(name, created, end)) => {
             let target = ObjectKey::new(&key.namespace, name);
             if shared.caches.secrets.get(&target).is_some() {
                 return Ok(Outcome::Done);
@@ -62,10 +64,12 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             if may_await_restore || is_needed(shared, &target).await? {
                 return Ok(Outcome::After(POLL));
             }
-            match keep_passwords(shared, &target, &version).await {
-                Ok(outcome) => return Ok(outcome),
-                Err(internal::Error::Api(_, error)) => return Err(error),
-                Err(internal::Error::Foreign(_) | internal::Error::Damaged(_)) => {}
+            if end.is_none() {
+                match keep_passwords(shared, &target, &version).await {
+                    Ok(outcome) => return Ok(outcome),
+                    Err(internal::Error::Api(_, error)) => return Err(error),
+                    Err(internal::Error::Foreign(_) | internal::Error::Damaged(_)) => {}
+                }
             }
         }
     }

@@ -61,7 +61,8 @@ pub(crate) fn is_no_request(name: &str) -> bool {
 /// Whether the releases up to 12a8b946 took the annotation `name` for a request, although it is a tool's. The digests
 /// that they have stored include it.
 pub(crate) fn was_request(name: &str) -> bool {
-    const DOMAINS: [&str; 15] = [
+    // Those releases knew no subdomains. In the two domains of kubectl, they ignored the same three names as now.
+    const IGNORED_THEN: [&str; 15] = [
         "argocd.argoproj.io",
         "config.k8s.io",
         "config.kubernetes.io",
@@ -78,7 +79,7 @@ pub(crate) fn was_request(name: &str) -> bool {
         "pulumi.com",
         "velero.io",
     ];
-    is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !DOMAINS.contains(&domain))
+    is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !IGNORED_THEN.contains(&domain))
 }
 
 /// How far the clock of an operator may have been behind the API server's.

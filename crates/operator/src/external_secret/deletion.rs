@@ -47,12 +47,9 @@ impl Controller {
         };
         let is_owner = object.creation().is_none_or(|it| it == CreationPolicy::Owner);
         if let Some(target) = target {
-            return Ok(target
-                .metadata
-                .owner_references
-                .iter()
-                .flatten()
-                .any(|it| is_owner || it.uid != object.uid));
+            // A merged target can go with another owner. The own reference of an earlier policy is about to be removed.
+            let is_lasting_owner = |uid: &str| is_owner || uid != object.uid;
+            return Ok(target.metadata.owner_references.iter().flatten().any(|it| is_lasting_owner(&it.uid)));
         }
         if !is_owner || shown.is_some() {
             return Ok(is_owner);

@@ -112,6 +112,10 @@ impl Controller {
         let standing = Box::pin(self.standing(object)).await;
         let mut standing = self.report_denial(object, standing).await?;
         let (outcome, has_refreshed) = self.refresh(object, &standing, &work.cancelled).await?;
+        // The status has kept the record of an earlier target until now. A later writer must not find its passwords.
+        if let Some(earlier) = object.previous_target() {
+            self.review_record(&earlier);
+        }
         released?;
         match corrected {
             // A back-off for a write that is denied would delay the values too.

@@ -104,6 +104,7 @@ impl Controller {
                             let rejection = self.rejected_login(object, spec, &stored).boxed().await;
                             End { is_rejected: matches!(rejection, Ok(Some(_))), ..end }
                         }
+                        // Like a concurrent write, this is tried again and changes no status.
                         Ending::OwnedByExternalSecret if self.awaits_hand_over(object) => {
                             Ending::Conflict.into()
                         }
@@ -141,13 +142,13 @@ impl Controller {
             )
             .await?;
         }
-        if !stored.abandoned.is_empty() {
-            let names = named(&Vec::from_iter(stored.abandoned.keys().cloned()));
+        if !stored.left_behind.is_empty() {
+            let names = named(&Vec::from_iter(stored.left_behind.keys().cloned()));
             let what = format!("the generated {names} of a deleted ExternalSecret is not used again");
-            self.keep_copy(object, &writer::subject(object), &stored.abandoned, ("Regenerated", &what))
+            self.keep_copy(object, &writer::subject(object), &stored.left_behind, ("Regenerated", &what))
                 .await?;
         }
-        if stored.delivered().is_some() || !stored.abandoned.is_empty() {
+        if stored.delivered().is_some() || !stored.left_behind.is_empty() {
             stored.save(&self.shared, object).await?;
         }
         Ok(Box::new(stored))

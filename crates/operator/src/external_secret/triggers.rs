@@ -83,7 +83,7 @@ impl Controller {
     }
 
     /// Has the sweeper look at the record of `subject`, if there is one.
-    fn review_record(&self, subject: &ObjectKey) {
+    pub(super) fn review_record(&self, subject: &ObjectKey) {
         let key = internal::key(subject, GENERATED);
         if self.shared.caches.secrets.get(&key).is_some() {
             self.sweeps.add(key, (), Urgency::Fresh);
@@ -105,7 +105,7 @@ impl Controller {
             None => self.review_record(change.key),
         }
         if let (Some(old), None) = (&change.old, &change.new)
-            && let Some(Lifetime::OfTarget(name, _)) = old.lifetime.as_deref()
+            && let Some(Lifetime::OfTarget(name, ..)) = old.lifetime.as_deref()
         {
             // Its values are imported again while the target still has them.
             self.wake(change.key, &Link::Secret(name), &|_| true);

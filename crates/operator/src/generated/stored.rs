@@ -33,7 +33,7 @@ pub(crate) struct Stored {
     /// After an edit by hand, the passwords that the import has taken the place of.
     pub(crate) overwritten: SecretMap,
     /// The passwords of a deleted predecessor that this writer does not get.
-    pub(crate) abandoned: SecretMap,
+    pub(crate) left_behind: SecretMap,
 }
 
 impl Stored {
@@ -60,7 +60,7 @@ impl Stored {
             location: Location::Record,
             target,
             overwritten: SecretMap::new(),
-            abandoned: SecretMap::new(),
+            left_behind: SecretMap::new(),
         }
     }
 
@@ -124,7 +124,7 @@ impl Stored {
         let mut is_in_target = current
             .as_ref()
             .is_some_and(|it| Some(&it.target_uid) == uid.as_ref() || it.keys().any(|key| has(it, key)));
-        let mut abandoned = SecretMap::new();
+        let mut left_behind = SecretMap::new();
         match deletion.filter(|_| !is_in_target) {
             Some(deletion) if deletion.passes_to(owner, has_same_name) => {
                 current.iter_mut().chain(&mut pending).for_each(Generation::erase_tokens);
@@ -134,7 +134,8 @@ impl Stored {
                 }
             }
             Some(_) => {
-                abandoned = Section { current: current.take(), pending: pending.take(), deletion }.passwords()
+                left_behind =
+                    Section { current: current.take(), pending: pending.take(), deletion }.passwords()
             }
             None => {}
         }
@@ -173,7 +174,7 @@ impl Stored {
             _ => Location::Record,
         };
         let section = Section { current, pending, deletion: None };
-        Ok(Self { section, location, overwritten, abandoned, ..Self::of(record, target) })
+        Ok(Self { section, location, overwritten, left_behind, ..Self::of(record, target) })
     }
 
     pub(crate) fn current(&self) -> Option<&Generation> {

@@ -30,8 +30,9 @@ const MAX_NAME: usize = 253;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Lifetime {
     Until(Timestamp),
-    /// While the target of this name exists, or an ExternalSecret names it. With the time of its own creation.
-    OfTarget(String, Timestamp),
+    /// While the target of this name exists, or an ExternalSecret names it. With the time of its own creation,
+    /// and the time until which it keeps the passwords of deleted ExternalSecrets.
+    OfTarget(String, Timestamp, Option<Timestamp>),
     /// While the GeneratorState of this name exists.
     OfState(String),
 }
@@ -45,11 +46,9 @@ impl Lifetime {
                 annotations.get(DELETE_AFTER)?.parse().ok().map(Self::Until)
             }
             GENERATED if name.ends_with(GENERATED) => {
-                if let Some(end) = annotations.get(DELETE_AFTER).and_then(|it| it.parse().ok()) {
-                    return Some(Self::Until(end));
-                }
+                let end = annotations.get(DELETE_AFTER).and_then(|it| it.parse().ok());
                 let created = object.metadata.creation_timestamp.as_ref().map(|it| it.0).unwrap_or_default();
-                Some(Self::OfTarget(annotations.get(SUBJECT)?.clone(), created))
+                Some(Self::OfTarget(annotations.get(SUBJECT)?.clone(), created, end))
             }
             CREDENTIAL if name.ends_with(CREDENTIAL) => annotations.get(STATE).cloned().map(Self::OfState),
             _ => None,

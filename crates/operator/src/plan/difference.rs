@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::annotations::{
     HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER, TEMPLATES_PREFIX,
 };
-use coffer_resolver::bookkeeping::{is_bookkeeping, is_claiming_label};
+use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_resolver::fetch::{STORES_PREFIX, UNMATCHED_PREFIX};
 use serde_json::Value as Json;
 
@@ -43,7 +43,7 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
         [("", &object["data"]), ("labels/", &metadata["labels"]), ("annotations/", &metadata["annotations"])]
     {
         let entries = map.as_object().into_iter().flatten().filter(|(key, _)| {
-            let is_of_tool = is_claiming_label(key) || prefix == "annotations/" && is_bookkeeping(key);
+            let is_of_tool = prefix == "annotations/" && is_bookkeeping(key);
             !is_of_tool
                 && !BOOKKEEPING.contains(&key.as_str())
                 && ![

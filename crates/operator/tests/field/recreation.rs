@@ -145,7 +145,6 @@ async fn a_password_that_has_moved_leaves_nothing_behind() {
     let _operator = world.start("operator", |_| {}).await;
     apply(&world, "es", &ordinary()).await;
     apply(&world, "es", &password(json!({"name": "u"}))).await;
-    world.pass(seconds(4300)).await;
     assert!(world.secret("u").is_some() && world.secret("t.generated").is_none());
 }
 
@@ -167,4 +166,21 @@ async fn a_rename_reports_no_conflict_unless_the_collector_takes_over_a_minute()
 
     apply(&world, "rival", &ordinary()).await;
     assert_eq!(state(&world, "rival"), FAILED);
+}
+
+#[tokio::test]
+async fn the_record_waits_for_a_successor_that_cannot_sync_yet() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", ordinary());
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    world.api.delete_object(ES, "ns", "old");
+    world.pass_collecting(seconds(0)).await;
+    apply(&world, "new", &password(json!({"name": "t", "deletionPolicy": "Misspelled"}))).await;
+    operator.end().await;
+
+    world.clock.advance(seconds(8 * DAY));
+    let _operator = world.start("operator", |_| {}).await;
+    apply(&world, "new", &ordinary()).await;
+    assert!(world.secret("t") == before);
 }

@@ -206,11 +206,11 @@ async fn kinds_of(
         .collect())
 }
 
-/// Whether a kind has stored objects, on which a controller could act. A list that cannot be watched is computed for
-/// its caller, like OpenShift's `projectrequests`, and may have no items or deny what RBAC allows.
+/// Whether a kind has stored objects. A list whose items can be neither watched nor changed is computed for its caller,
+/// like OpenShift's `projectrequests`, and may have no items or deny what RBAC allows.
 fn is_stored(resource: &APIResource) -> bool {
-    !resource.name.contains('/')
-        && ["list", "watch"].iter().all(|verb| resource.verbs.iter().any(|it| it == verb))
+    let has = |verb: &str| resource.verbs.iter().any(|it| it == verb);
+    !resource.name.contains('/') && has("list") && ["watch", "update", "patch", "delete"].into_iter().any(has)
 }
 
 struct Searcher<'a> {

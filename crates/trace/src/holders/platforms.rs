@@ -74,7 +74,7 @@ async fn a_kind_that_cannot_be_listed_is_waived_alone() {
         (500, 2, &["List/k0.example.com", "List/forbidden"], &["List/k1.example.com"]),
     ] {
         let response = json!({"status": "Failure", "code": code});
-        let kind = |number| json!({"name": format!("k{number}"), "namespaced": true, "verbs": ["list", "watch"], "response": response});
+        let kind = |number| json!({"name": format!("k{number}"), "namespaced": true, "verbs": ["list", "update"], "response": response});
         let apis = json!([{"group": "example.com", "version": "v1", "resources": Json::from_iter((0..kinds).map(kind))}]);
         assert_eq!(search_in(apis, acknowledged).await.1, expected, "{code} {kinds} {acknowledged:?}");
     }

@@ -87,6 +87,10 @@ skip:
 - {group: coffer.dev, kind: Rotation}
 - {group: secrets-store.csi.x-k8s.io, kind: SecretProviderClassPodStatus}
 - {group: cert-manager.io, kind: CertificateRequest}
+# OpenShift's second views of RBAC and of ImageStreams.
+- {group: authorization.openshift.io}
+- {group: image.openshift.io, kind: ImageStreamTag}
+- {group: image.openshift.io, kind: ImageTag}
 # Calico's API server lists these only for a user who may get a tier. They are stored in crd.projectcalico.org.
 - {group: projectcalico.org, kind: NetworkPolicy}
 - {group: projectcalico.org, kind: GlobalNetworkPolicy}

@@ -78,10 +78,6 @@ fn continue_work(archive: &str, check_more: impl Fn(&Release, &Kubectl)) {
         serde_json::from_str::<Value>(record).expect("JSON")
     };
 
-    let restart = release.run("restart -nhalted secret/db");
-    assert!(restart.code == 1 && restart.stdout.contains("CrashLoopBackOff"), "{restart:?}");
-    assert_eq!(get("-nhalted deployment/second")["spec"]["template"]["metadata"]["annotations"], Value::Null);
-
     kubectl(r#"-npasswords patch secret/source -p {"stringData":{"password":"changed"}}"#);
     kubectl("-npasswords annotate pushsecret/copied force-sync=1");
     let pushed = |key: &str| {
@@ -114,6 +110,11 @@ fn continue_work(archive: &str, check_more: impl Fn(&Release, &Kubectl)) {
     };
     let now = generated(get("-npasswords secrets")["items"].as_array().expect("items"));
     assert!(now.len() == 10 && now == generated(&recorded.objects), "a generated password has changed");
+
+    // The command has a time limit, so it runs once the server has finished the work of its start.
+    let restart = release.run("restart -nhalted secret/db");
+    assert!(restart.code == 1 && restart.stdout.contains("CrashLoopBackOff"), "{restart:?}");
+    assert_eq!(get("-nhalted deployment/second")["spec"]["template"]["metadata"]["annotations"], Value::Null);
 
     check_more(&release, &client);
 }

@@ -181,7 +181,9 @@ ENVTEST_SUITES = {
     for path in ("client", "cache", "controller/controllerutil", "envtest")
 }
 PROGRAMS.update(ENVTEST_SUITES)
-# More flags of `go build`, by module folder. Flux shares no compiled package with the other peers, and optimizing it
+# The linker drops the debug information, so compiling it would only take time.
+DEFAULT_BUILD_FLAGS = ["-gcflags=all=-dwarf=false"]
+# Other flags of `go build`, by module folder. Flux shares no compiled package with the other peers, and optimizing it
 # takes much longer than its few runs. The tag leaves out a large part of the client for Google Cloud Storage.
 BUILD_FLAGS = {"go/flux": ["-gcflags=all=-N -l -dwarf=false", "-tags=disable_grpc_modules"]}
 # Only for benchmarks, for `cargo xtask generate` and for `cargo xtask conformance`: installed when named.
@@ -563,7 +565,8 @@ def build(go, name):
     unfinished = BIN / f".{name}.new"
     # Vetting each dependency of a test takes many minutes.
     verb = ["test", "-c", "-vet=off"] if name.endswith(".test") else ["build"]
-    command = [go, *verb, *BUILD_FLAGS.get(folder, []), "-trimpath", "-ldflags", flags, "-o", str(unfinished), package]
+    build_flags = BUILD_FLAGS.get(folder, DEFAULT_BUILD_FLAGS)
+    command = [go, *verb, *build_flags, "-trimpath", "-ldflags", flags, "-o", str(unfinished), package]
     run(command, cwd=module, env=environment)
     unfinished.replace(output)
     stamp(name, key)

@@ -123,7 +123,7 @@ pub(crate) fn go_command(go: &str, folder: &Path, verb: &str) -> Command {
         .arg("-C")
         .arg(folder)
         // As the peers are built, so that what they have in common is built once.
-        .args([verb, "-trimpath", "-buildvcs=false"]);
+        .args([verb, "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"]);
     command
 }
 

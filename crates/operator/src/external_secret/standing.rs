@@ -116,11 +116,12 @@ impl Controller {
             self.shared.caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some()
         });
         let share = Share::of(&object.annotations);
+        // An emergency ignores a pause and all times, so a mistake in those does not stop it.
         let invalid = policy
             .invalid
-            .filter(|it| !is_emergency || it.stops_emergency())
             .map(|it| it.to_string())
-            .or(share.clone().err().filter(|_| !is_emergency))
+            .or(share.clone().err())
+            .filter(|_| !is_emergency)
             .or_else(|| Setting::of(object).err());
         let mut standing =
             CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };

@@ -10,8 +10,10 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::Value as Json;
 
 use crate::context::schedule;
+use crate::credential::ledger;
 use crate::credential::ledger::companion::Companion;
-use crate::credential::ledger::record::{Destination, Note};
+use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::record::{Destination, Note, Retirement};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
 use crate::generated::provenance::Provenance;
@@ -48,6 +50,20 @@ pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiE
     let labels = owner.map(|it| stored.shared.own_labels_for(&it)).unwrap_or_default();
     saved.write(&stored.shared.api, stored.key, &stored.record.uid, secret.as_ref(), &labels).await;
     Ok(Some(saved))
+}
+
+/// Saves the values of the credential `name`, which a rotation has found in its target, unless its issue has. A Grafana
+/// token from before the annotation could otherwise be revoked when a store delivers it instead of its generator.
+pub(crate) async fn save_adopted(owner: Owner<'_>, name: &str) -> Result<(), ApiError> {
+    let (shared, key) = (owner.shared, owner.beside(name));
+    if owner.saved(name).await?.is_none()
+        && let Some(object) = ledger::get(shared, &key).await?
+        && let stored = StoredState::new(shared, &key, &object)
+        && let Some(saved) = recover(&stored).await?
+    {
+        saved.write(&shared.api, &key, &stored.record.uid, None, &shared.own_labels_for(owner.object)).await;
+    }
+    Ok(())
 }
 
 /// The time until [`save`] has to run again.
@@ -134,9 +150,11 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
         Provenance::of(&target, &owner)?.recover(source, &target)
     };
     // A key that has none of the issued values unchanged may have one in another form, which a search must not miss.
-    let saved = match issued().filter(|(_, keys)| target.data.keys().all(|it| keys.contains(it))) {
-        Some((values, _)) => Saved { values, ..Saved::default() },
-        None => Saved { values: target.data, is_rendered: true, ..Saved::default() },
-    };
+    let is_searched = stored.record.retirement == Retirement::WhenUnused;
+    let saved =
+        match issued().filter(|(_, keys)| !is_searched || target.data.keys().all(|it| keys.contains(it))) {
+            Some((values, _)) => Saved { values, ..Saved::default() },
+            None => Saved { values: target.data, is_rendered: true, ..Saved::default() },
+        };
     Ok(Some(saved).filter(|it| !it.values.is_empty()))
 }

@@ -86,13 +86,6 @@ pub(crate) enum InvalidPolicy {
     CheckInterval,
 }
 
-impl InvalidPolicy {
-    /// An emergency ignores a pause and all times, so a mistake in those does not stop it.
-    pub(crate) fn stops_emergency(self) -> bool {
-        matches!(self, Self::Retirement | Self::Target)
-    }
-}
-
 impl Policy {
     pub(crate) fn of(view: &View, object: &ExternalSecret, spec: &Spec) -> Self {
         let text = |name: &str| object.annotations.get(name).map(String::as_str);

@@ -10,6 +10,7 @@ use coffer_types::SecretBytes;
 
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::owner::Owner;
+use crate::credential::ledger::record::Record;
 use crate::credential::ledger::saved::{Saved, contains};
 use crate::credential::plan::when_unused::awaits_successor;
 use crate::credential::plan::{Hold, Presence, Seen};
@@ -48,10 +49,14 @@ impl Owner<'_> {
             all.insert(name.clone(), Seen { presence, is_leaked, ..Seen::default() });
         }
 
+        // A store may deliver the last credential of a generator that was removed. Only its values can rule that out.
+        let has_generator = named.is_none_or(|it| it.states().next().is_some());
+        let delivered = ledger.records.values().filter(|it| it.confirmed && !it.is_copy);
+        let last = delivered.max_by_key(|it| it.issued).filter(|_| !has_generator);
+        let is_sought = |it: &Record| it.needs_values() || last.is_some_and(|last| last.uid == it.uid);
+
         let mut values = SearchValues::default();
-        for (name, record) in
-            ledger.records.iter().filter(|(_, it)| it.needs_values() && it.deadline.is_none())
-        {
+        for (name, record) in ledger.records.iter().filter(|(_, it)| is_sought(it) && it.deadline.is_none()) {
             let listing = Vec::from_iter(rotation.generations.iter().filter(|it| it.states.contains(name)));
             let is_generated =
                 |it: &&Generation| it.credentials().is_none_or(|it| it.states().any(|it| it == name));

@@ -461,8 +461,8 @@ fn remainder(
 
     let (name, _) = actions.iter().find(|(_, it)| matches!(it, Action::Keep(Hold::LostValues, _)))?;
     let obstacle = format!(
-        "the companion lacks the values of GeneratorState {name}, so their copies cannot be found. To \
-         revoke it anyway, set its spec.garbageCollectionDeadline to a past time"
+        "the companion lacks the values of GeneratorState {name}, so they cannot be found in a store's values or in \
+         a copy. To revoke it once nothing uses it, set its spec.garbageCollectionDeadline to a past time"
     );
     Some((Stage::Verifying, true, obstacle))
 }

@@ -1,6 +1,6 @@
 //! What keeps a replaced credential valid besides its holders, and what does not.
 
-use coffer_model::annotations::rotation::{KEEP_FOR, RETIRE_AFTER, REVOKE};
+use coffer_model::annotations::rotation::{KEEP_FOR, PAUSED, RETIRE_AFTER, REVOKE, WHEN_UNUSED};
 
 use super::*;
 
@@ -42,7 +42,9 @@ async fn an_emergency_and_a_deletion_ignore_keep_for() {
 
 #[tokio::test]
 async fn a_mistake_about_a_time_is_named_and_revokes_nothing() {
-    for (name, text) in [(KEEP_FOR, "7d"), (RETIRE_AFTER, "1m"), (RETIRE_AFTER, "3d"), (REFRESH_AT, "soon")] {
+    for (name, text) in
+        [(KEEP_FOR, "7d"), (RETIRE_AFTER, "1m"), (RETIRE_AFTER, "3d"), (REFRESH_AT, "soon"), (PAUSED, "yes")]
+    {
         let mut site = Site::surveyed(leased("24h")).await;
         site.annotate(KEEP_FOR, "1h".into());
         site.rotate_and_pass(100).await;
@@ -152,5 +154,40 @@ async fn a_server_that_went_with_its_owner_is_given_up_after_a_week_except_in_an
         }
         let events = site.world.api.all("events");
         assert_eq!(events.iter().any(|it| it["reason"] == "CredentialAbandoned"), !is_emergency);
+    }
+}
+
+#[tokio::test]
+async fn a_token_from_before_the_annotation_stays_while_a_store_may_deliver_it() {
+    for (annotated, expected) in
+        [("before", "Ready Rotated"), ("with", "Ready Rotated"), ("after", "Stalled Blocked")]
+    {
+        let mut site = Site::new(with_password(leased("24h")), (10_000_000, 10_000_000), 0, None);
+        site.outside().issues_tokens = true;
+        site.start().await;
+        if annotated == "before" {
+            // The annotation would otherwise replace the token.
+            site.weather().outage = Some(SERVER);
+            site.annotate(RETIRE, WHEN_UNUSED.into());
+            site.pass(1).await;
+            site.weather().outage = None;
+        }
+        site.read_from_store(&value(1));
+        if annotated == "after" {
+            site.pass(1).await;
+        }
+        site.annotate(RETIRE, WHEN_UNUSED.into());
+        site.pass(100).await;
+        assert_eq!((site.live(), &*site.condition()), (vec![1], expected), "{annotated} the store");
+
+        for host in ["a", "b"] {
+            site.read_from_store(&format!("https://{}@{host}", value(1)));
+            site.rotate_and_pass(100).await;
+            assert_eq!(site.live(), [1]);
+        }
+
+        site.read_from_store("from-the-team");
+        site.rotate_and_pass(100).await;
+        assert_eq!(site.live().is_empty(), annotated != "after", "only its values show that it has gone");
     }
 }

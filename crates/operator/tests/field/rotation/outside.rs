@@ -123,7 +123,7 @@ pub(crate) struct Outside {
     pub(crate) names_copy: bool,
     pub(crate) violations: Vec<String>,
     /// An instant, and the calls in it.
-    calls: (Duration, u64),
+    pub(crate) calls: (Duration, u64),
 }
 
 impl Outside {

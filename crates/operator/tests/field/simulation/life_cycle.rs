@@ -452,6 +452,8 @@ impl Run<'_> {
     /// Lets time pass with a garbage collector, starts an operator whenever there is none, and checks the result.
     async fn pass(&mut self, time: u64) -> Result<(), String> {
         self.here.site.outside().lists = self.further.is_some();
+        // Many events can share an instant, and only the calls that follow from one of them can be a loop.
+        self.here.site.outside().calls = Default::default();
         let revoked = self.here.revoked();
         let known = self.here.site.outside().leases.len();
         for time in BTreeSet::from([0, time]) {

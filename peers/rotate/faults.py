@@ -53,7 +53,7 @@ def undo(case: Case) -> None:
     report = case.rotate("--status", code=1)
     bad = str(case.current())
     case.check("the rotation has halted", (report["stuck"], bool(report["halt"])), (True, True))
-    case.check("the gauge of stuck rotations", case.gauge("coffer_rotation_stuck"), 1)
+    until("the gauge of stuck rotations", lambda: case.gauge("coffer_rotation_stuck") == 1)
     case.check("users during the halt", case.users(), [good, bad])
     case.check("new pods", len({it["metadata"]["name"] for it in case.get("pods")["items"]} - pods), 1)
     case.check_secrecy()

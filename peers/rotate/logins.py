@@ -40,7 +40,7 @@ def bad_user(case: Case) -> None:
     good = case.current()
     case.bao.role(CREATE.replace("LOGIN", "NOLOGIN"))
     case.check("the command names the cause", "has rejected the new" in case.run("--wait", code=1).stdout, True)
-    case.check("the gauge of stuck rotations", case.gauge("coffer_rotation_stuck"), 1)
+    until("the gauge of stuck rotations", lambda: case.gauge("coffer_rotation_stuck") == 1)
     case.check("the user in the target, and the users", (case.current(), len(case.history())), (good, 2))
     case.bao.role()
     case.run("--wait")

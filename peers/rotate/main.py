@@ -2,12 +2,15 @@
 
     main.py ROTATIONS [PART | CASE ...]
 
-The parts run in turn, and the cases of a part side by side. A failed run keeps its logs, which have test passwords.
+The parts run in turn, and the cases of a part side by side. A failure stops no other part.
+A failed run keeps its logs, which have test passwords.
 """
 
 import shutil
+import subprocess
 import sys
 import tempfile
+import time
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -85,38 +88,41 @@ def main(rotations: str, *chosen: str) -> None:
     failed: list[str] = []
     print(f"the logs are in {logs}", flush=True)
 
-    def run(scenario: Scenario) -> None:
+    def run(part: str, case: str, step: Callable[[], None]) -> None:
+        if chosen and part not in chosen and case not in chosen:
+            return
+        started = time.monotonic()
         try:
-            with ExitStack() as stack:
-                case = Case(stack, name(scenario), postgres, logs, int(rotations))
-                scenario(case)
-                case.check_secrecy()
-        except (AssertionError, LookupError, OSError, ValueError):
-            print(f"FAILED: {name(scenario)}: {traceback.format_exc()}", flush=True)
-            failed.append(name(scenario))
+            step()
+            print(f"finished: {case} in {time.monotonic() - started:.0f} s", flush=True)
+        except (AssertionError, LookupError, OSError, ValueError, subprocess.SubprocessError):
+            print(f"FAILED: {case}: {traceback.format_exc()}", flush=True)
+            failed.append(case)
+
+    def play(scenario: Scenario) -> None:
+        with ExitStack() as stack:
+            case = Case(stack, name(scenario), postgres, logs, int(rotations))
+            scenario(case)
+            case.check_secrecy()
 
     import_image()
     with ExitStack() as stack:
         postgres = Postgres(stack, logs)
         # It starts with an empty cluster.
-        if not chosen or "tutorial" in chosen:
-            tutorial.run(postgres, logs)
+        run("tutorial", "tutorial", partial(tutorial.run, postgres, logs))
         roles.install_crds()
         # Their operators would also take the namespaces of later parts.
         for part, run_cluster_wide in CLUSTER_WIDE.items():
-            if not chosen or part in chosen:
-                run_cluster_wide(logs / part)
+            run(part, part, partial(run_cluster_wide, logs / part))
         for part, scenarios in PARTS.items():
             with ThreadPoolExecutor(PARALLEL) as pool:
-                list(pool.map(run, [it for it in scenarios if not chosen or {part, name(it)} & set(chosen)]))
+                for case in [pool.submit(run, part, name(it), partial(play, it)) for it in scenarios]:
+                    case.result()
     for part, run_namespaced in NAMESPACED.items():
-        if not chosen or part in chosen:
-            run_namespaced(logs)
-    if not chosen or "pools" in chosen:
-        pools.run(logs, int(rotations))
-    if not chosen or "databases" in chosen:
-        for server in SERVERS:
-            database_login.run(server, logs, list(database_login.CASES))
+        run(part, part, partial(run_namespaced, logs))
+    run("pools", "pools", partial(pools.run, logs, int(rotations)))
+    for server in SERVERS:
+        run("databases", server, partial(database_login.run, server, logs, list(database_login.CASES)))
     if failed:
         sys.exit(f"failed: {', '.join(failed)}; see {logs}")
     # Pods write their results there until the cluster stops.

@@ -100,6 +100,16 @@ impl Suite {
         self
     }
 
+    /// Runs in a network namespace that has only loopback, so that no client of a cloud can reach the real one.
+    pub(crate) fn run_offline(self) -> anyhow::Result<()> {
+        run(Command::new("unshare")
+            .args(["--map-root-user", "--net", "sh", "-c", r#"ip link set lo up && exec "$0" "$@""#])
+            .arg(self.0.get_program())
+            .args(self.0.get_args())
+            .envs(self.0.get_envs().filter_map(|(name, value)| Some((name, value?))))
+            .current_dir(self.0.get_current_dir().context("the tests have no directory")?))
+    }
+
     pub(crate) fn run(mut self) -> anyhow::Result<()> {
         run(&mut self.0)
     }

@@ -66,12 +66,8 @@ pub(crate) fn backup() -> anyhow::Result<()> {
 
 /// The Vault provider against HashiCorp Vault, in a network namespace that has only loopback.
 pub(crate) fn vault() -> anyhow::Result<()> {
-    const RUNNER: &str = r#"['unshare', '-rn', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']"#;
     install(&["vault", "slapd", "moto"])?;
-    run(cargo()
-        .args(["test", "--package", "coffer-providers", "--features", "peers", "--test", "conformance"])
-        .args(["--config", &format!("target.'cfg(unix)'.runner = {RUNNER}")])
-        .env("COFFER_PEERS", cache()?))
+    Suite::new("providers/conformance", &[])?.run_offline()
 }
 
 /// Programs that are built on client-go and controller-runtime, through so many changes each.
@@ -84,11 +80,10 @@ pub(crate) fn clients(changes: u32) -> anyhow::Result<()> {
 pub(crate) fn operator() -> anyhow::Result<()> {
     install(&["external-secrets", "external-secrets.test", "etcd", "kube-apiserver", "kubectl"])?;
     let sources = module("go/external-secrets", "github.com/external-secrets/external-secrets")?;
-    run(cargo()
-        .args(["test", "--package", "coffer", "--features", "peers", "--test", "conformance"])
-        .args(["external_secrets::", "--", "--nocapture", "--test-threads=1"])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_EXTERNAL_SECRETS", sources))
+    Suite::new("coffer/conformance", &["external_secrets::"])?
+        .serial()
+        .env("COFFER_EXTERNAL_SECRETS", sources.display())
+        .run()
 }
 
 /// Compares the named providers, or all, with those of the External Secrets Operator.
@@ -147,15 +142,10 @@ pub(crate) fn features() -> anyhow::Result<()> {
 
 /// ESO and Coffer take turns on one cluster, in a network namespace that has only loopback.
 pub(crate) fn switch() -> anyhow::Result<()> {
-    const ISOLATED: &str = r#"target.'cfg(unix)'.runner = [
-        "unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$0" "$@"']"#;
     install_eso()?;
     install(&["external-secrets-chart", "helm"])?;
     install(&["etcd", "kube-apiserver", "kubectl", "bao", "moto"])?;
-    run(linting_cargo()
-        .args(["test", "--workspace", "--all-features", "--test", "conformance"])
-        .args(["--config", ISOLATED, "switch::", "--", "--nocapture"])
-        .env("COFFER_PEERS", cache()?))
+    Suite::new("coffer/conformance", &["switch::"])?.run_offline()
 }
 
 /// The operator beside kube-apiserver and kube-controller-manager.
@@ -163,10 +153,7 @@ pub(crate) fn collector() -> anyhow::Result<()> {
     let [server, controllers] =
         ["kube-apiserver", "kube-controller-manager"].map(|name| format!("{name}-{PACKAGED}"));
     install(&["etcd", "helm", "kubectl", &server, &controllers])?;
-    run(linting_cargo()
-        .args(["test", "--workspace", "--all-features", "--test", "conformance", "collector::"])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_KUBERNETES", PACKAGED))
+    Suite::new("coffer/conformance", &["collector::"])?.env("COFFER_KUBERNETES", PACKAGED).run()
 }
 
 /// Generated CEL expressions beside kube-apiserver's environment for so many seconds, others each time; the first

@@ -384,7 +384,9 @@ impl fmt::Debug for Needle {
 /// Whether `new` has replaced a credential of `old`, the value of `key`, whose copies are not searched for.
 pub(crate) fn replaces_weak(key: &str, old: &SecretBytes, new: Option<&SecretBytes>) -> bool {
     let all = |value: &SecretBytes| {
+        let accident = credentials::accidental_login(key, value.expose());
         let inner = credentials::within(value.expose()).into_iter().map(|(_, it)| it);
+        let inner = inner.filter(|it| Some(it) != accident.as_ref());
         Vec::from_iter(inner.chain(names_credential(key).then(|| value.clone())))
     };
     let kept = new.map(all).unwrap_or_default();

@@ -261,6 +261,11 @@ fn a_weak_credential_counts_only_if_it_was_replaced() {
         ("url", "pg://app:supersecret@h", "pg://app:s3cret-002@h", true),
         ("url", "pg://app:supersecret@h", "pg://app:supersecret@other", false),
         ("password", "s3cret-001", "weak", false),
+        ("password", "q7Rw-3[k2I^{4E%Ln<Bm:0@O", "s3cret-002", false),
+        ("DB_PASSWORD", "q7Rw:0@Ok2I-4E.Ln_Bm3", "s3cret-002", false),
+        ("value", "q7Rw:0@Ok2I^{4E%Ln<Bm-3[", "s3cret-002", false),
+        ("db-secret", "app:weak@tcp(db:3306)/shop?tls=true", "s3cret-002", true),
+        ("env", "DSN='app:weak@db'", "s3cret-002", true),
         ("port", "5432", "5433", false),
     ] {
         let (old, new) = (SecretBytes::from(old.to_owned()), SecretBytes::from(new.to_owned()));

@@ -133,15 +133,15 @@ fn login(text: &[u8]) -> Option<SecretBytes> {
     Some(percent_decoded(&login[memchr::memchr(b':', login)? + 1..]))
 }
 
-/// What [`within`] takes for the password of `USER:PASSWORD@HOST` in a random password with a colon and an `@`. That is
-/// one word, and either its `key` calls it a password, or no user or host has such a name.
+/// The false match of [`login`] in a random password. A text counts as random if it has no white space, and either its
+/// key ends in `password`, or its user or host has unusual symbols.
 pub(super) fn accidental_login(key: &str, text: &[u8]) -> Option<SecretBytes> {
     let is_name =
         |name: &[u8], others: &[u8]| name.iter().all(|it| it.is_ascii_alphanumeric() || others.contains(it));
     let user = until(text, b":");
-    let host = until(&text[user_information(text)?.len() + 1..], b"/?");
+    let host = until(&text[user_information(text)?.len() + 1..], b"/?;");
     let is_word = !text.iter().any(u8::is_ascii_whitespace);
-    let has_names = is_name(user, b"._-@='") && is_name(host, b"._-:,()[]'");
+    let has_names = is_name(user, b"._-@$+%='") && is_name(host, b"._-:,()[]'");
     login(text).filter(|_| is_word && (key.to_lowercase().ends_with("password") || !has_names))
 }
 

@@ -265,6 +265,7 @@ fn a_weak_credential_counts_only_if_it_was_replaced() {
         ("DB_PASSWORD", "q7Rw:0@Ok2I-4E.Ln_Bm3", "s3cret-002", false),
         ("value", "q7Rw:0@Ok2I^{4E%Ln<Bm-3[", "s3cret-002", false),
         ("db-secret", "app:weak@tcp(db:3306)/shop?tls=true", "s3cret-002", true),
+        ("login", "robot$ci:weak@registry;ssl=true", "s3cret-002", true),
         ("env", "DSN='app:weak@db'", "s3cret-002", true),
         ("port", "5432", "5433", false),
     ] {

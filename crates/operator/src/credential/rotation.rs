@@ -166,7 +166,7 @@ impl Rotator<'_> {
         }
         for name in named.into_iter().flat_map(Credentials::states) {
             if ledger.records.get(name).is_some_and(|it| it.retirement == Retirement::ByAge && !it.is_copy) {
-                Box::pin(act::upkeep::save_adopted(owner, name)).await.map_err(Failure::Passing)?;
+                Box::pin(act::upkeep::save_missing_values(owner, name)).await.map_err(Failure::Passing)?;
             }
         }
         self.searches.run(owner, record, subject(record).filter(|_| next.search));

@@ -116,7 +116,8 @@ impl Controller {
             self.shared.caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some()
         });
         let share = Share::of(&object.annotations);
-        // An emergency ignores a pause and all times, so a mistake in those does not stop it.
+        // An emergency ignores a pause and all times, so a mistake in those does not stop it. After any other
+        // mistake, the policy has no emergency.
         let invalid = policy
             .invalid
             .map(|it| it.to_string())

@@ -192,8 +192,14 @@ impl Provenance {
     /// The values of `source` that `secret` still has, and the keys that hold them.
     pub(crate) fn recover(&self, source: &Source, secret: &Secret) -> Option<(SecretMap, Vec<String>)> {
         let mut entries =
-            self.generated.get(&source.index.to_string()).into_iter().chain(self.generated.values());
-        let entry = entries.find(|it| it.generator == identity(source))?;
+            self.generated.get_key_value(&source.index.to_string()).into_iter().chain(&self.generated);
+        let (index, _) = entries.find(|(_, it)| it.generator == identity(source))?;
+        self.recover_at(index, secret)
+    }
+
+    /// Like [`Self::recover`], for the entry that had this `index` at the write. The spec may no longer have it.
+    pub(crate) fn recover_at(&self, index: &str, secret: &Secret) -> Option<(SecretMap, Vec<String>)> {
+        let entry = self.generated.get(index)?;
         Some((extract(entry, &secret.data)?, entry.values.values().map(|(key, ..)| key.clone()).collect()))
     }
 }

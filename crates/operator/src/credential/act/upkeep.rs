@@ -16,8 +16,8 @@ use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::{Destination, Note, Retirement};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
+use crate::generated::Record;
 use crate::generated::provenance::Provenance;
-use crate::generated::{Record, writer};
 use crate::internal;
 
 /// How often the copy of the administrator's login is brought up to date.
@@ -52,10 +52,11 @@ pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiE
     Ok(Some(saved))
 }
 
-/// Saves the values of the credential `name`, which a rotation has found in its target, unless its issue has. A Grafana
-/// token from before the annotation could otherwise be revoked when a store delivers it instead of its generator.
-pub(crate) async fn save_adopted(owner: Owner<'_>, name: &str) -> Result<(), ApiError> {
-    let (shared, key) = (owner.shared, owner.beside(name));
+/// Saves the values of a credential that was issued before the annotation. A Grafana token would otherwise be revoked
+/// when a store delivers it instead of its generator.
+pub(crate) async fn save_missing_values(owner: Owner<'_>, name: &str) -> Result<(), ApiError> {
+    let shared = owner.shared;
+    let key = owner.beside(name);
     if owner.saved(name).await?.is_none()
         && let Some(object) = ledger::get(shared, &key).await?
         && let stored = StoredState::new(shared, &key, &object)
@@ -145,16 +146,14 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
         let owner = stored.shared.caches.external_secrets.get(&stored.beside(owner))?;
         let (index, _) =
             generation.credentials()?.entries.into_iter().find(|(_, it)| it.state == stored.key.name)?;
-        let sources = writer::sources(owner.spec.as_deref().ok()?);
-        let source = sources.iter().find(|it| it.index.to_string() == index)?;
-        Provenance::of(&target, &owner)?.recover(source, &target)
+        let (values, keys) = Provenance::of(&target, &owner)?.recover_at(&index, &target)?;
+        let issued = Saved { values, ..Saved::default() };
+        // Another key may have an issued value in another form, which a search must not miss. A credential that is
+        // retired by age only has to be recognized.
+        let is_recognized =
+            stored.record.retirement == Retirement::ByAge && issued.recognized_secrets().next().is_some();
+        (is_recognized || target.data.keys().all(|it| keys.contains(it))).then_some(issued)
     };
-    // A key that has none of the issued values unchanged may have one in another form, which a search must not miss.
-    let is_searched = stored.record.retirement == Retirement::WhenUnused;
-    let saved =
-        match issued().filter(|(_, keys)| !is_searched || target.data.keys().all(|it| keys.contains(it))) {
-            Some((values, _)) => Saved { values, ..Saved::default() },
-            None => Saved { values: target.data, is_rendered: true, ..Saved::default() },
-        };
+    let saved = issued().unwrap_or(Saved { values: target.data, is_rendered: true, ..Saved::default() });
     Ok(Some(saved).filter(|it| !it.values.is_empty()))
 }

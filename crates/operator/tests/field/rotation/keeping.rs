@@ -165,6 +165,7 @@ async fn a_token_from_before_the_annotation_stays_while_a_store_may_deliver_it()
         let mut site = Site::new(with_password(leased("24h")), (10_000_000, 10_000_000), 0, None);
         site.outside().issues_tokens = true;
         site.start().await;
+        let password = site.world.secret(NAME).unwrap()["password"].clone();
         if annotated == "before" {
             // The annotation would otherwise replace the token.
             site.weather().outage = Some(SERVER);
@@ -186,7 +187,8 @@ async fn a_token_from_before_the_annotation_stays_while_a_store_may_deliver_it()
             assert_eq!(site.live(), [1]);
         }
 
-        site.read_from_store("from-the-team");
+        // Another secret that the target has had is no part of the token.
+        site.read_from_store(&password);
         site.rotate_and_pass(100).await;
         assert_eq!(site.live().is_empty(), annotated != "after", "only its values show that it has gone");
     }

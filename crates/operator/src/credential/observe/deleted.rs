@@ -105,11 +105,13 @@ async fn of_destination(
 /// Whether somebody has created `secret` in the place of the deleted target, with other values.
 fn is_unrelated(stored: &StoredState<'_>, secret: &Secret, saved: Option<&Saved>) -> bool {
     let secrets = saved.filter(|it| !it.is_rendered).map(Saved::secrets).unwrap_or_default();
+    // The search asks the cache whether there is such a Secret.
+    let key = stored.beside(secret.metadata.name.as_deref().unwrap_or_default());
+    let cached = stored.shared.caches.secrets.get(&key);
     stored.record.retirement == Retirement::WhenUnused
         && stored.object.metadata.deletion_timestamp <= secret.metadata.creation_timestamp
         && secret.label(MANAGED_LABEL).is_none()
-// The search asks the cache whether there is such a Secret.
-&& stored.shared.caches.secrets.get(&stored.beside(secret.metadata.name.as_deref().unwrap_or_default())).is_some_and(|it| !it.managed)
+        && cached.is_some_and(|it| !it.managed)
         && !secrets.is_empty()
         && !secrets.into_iter().any(|it| contains(&secret.data, it))
 }

@@ -559,7 +559,8 @@ def build(go, name):
         return
     started = time.monotonic()
     print(f"building {name} ...", flush=True)
-    environment = {**os.environ, "CGO_ENABLED": "0", "GOWORK": "off"}
+    # By default, the compiler spends much of its time collecting garbage.
+    environment = {"GOGC": "400", **os.environ, "CGO_ENABLED": "0", "GOWORK": "off"}
     environment["GOFLAGS"] = f"-buildvcs=false {os.environ.get('GOFLAGS', '')}".strip()
     # Beside the target first: a build that is stopped must not leave half a program behind.
     unfinished = BIN / f".{name}.new"

@@ -118,6 +118,7 @@ pub(crate) fn go_command(go: &str, folder: &Path, verb: &str) -> Command {
     let mut command = Command::new(go);
     command
         .env("CGO_ENABLED", "0")
+        .env("GOGC", "400")
         .env("GOWORK", "off")
         .env("GO", go)
         .arg("-C")

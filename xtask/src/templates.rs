@@ -3,13 +3,14 @@
 use std::process::Command;
 
 use crate::peers::{cache, cargo, install, root, run};
+use crate::test;
 
 /// Rewrites the golden files and tests against them.
 pub(crate) fn conformance() -> anyhow::Result<()> {
     install(&["templates"])?;
     run(Command::new(cache()?.join("bin/templates")).arg("-root").arg(root()))?;
-    run(cargo().args(["test", "--package", "coffer-template", "--test", "it", "golden::"]))?;
-    run(cargo().args(["test", "--package", "coffer-providers", "--lib", "property::"]))
+    test::only(&["template/it::golden::"])?;
+    test::only(&["providers/coffer_providers::property::"])
 }
 
 /// Times both engines.

@@ -26,7 +26,7 @@ pub struct Revocation {
     pub repeated: Option<Timestamp>,
 }
 
-/// Why the last survey has found that no emergency could run.
+/// Why no emergency could run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -35,6 +35,8 @@ pub enum EmergencyObstacle {
     Administrator(String),
     /// The leftover of this name has the only slot for a new credential.
     Leftover(String),
+    /// The target has a credential whose GeneratorState, of this name, is missing or is a copy.
+    LostRecord(String),
 }
 
 impl std::fmt::Display for EmergencyObstacle {
@@ -42,6 +44,11 @@ impl std::fmt::Display for EmergencyObstacle {
         match self {
             Self::Administrator(why) => formatter.write_str(why),
             Self::Leftover(name) => write!(formatter, "the leftover {name} has the server's other slot"),
+            Self::LostRecord(name) => write!(
+                formatter,
+                "GeneratorState {name} is missing or was restored, so Coffer cannot revoke the present credential. \
+                 Rotate without --emergency to get one that it can revoke"
+            ),
         }
     }
 }

@@ -106,6 +106,7 @@ impl Reason {
             Self::EmergencyImpossible => {
                 let cause = match record.emergency_obstacle {
                     Some(EmergencyObstacle::Leftover(_)) => "a leftover has the server's other slot",
+                    Some(EmergencyObstacle::LostRecord(_)) => "the current credential has lost its record",
                     _ => "the generator or its administrator's login does not work",
                 };
                 format!("no emergency could run, because {cause}; see: {status}")

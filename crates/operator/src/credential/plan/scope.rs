@@ -52,21 +52,15 @@ impl Scope {
         record: Option<&Rotation>,
         states: &[Object],
     ) -> Result<Self, NotRevocable> {
-        let records = Ledger::of(states).records;
-        let is_lost = |credential: &Credential| {
-            // The operator records a lease from before the annotation when it accepts the request.
-            let gets_record = credential.lease.is_some() && credential.owner == owner.uid;
-            let has_record = records.get(&credential.state).is_some_and(|it| !it.is_copy);
-            !credential.state.is_empty() && !gets_record && !has_record
-        };
-        if named.entries.values().any(is_lost) {
+        let ledger = Ledger::of(states);
+        if lost_record(owner, named, &ledger).is_some() {
             return Err(NotRevocable::LostRecord);
         }
 
         let mut scope = Self::of_rotation(named, record);
         let foreign = record.iter().flat_map(|it| it.previous()).filter(|it| it.has_foreign_credential());
         scope.unrevocable.extend(foreign.map(|it| format!("generation {}", it.number)));
-        for (name, own) in records.into_iter().filter(|(_, it)| it.belongs_to(owner)) {
+        for (name, own) in ledger.records.into_iter().filter(|(_, it)| it.belongs_to(owner)) {
             if own.is_copy {
                 scope.revokes.remove(&name);
                 scope.unrevocable.push(format!("GeneratorState/{name}"));
@@ -79,4 +73,19 @@ impl Scope {
             false => Ok(scope),
         }
     }
+}
+
+/// The name of a GeneratorState that the target has `named`, and that is missing or only a copy.
+pub(super) fn lost_record<'a>(
+    owner: &ExternalSecret,
+    named: &'a Credentials,
+    ledger: &Ledger,
+) -> Option<&'a str> {
+    let is_lost = |credential: &&Credential| {
+        // The operator records a lease from before the annotation when it accepts the request.
+        let gets_record = credential.lease.is_some() && credential.owner == owner.uid;
+        let has_record = ledger.records.get(&credential.state).is_some_and(|it| !it.is_copy);
+        !credential.state.is_empty() && !gets_record && !has_record
+    };
+    named.entries.values().find(is_lost).map(|it| it.state.as_str())
 }

@@ -9,6 +9,7 @@ use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use super::revocation::REVOCATION_LIMIT;
+use super::scope::lost_record;
 use super::when_unused::{Advance, RotationFacts};
 use crate::context::schedule;
 use crate::credential::ledger::Ledger;
@@ -77,13 +78,17 @@ pub(super) fn returned(
     due
 }
 
-/// An emergency needs the administrator. To issue, it also needs a slot that is free or that the owner can free.
+/// An emergency needs the current credential's record and the administrator. To issue, it also needs a slot that is
+/// free or that the owner can free.
 pub(super) fn emergency_obstacle(
     ledger: &Ledger,
     facts: &RotationFacts<'_>,
     wake: &mut Vec<Timestamp>,
     now: Timestamp,
 ) -> Option<EmergencyObstacle> {
+    if let Some(name) = facts.named.and_then(|named| lost_record(facts.object, named, ledger)) {
+        return Some(EmergencyObstacle::LostRecord(name.to_owned()));
+    }
     for failure in surveyors(ledger, facts).into_iter().filter_map(|(_, it)| it.survey.failure.as_ref()) {
         let lasting = failure.since.saturating_add(SHORT_OUTAGE);
         if !failure.is_outage || facts.refreshes.failing.is_some() || lasting <= now.as_second() {

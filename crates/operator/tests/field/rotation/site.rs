@@ -6,6 +6,8 @@ use coffer_lang::label_selector::LabelSelector;
 use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::rotation::{RECORD, RETIRE, REVOKE, Rotation, UNDO, WHEN_UNUSED};
 use coffer_operator::holders::Rotations;
+use coffer_operator::rotation_requests::{NotRevocable, Scope};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::metrics::Registry;
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
@@ -13,6 +15,7 @@ use parking_lot::MutexGuard;
 use serde_json::{Value as Json, json};
 
 use super::outside::{Mistake, Outside, Services, Workload};
+use crate::generators::STATES;
 use crate::simulation::faults::{Link, Weather};
 use crate::world::{ES, Operator, SECRETS, World, generated, ready, seconds};
 
@@ -142,13 +145,23 @@ impl Site {
         self.request(None);
     }
 
-    /// As `coffer rotate --emergency` does.
+    /// An emergency for the credentials that the target names.
     pub(crate) fn emergency(&mut self) {
+        self.outside().leaked.extend(self.services.delivered());
+        self.request(Some(Vec::from_iter(self.named().states()).join(",")));
+    }
+
+    /// What `coffer rotate --emergency` would request.
+    pub(crate) fn emergency_scope(&self) -> Result<Scope, NotRevocable> {
+        let owner = ExternalSecret::parse(&self.world.api.get(ES, "ns", NAME).unwrap()).unwrap();
+        let states = self.world.api.all(STATES).into_iter().map(|it| serde_json::from_value(it).unwrap());
+        Scope::of_emergency(&owner, &self.named(), Some(&self.record()), &Vec::from_iter(states))
+    }
+
+    fn named(&self) -> Credentials {
         let target = self.world.api.get(SECRETS, "ns", NAME).unwrap_or_default();
         let record = target["metadata"]["annotations"][credentials::annotation(NAME)].as_str();
-        let record: Credentials = record.map(|it| serde_json::from_str(it).unwrap()).unwrap_or_default();
-        self.outside().leaked.extend(self.services.delivered());
-        self.request(Some(Vec::from_iter(record.states()).join(",")));
+        record.map(|it| serde_json::from_str(it).unwrap()).unwrap_or_default()
     }
 
     pub(crate) fn undo(&self, generation: u64) {

@@ -3,6 +3,7 @@
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::login::CHECK_INTERVAL;
 use coffer_model::annotations::rotation::PAUSED;
+use coffer_operator::rotation_requests::NotRevocable;
 
 use super::*;
 
@@ -61,6 +62,24 @@ async fn a_credential_that_a_store_delivers_needs_its_administrator_but_no_gener
         site.pass(300).await;
         assert_eq!((site.live(), &*site.condition()), (vec![1], expected));
     }
+}
+
+#[tokio::test]
+async fn a_lost_record_rules_out_an_emergency_until_the_next_rotation() {
+    let mut site = Site::surveyed(leased("24h")).await;
+    let name = site.record().current().unwrap().states[0].clone();
+    site.world.api.delete_object(STATES, "ns", &name);
+    site.pass(5).await;
+    assert!(site.emergency_scope().is_ok());
+
+    site.world.api.edit(STATES, "ns", &name, |it| it["metadata"]["finalizers"] = json!([]));
+    site.pass(5).await;
+    assert_eq!(site.emergency_scope(), Err(NotRevocable::LostRecord));
+    assert_eq!((site.live(), &*site.condition()), (vec![1], IMPOSSIBLE));
+
+    site.rotate_and_pass(100).await;
+    assert!(site.emergency_scope().is_ok());
+    assert_eq!((site.live(), &*site.condition()), (vec![1, 2], "Stalled RevocationUnconfirmed"));
 }
 
 #[tokio::test]

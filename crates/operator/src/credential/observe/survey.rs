@@ -173,15 +173,16 @@ fn until_next(stored: &StoredState<'_>) -> Duration {
     schedule::until_phase(&key, interval, stored.shared.clock.now())
 }
 
-/// The first message of an outage or a rejection stays, because one with a request ID would cause a write at each attempt.
+/// A survey that a refresh has requested keeps the known message. A message with a request ID would otherwise change the
+/// rotation's record, and so cause the next refresh and the next survey.
 fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
     let is_outage = matches!(error, ProviderError::Retryable(_));
     let known = stored.record.survey.failure.clone().filter(|it| it.is_outage == is_outage);
-    let is_mistake = matches!(error, ProviderError::Config(_));
+    let keeps_message = stored.wants_survey() && !matches!(error, ProviderError::Config(_));
     SurveyFailure {
         since: known.as_ref().map_or(stored.shared.clock.now().as_second(), |it| it.since),
         is_outage,
-        message: known.filter(|_| !is_mistake).map_or_else(|| shortened(&error.to_string()), |it| it.message),
+        message: known.filter(|_| keeps_message).map_or_else(|| shortened(&error.to_string()), |it| it.message),
     }
 }
 

@@ -53,6 +53,18 @@ async fn an_edited_generator_is_stalled_only_if_it_cannot_issue() {
 }
 
 #[tokio::test]
+async fn the_obstacle_is_the_cause_that_the_last_survey_has_found() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.world.api.put("tokens", "ns", "t", json!({"spec": {"role": WRONG}}));
+    for (is_rejected, expected) in [(false, "no such role"), (true, "wrong password")] {
+        site.outside().rejects_administrator = is_rejected;
+        site.pass(300).await;
+        let obstacle = site.record().emergency_obstacle.unwrap().to_string();
+        assert!(obstacle.contains(expected), "{obstacle}");
+    }
+}
+
+#[tokio::test]
 async fn a_credential_that_a_store_delivers_needs_its_administrator_but_no_generator() {
     let site = Site::surveyed(leased("24h")).await;
     site.read_from_store(&value(1));

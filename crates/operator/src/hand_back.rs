@@ -26,6 +26,7 @@ use crate::context::caches::keep_secret;
 use crate::context::metrics::Metrics;
 use crate::context::shared::FIELD_MANAGER;
 use crate::context::view::View;
+use crate::credential::ledger::owner::is_annotated;
 use crate::credential::ledger::saved;
 use crate::credential::report::rotation_status::ROTATIONS;
 use crate::external_secret::target;
@@ -169,7 +170,7 @@ async fn release_saved_credentials(view: &View) -> Result<(), ApiError> {
 
 /// ESO would leave it Ready for ever. The permission is optional, like the CRD.
 async fn delete_rotation(api: &Api, object: &ExternalSecret) -> Result<(), ApiError> {
-    if !object.annotations.contains_key(coffer_model::annotations::rotation::RETIRE) {
+    if !is_annotated(object) {
         return Ok(());
     }
     match api.delete(&ROTATIONS, &object.key, Default::default()).await {

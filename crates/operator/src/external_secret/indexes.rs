@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use coffer_model::annotations::rotation::{self, RETIRE};
+use coffer_model::annotations::rotation;
 use coffer_model::hash;
 use coffer_resolver::render::source_resource;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ObjectKey, Resource};
+
+use crate::credential::ledger::owner::is_annotated;
 
 /// A relation between objects of one namespace.
 #[derive(Hash)]
@@ -53,7 +55,7 @@ impl Indexes {
         let generic =
             spec.target.manifest.as_ref().map(|manifest| Link::GenericTarget(&manifest.kind, &name));
         self.set(&generic.unwrap_or(Link::Secret(&name)), &object.key, present);
-        if object.annotations.contains_key(RETIRE) {
+        if is_annotated(object) {
             self.set(&Link::Companion(&rotation::companion(&object.key.name)), &object.key, present);
         }
         for (kind, name) in spec.target.template.iter().flat_map(|template| template.sources()) {

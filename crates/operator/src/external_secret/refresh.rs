@@ -33,7 +33,7 @@ use crate::api::denial::is_denial;
 use crate::credential::act::issue::{Delivery, Issuer, Run};
 use crate::credential::act::undo::keep_original;
 use crate::credential::ledger::companion;
-use crate::credential::ledger::owner::owns_any;
+use crate::credential::ledger::owner::has_moved;
 use crate::credential::ledger::record::{Destination, Retirement};
 use crate::credential::observe::login::Change;
 use crate::credential::plan::by_age::Reserved;
@@ -396,8 +396,7 @@ impl Refresh<'_> {
             return Ok(failed(Ending::WriteFailed, error.message));
         }
         let written = self.write(stored, &product, target, generators).boxed().await;
-        let has_moved = spec.has_generators() && owns_any(shared, object, |it| it.survey.has_moved);
-        let trigger = super::standing::trigger(self.why, product.trigger, has_moved);
+        let trigger = super::standing::trigger(self.why, product.trigger, has_moved(shared, object, spec));
         controller.remember(object, |memory| memory.trigger = trigger);
         let mut end = written.unwrap_or_else(|error| failed(Ending::WriteFailed, error.message));
         if let Some(generation) = product.generation.as_ref().filter(|_| end.delivery == Delivery::Complete) {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use coffer_model::annotations::login::WAITING;
-use coffer_model::annotations::rotation::RETIRE;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_model::eso::generator::{OWN_GROUP, group_of};
 use coffer_providers::budget::Budget;
@@ -19,6 +18,7 @@ use super::machine::{self, Conclusion, Ending, Next, Snapshot};
 use super::status;
 use crate::api::conditions::set_condition;
 use crate::api::denial::{is_denial, without_rendered_text};
+use crate::credential::ledger::owner::is_annotated;
 use crate::credential::plan::failing::Failing;
 use crate::credential::plan::findings::shortened;
 
@@ -122,7 +122,7 @@ impl Controller {
         let pause = self.remember(object, |memory| {
             memory.failed = !conclusion.refreshed;
             let earlier = memory.failing.take();
-            if memory.failed && !only_waits && object.annotations.contains_key(RETIRE) {
+            if memory.failed && !only_waits && is_annotated(object) {
                 let (version, now) = (object.synced_version(None), self.shared.clock.now());
                 memory.failing = Some(Failing::after(earlier, version, &end.detail, now));
             }
@@ -168,9 +168,7 @@ impl Controller {
 fn explanation(object: &ExternalSecret, end: &End) -> String {
     let has_own_generator = |spec: &Spec| spec.generators().any(|(_, it)| group_of(&it.kind) == OWN_GROUP);
     let is_unexplained = end.message.is_empty() && !end.detail.is_empty();
-    if is_unexplained
-        && (object.annotations.contains_key(RETIRE) || object.spec.as_deref().is_ok_and(has_own_generator))
-    {
+    if is_unexplained && (is_annotated(object) || object.spec.as_deref().is_ok_and(has_own_generator)) {
         return format!(": {}", shortened(&end.detail));
     }
     end.message.clone()

@@ -1,26 +1,22 @@
 //! Accepts or rejects the request of `coffer rotate`, which cannot know the operator's namespaces.
 
-use coffer_model::annotations::rotation::{FORCE_SYNC, RETIRE, REVOKE, ROTATE, WHEN_UNUSED};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
-use coffer_types::time::rfc3339_micro;
 use serde_json::json;
 
 use super::controller::Controller;
 use crate::credential::act::searches::UNCOVERED;
+use crate::credential::ledger::owner::Request;
 
 impl Controller {
     /// Returns whether there was a request. A rejection leaves the object as it was before, so it causes no refresh.
     pub(super) async fn take_request(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
-        let Some(revoked) = object.annotations.get(ROTATE) else { return Ok(false) };
+        let Some(request) = Request::of(object) else { return Ok(false) };
         let is_covered = self.shared.rotations_in(&object.key.namespace).is_some();
         let annotations = match is_covered {
-            true => {
-                json!({ROTATE: null, RETIRE: WHEN_UNUSED, REVOKE: Some(revoked).filter(|it| !it.is_empty()),
-                FORCE_SYNC: rfc3339_micro(self.shared.clock.now())})
-            }
-            false => json!({ROTATE: null}),
+            true => request.accepted(self.shared.clock.now()),
+            false => request.rejected(),
         };
         let patch =
             json!({"metadata": {"resourceVersion": object.resource_version, "annotations": annotations}});

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
 use coffer_model::annotations::history::Trigger;
-use coffer_model::annotations::rotation::{RETIRE, Rotation, Undone};
+use coffer_model::annotations::rotation::{Rotation, Undone};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
@@ -17,7 +17,7 @@ use super::machine::Why;
 use crate::context::schedule;
 use crate::credential::act::issue::Run;
 use crate::credential::ledger::companion;
-use crate::credential::ledger::owner::{Owner, Policy, owns_any};
+use crate::credential::ledger::owner::{Owner, Policy, has_moved, is_annotated};
 use crate::credential::ledger::record::Retirement;
 use crate::credential::observe::login::Setting;
 use crate::credential::plan::by_age::Reserved;
@@ -130,7 +130,7 @@ impl Controller {
         let has_companion =
             secrets.get(&companion::key(object)).is_some_and(|it| it.controller == object.uid);
         let has_credentials = secrets.get(&object.target()).is_some_and(|it| it.has_credentials);
-        let has_moved = spec.has_generators() && owns_any(&self.shared, object, |it| it.survey.has_moved);
+        let has_moved = has_moved(&self.shared, object, spec);
         let was_exported = self.remember(object, |memory| memory.has_credentials);
         if spec.target.manifest.is_some()
             || !(policy.rotates() || has_companion || has_credentials || was_exported || has_moved)
@@ -226,7 +226,7 @@ impl Controller {
 
     /// Updates the Rotation object of an ExternalSecret without a record, such as one whose first issue fails.
     fn show_unrecorded(&self, object: &ExternalSecret) {
-        if object.annotations.contains_key(RETIRE) {
+        if is_annotated(object) {
             self.mirror.set(&object.key, Some(Rotation::default()));
         } else if self.mirror.shows(&object.key) {
             self.mirror.set(&object.key, None);

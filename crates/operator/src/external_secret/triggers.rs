@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use coffer_model::Object;
 use coffer_model::annotations::MANAGED_LABEL;
-use coffer_model::annotations::rotation::RETIRE;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
@@ -17,6 +16,7 @@ use super::machine;
 use crate::api::object::requests_refresh;
 use crate::api::wire;
 use crate::context::caches::{NamespaceMeta, SecretMeta};
+use crate::credential::ledger::owner::is_annotated;
 use crate::credential::ledger::record::{Destination, Record, Retirement};
 use crate::credential::ledger::saved;
 use crate::generated::writer;
@@ -128,7 +128,7 @@ impl Controller {
         if let Some(owner) = owner
             .filter(|it| self.mirror.shows(it))
             .and_then(|it| self.shared.caches.external_secrets.get(&it))
-            && !owner.annotations.contains_key(RETIRE)
+            && !is_annotated(&owner)
         {
             self.queue.add(owner.key.clone(), owner.lane(), Urgency::Fresh);
         }
@@ -160,7 +160,7 @@ impl Controller {
             if let Some(object) = self.shared.caches.external_secrets.get(&key)
                 && (state.retirement == Retirement::WhenUnused
                     || state.survey.has_moved
-                    || object.annotations.contains_key(RETIRE))
+                    || is_annotated(&object))
             {
                 self.queue.add(key, object.lane(), Urgency::Fresh);
             }
@@ -175,8 +175,7 @@ impl Controller {
             return;
         }
         let rotating = self.shared.caches.external_secrets.select(&key.name, |key, object| {
-            (object.annotations.contains_key(RETIRE) || self.mirror.shows(key))
-                .then(|| (key.clone(), object.lane()))
+            (is_annotated(object) || self.mirror.shows(key)).then(|| (key.clone(), object.lane()))
         });
         for (key, lane) in rotating {
             self.queue.add(key, lane, Urgency::Fresh);

@@ -5,13 +5,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{self, RETIRE};
+use coffer_model::annotations::rotation;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
 
 use crate::api::refresh;
 use crate::context::shared::Shared;
 use crate::credential::holders::{Inquiry, StaleCopy};
+use crate::credential::ledger::owner::is_annotated;
 
 /// The shortest pause between two searches of [`Follower::hurry`].
 const PAUSE: Duration = Duration::from_secs(2);
@@ -30,9 +31,8 @@ impl Follower {
 
     /// The copies that have the value, in the namespaces of rotations. One with its own rotation or pause keeps to that.
     pub(crate) fn restartable(&self, copies: &[StaleCopy]) -> Vec<ObjectKey> {
-        let has_own_rule = |it: &Arc<ExternalSecret>| {
-            it.annotations.contains_key(RETIRE) || rotation::is_paused(&it.annotations)
-        };
+        let has_own_rule =
+            |it: &Arc<ExternalSecret>| is_annotated(it) || rotation::is_paused(&it.annotations);
         let current = copies.iter().filter(|it| !it.lacks_value).map(|it| &it.secret);
         current
             .filter(|it| self.shared.rotations_in(&it.namespace).is_some())

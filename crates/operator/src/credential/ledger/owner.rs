@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use coffer_model::annotations::login::CHECK_INTERVAL;
 use coffer_model::annotations::rotation::{
-    self, KEEP_FOR, PAUSED, RETIRE, RETIRE_AFTER, REVOKE, Rotation, WHEN_UNUSED,
+    self, FORCE_SYNC, KEEP_FOR, PAUSED, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, Rotation, WHEN_UNUSED,
 };
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_types::go::duration::parse_non_negative;
+use coffer_types::time::{Timestamp, rfc3339_micro};
+use serde_json::{Value as Json, json};
 
 use super::record::{Record, Retirement};
 use super::saved::Saved;
@@ -90,7 +92,7 @@ impl Policy {
     pub(crate) fn of(view: &View, object: &ExternalSecret, spec: &Spec) -> Self {
         let text = |name: &str| object.annotations.get(name).map(String::as_str);
         let duration = |name: &str| parse_non_negative(text(name)?).ok();
-        let is_annotated = text(RETIRE).is_some();
+        let is_annotated = is_annotated(object);
         let is_requested = text(RETIRE) == Some(WHEN_UNUSED);
         let retire_after = duration(RETIRE_AFTER).filter(|it| MIN_DEADLINE <= *it);
         let keep_for = duration(KEEP_FOR);
@@ -141,8 +143,41 @@ impl Policy {
     }
 }
 
+/// The request of `coffer rotate`, until the operator has accepted or rejected it.
+pub(crate) struct Request<'a> {
+    /// What an emergency names, or "".
+    revoked: &'a str,
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn of(owner: &'a ExternalSecret) -> Option<Self> {
+        owner.annotations.get(ROTATE).map(|revoked| Self { revoked })
+    }
+
+    /// The patch of the annotations that turns rotation on, replaces any earlier emergency and causes a refresh.
+    pub(crate) fn accepted(&self, now: Timestamp) -> Json {
+        let revoked = Some(self.revoked).filter(|it| !it.is_empty());
+        json!({ROTATE: null, RETIRE: WHEN_UNUSED, REVOKE: revoked, FORCE_SYNC: rfc3339_micro(now)})
+    }
+
+    /// The patch of the annotations that only removes the request.
+    pub(crate) fn rejected(&self) -> Json {
+        json!({ROTATE: null})
+    }
+}
+
+/// Whether `owner` has `coffer.dev/retire`, with any value.
+pub(crate) fn is_annotated(owner: &ExternalSecret) -> bool {
+    owner.annotations.contains_key(RETIRE)
+}
+
+/// Whether a generator of `owner` has another address now than when it issued a credential.
+pub(crate) fn has_moved(view: &View, owner: &ExternalSecret, spec: &Spec) -> bool {
+    spec.has_generators() && owns_any(view, owner, |it| it.survey.has_moved)
+}
+
 /// Whether the cache has such a credential of `owner`.
-pub(crate) fn owns_any(view: &View, owner: &ExternalSecret, is_such: impl Fn(&Record) -> bool) -> bool {
+fn owns_any(view: &View, owner: &ExternalSecret, is_such: impl Fn(&Record) -> bool) -> bool {
     let is_own = |record: &Record| is_such(record) && record.owner_uid() == owner.uid && !record.is_copy;
     !view.caches.generator_states.select(&owner.key.namespace, |_, it| is_own(it).then_some(())).is_empty()
 }

@@ -182,7 +182,9 @@ fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
     SurveyFailure {
         since: known.as_ref().map_or(stored.shared.clock.now().as_second(), |it| it.since),
         is_outage,
-        message: known.filter(|_| keeps_message).map_or_else(|| shortened(&error.to_string()), |it| it.message),
+        message: known
+            .filter(|_| keeps_message)
+            .map_or_else(|| shortened(&error.to_string()), |it| it.message),
     }
 }
 

@@ -1,4 +1,4 @@
 //! What `coffer rotate` puts into its requests. The command reads the objects, and these types interpret them.
 
 pub use super::ledger::leftovers::SurveyedLeftover;
-pub use super::plan::scope::{NotRevocable, Scope};
+pub use super::plan::scope::{NotRestorable, NotRevocable, Scope};

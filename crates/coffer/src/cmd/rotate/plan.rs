@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::annotations;
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::refresh::Record;
-use coffer_model::annotations::rotation::{self, Fate, Generation, RETIRE, Rotation, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{self, Generation, RETIRE, Rotation, WHEN_UNUSED};
 use coffer_model::eso::Condition;
 use coffer_model::secret::SecretMap;
-use coffer_operator::rotation_requests::Scope;
+use coffer_operator::rotation_requests::{NotRestorable, Scope};
 use coffer_operator::rotation_status::unrevocable_sources;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_trace::text::printable;
 use coffer_trace::{Verdict, gather};
-use coffer_types::time::{Clock as _, Timestamp};
+use coffer_types::time::Clock as _;
 use serde::Serialize;
 
 use super::subject::Subject;
@@ -144,34 +144,24 @@ impl Plan {
             )
             .next(format!("annotate it with {RETIRE}={WHEN_UNUSED} first")));
         }
-        let status = format!("see: {}", subject.rotate("--status"));
-        let restored = choose(record, wanted, subject.clock.now()).map_err(|refusal| match refusal {
-            Refusal::NoneLeft if record.synced != subject.object.status.synced => {
-                Failure::problem("the operator has not recorded the last refresh yet").next("repeat the command")
-            }
-            Refusal::NoneLeft => Failure::problem(
-                "no earlier value can be restored: each has failed, has expired or was retired",
-            )
-            .next(status),
-            Refusal::Unavailable(number) => {
-                Failure::problem(format!("generation {number} is no earlier value that can be restored")).next(status)
-            }
-            Refusal::Ambiguous { latest, older } => Failure::problem(format!(
-                "generation {latest} was replaced before every workload had worked with it, and generation {older} may no longer be valid"
-            ))
-            .next(format!("choose one with: {}", subject.rotate("--undo --wait --to-generation NUMBER"))),
-        })?;
-        let others = record.generations.iter().filter(|it| matches!(it.fate, Fate::Current | Fate::Kept));
+        let (restored, Scope { revokes, .. }) =
+            Scope::of_undo(record, wanted, subject.clock.now()).map_err(|why| match why {
+                NotRestorable::NoneLeft if record.synced != subject.object.status.synced => {
+                    Failure::problem("the operator has not recorded the last refresh yet")
+                        .next("repeat the command")
+                }
+                NotRestorable::Ambiguous { .. } => Failure::problem(why).next(format!(
+                    "choose one with: {}",
+                    subject.rotate("--undo --wait --to-generation NUMBER")
+                )),
+                _ => Failure::problem(why).next(format!("see: {}", subject.rotate("--status"))),
+            })?;
         Ok(Self {
             target: record.target.clone(),
             reads_stores: subject.object.spec.as_deref().is_ok_and(|spec| spec.reads_stores()),
             restores: Some(restored.number),
             has_other_spec: has_other_spec(&subject.object, restored),
-            revokes: others
-                .flat_map(|it| &it.states)
-                .filter(|it| !restored.states.contains(it))
-                .cloned()
-                .collect(),
+            revokes,
             ..Self::default()
         })
     }
@@ -240,51 +230,4 @@ fn has_other_spec(object: &ExternalSecret, generation: &Generation) -> bool {
 
 fn is_annotated(object: &ExternalSecret) -> bool {
     object.annotations.get(RETIRE).is_some_and(|value| value == WHEN_UNUSED)
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Refusal {
-    NoneLeft,
-    Unavailable(u64),
-    Ambiguous { latest: u64, older: u64 },
-}
-
-/// The generation that an undo restores.
-fn choose(record: &Rotation, wanted: Option<u64>, now: Timestamp) -> Result<&Generation, Refusal> {
-    let mut restorable = record.previous().iter().rev().filter(|it| it.is_restorable(now));
-    if let Some(number) = wanted {
-        return restorable.find(|it| it.number == number).ok_or(Refusal::Unavailable(number));
-    }
-    let chosen = record.undoable(now).ok_or(Refusal::NoneLeft)?;
-    match restorable.find(|it| chosen.interrupted && !it.interrupted) {
-        Some(older) => Err(Refusal::Ambiguous { latest: chosen.number, older: older.number }),
-        None => Ok(chosen),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_person_chooses_between_an_untried_value_and_an_older_one_of_a_store() {
-        for (interrupted, states, wanted, expected) in [
-            (false, vec![], None, Ok(2)),
-            (true, vec![], None, Err(Refusal::Ambiguous { latest: 2, older: 1 })),
-            (true, vec!["lease"], None, Ok(1)),
-            (true, vec![], Some(1), Ok(1)),
-            (true, vec![], Some(2), Ok(2)),
-            (true, vec![], Some(3), Err(Refusal::Unavailable(3))),
-        ] {
-            let record = json!({"generations": [
-                {"number": 1, "fate": "kept", "states": states},
-                {"number": 2, "fate": "kept", "interrupted": interrupted},
-                {"number": 3},
-            ]});
-            let record = serde_json::from_value(record).unwrap();
-            assert_eq!(choose(&record, wanted, Timestamp::UNIX_EPOCH).map(|it| it.number), expected);
-        }
-    }
 }

@@ -22,6 +22,13 @@ fn the_monitor_is_off_by_default_and_alone_can_only_list_and_watch() {
     }
 }
 
+#[test]
+fn the_monitor_gets_the_flags_that_limit_what_it_reads() {
+    let objects = render(&format!("{ALONE} --set=monitor.scopedNamespace=team,monitor.metadataOnly=true"));
+    let flags = arguments(find(&objects, "Deployment", "coffer-monitor"));
+    assert!(flags.contains(&"--namespace=team") && flags.contains(&"--metadata-only"), "{flags:?}");
+}
+
 /// Starts the container of a release as its ServiceAccount, and waits until it is ready.
 fn install(server: &KubeApiserver, flags: &str) -> (Process, u16, tempfile::TempDir) {
     let manifests = succeeds(template(&format!("{ALONE} {flags}")));

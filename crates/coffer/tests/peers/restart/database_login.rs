@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 
 #[test]
 fn two_logins_take_turns_and_no_other_is_changed() {
-    run("database_login.py", &["postgres", "turns", "tenants"]);
+    run("database_login.py", &["postgres", "turns", "tenants", "rights"]);
 }
 
 #[test]

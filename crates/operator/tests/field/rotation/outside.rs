@@ -51,6 +51,8 @@ pub(crate) enum Mistake {
     LosesSavedValues,
     IgnoresPodsOfDeletedSecret,
     HidesAbandonment,
+    LosesFailedSurveys,
+    LosesRotations,
 }
 
 /// Its times are monotonic, because the server has its own clock.
@@ -203,6 +205,14 @@ impl Services {
                 return Fault::Swallow;
             }
             Some(Mistake::LosesSavedValues) if body["data"]["v1.json"].is_string() => return Fault::Swallow,
+            Some(Mistake::LosesFailedSurveys)
+                if body["metadata"]["annotations"]["coffer.dev/survey"].is_string() =>
+            {
+                return Fault::Swallow;
+            }
+            Some(Mistake::LosesRotations) if place.0 == "rotations" && *method != Method::GET => {
+                return Fault::Reject(403);
+            }
             Some(Mistake::ForgetsEarlierValues) if is_companion => {
                 let current = encode(&self.delivered().unwrap_or_default());
                 let is_kept = |key: &str, value: &Json| !key.ends_with("token") || *value == current;

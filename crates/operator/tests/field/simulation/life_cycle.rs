@@ -1,16 +1,17 @@
 //! Two clusters share one server, among deletions in any order, restores, kills, outages and revocations that have no
 //! effect. The server is the oracle for the six invariants of a credential, whose numbers start the violations.
 //!
-//! Further events restore the server, change the source to a store with the same value, remove the annotations and
-//! reject the administrator. A violation that starts with "status" is about what the Rotation says.
+//! Further events restore the server, change the source to a store with the same value, remove the annotations, reject
+//! the administrator, and request an emergency whatever the manifest says. A violation that starts with "status" is about what the Rotation says.
 //!
 //! The clusters take turns, and pass the server's leases to each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::credentials::NOTE;
-use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, Stage, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{Fate, Generation, RETIRE, ROTATE, Stage, WHEN_UNUSED};
 use coffer_model::rotation_status::Question;
+use coffer_operator::rotation_requests::NotRevocable;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
@@ -41,6 +42,7 @@ struct Counts {
     revoked_again: u64,
     same_values: u64,
     removed_annotations: u64,
+    emergencies: u64,
     statuses: u64,
     ready_after_survey: u64,
 }
@@ -130,6 +132,18 @@ impl Cluster {
             && self.site.world.api.all(STATES).iter().any(|it| it["spec"]["state"] == lease)
     }
 
+    /// Whether `owner` has a credential that was issued under the annotation, in a namespace that accepts new objects.
+    fn needs_rotation(&self, owner: &ExternalSecret) -> bool {
+        let api = &self.site.world.api;
+        let is_rotated = |state: &Json| {
+            let metadata = &state["metadata"];
+            metadata["ownerReferences"][0]["uid"] == owner.uid.as_str()
+                && metadata["annotations"][NOTE].as_str().unwrap().contains("traced")
+        };
+        let namespace = api.get("namespaces", "", "ns").unwrap_or_default();
+        namespace["metadata"]["deletionTimestamp"].is_null() && api.all(STATES).iter().any(is_rotated)
+    }
+
     fn has_reported(&self, lease: usize) -> bool {
         let report = format!("the Token {lease} of namespace");
         self.site.world.api.all("events").iter().any(|it| it["message"].as_str().unwrap().contains(&report))
@@ -175,6 +189,8 @@ struct Run<'a> {
     further: Option<SeededRandom>,
     /// The leases that a restore of the server has made valid again.
     revived: BTreeSet<usize>,
+    /// Whether a credential may have been issued without the annotation.
+    has_removed_annotations: bool,
     counts: &'a mut Counts,
     history: Vec<String>,
 }
@@ -194,6 +210,7 @@ fn run(
         random: SeededRandom::new(seed),
         further: has_further_events.then(|| SeededRandom::new(seed ^ 0x5eed)),
         revived: BTreeSet::new(),
+        has_removed_annotations: false,
         counts,
         history: Vec::new(),
     };
@@ -317,7 +334,7 @@ impl Run<'_> {
                 "no annotations",
                 "administrator",
                 "revert",
-                "",
+                "command's emergency",
                 "",
                 "",
                 "",
@@ -350,7 +367,14 @@ impl Run<'_> {
             }
             "no annotations" if exists => {
                 site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
+                self.has_removed_annotations = true;
                 self.counts.removed_annotations += 1;
+            }
+            "command's emergency" if exists && let Ok(scope) = site.emergency_scope() => {
+                let leases = scope.revokes.iter().filter_map(|name| self.here.recorded.get(name));
+                site.outside().leaked.extend(leases.map(|lease| value(*lease)));
+                site.annotate(ROTATE, Vec::from_iter(scope.revokes).join(",").into());
+                self.counts.emergencies += 1;
             }
             "administrator" => site.outside().rejects_administrator = true,
             "revert" => self.here.revert(),
@@ -467,7 +491,8 @@ impl Run<'_> {
                 let lease = usize::try_from(state["spec"]["state"].as_u64().unwrap()).unwrap();
                 self.here.recorded.insert(state["metadata"]["name"].as_str().unwrap().to_owned(), lease);
                 // What is issued without the annotation is retired without a look at its pods.
-                if !state["metadata"]["annotations"][NOTE].as_str().unwrap().contains("traced") {
+                let note = state["metadata"]["annotations"][NOTE].as_str().unwrap();
+                if self.has_removed_annotations && !note.contains("traced") {
                     self.here.site.outside().leaked.insert(value(lease));
                 }
             }
@@ -496,7 +521,13 @@ impl Run<'_> {
         let site = &self.here.site;
         let object = site.world.api.get(ES, "ns", NAME).and_then(|it| ExternalSecret::parse(&it));
         let shown = site.condition();
-        let Some(object) = object.filter(|it| !it.deleting && !shown.is_empty()) else { return Ok(()) };
+        let Some(object) = object.filter(|it| !it.deleting) else { return Ok(()) };
+        if shown.is_empty() {
+            return match self.here.needs_rotation(&object) {
+                true => Err("status: a rotated credential is valid, and no Rotation shows it".to_owned()),
+                false => Ok(()),
+            };
+        }
         let record = site.record();
         let status = coffer_operator::rotation_status::of(&object, &record, site.world.clock.now());
         let is_ready = shown.starts_with("Ready");
@@ -516,6 +547,9 @@ impl Run<'_> {
                 "status: {shown}, but the command has {:?} and the metric {is_stuck}",
                 status.reason
             ));
+        }
+        if is_ready && site.emergency_scope() == Err(NotRevocable::LostRecord) {
+            return Err("status: Ready although the command would reject an emergency".to_owned());
         }
         self.counts.statuses += 1;
 
@@ -611,8 +645,20 @@ fn no_seed_breaks_an_invariant() {
     let failures = Vec::from_iter((first..first + seeds).filter_map(failure));
     assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
 
-    let rarest = total.kills.min(total.namespaces).min(total.restores).min(total.revoked);
-    assert!(seeds < 8 || seeds <= 4 * rarest, "{total:?}");
+    // Runs that lack one of these events or checks would show nothing about it.
+    let covered = [
+        total.kills,
+        total.namespaces,
+        total.restores,
+        total.revoked,
+        total.same_values,
+        total.removed_annotations,
+        total.emergencies,
+        total.statuses,
+        total.ready_after_survey,
+    ];
+    assert!(seeds < 8 || covered.iter().all(|count| seeds <= 4 * count), "{total:?}");
+    assert!(seeds < 100 || 0 < total.revoked_again, "{total:?}");
     #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
     {
         println!("{seeds} runs: {total:?}");
@@ -634,9 +680,12 @@ fn planted_mistakes_are_caught() {
         (Mistake::TrustsRestoredRecords, 0, "4: "),
         (Mistake::HidesAbandonment, 2, "4: "),
         (Mistake::LosesSavedValues, 2, "6: "),
+        (Mistake::LosesFailedSurveys, 30, "status: Ready although the administrator"),
+        (Mistake::LosesRotations, 0, "status: a rotated credential"),
     ] {
+        let has_further_events = expected.starts_with("status");
         let catches = |seed: &u64| {
-            run(*seed, Some(mistake), false, &mut Counts::default())
+            run(*seed, Some(mistake), has_further_events, &mut Counts::default())
                 .is_err_and(|found| found.starts_with(expected))
         };
         let seed = (first..first + 100).find(catches);

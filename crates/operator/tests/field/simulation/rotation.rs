@@ -382,7 +382,7 @@ fn planted_mistakes_are_caught() {
         (Mistake::LosesRetirement, 0, "did not finish"),
         (Mistake::MisreadsLifetime, 0, "a loop of"),
         (Mistake::TakesRejectionForLogin, 3, "without a login"),
-        (Mistake::TrustsRevocation, 3, "were left behind"),
+        (Mistake::TrustsRevocation, 11, "were left behind"),
     ] {
         let catches = |seed: &u64| {
             run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))

@@ -69,8 +69,18 @@ pub(crate) struct Suite(Command);
 impl Suite {
     /// Builds the binary `folder/target`. A filter that selects no test is an error.
     pub(crate) fn new(name: &str, filters: &[&str]) -> anyhow::Result<Self> {
+        Self::optimized(name, filters, &[])
+    }
+
+    /// Like [`Self::new`], for tests that spend more time in these packages than it takes to optimize them.
+    pub(crate) fn optimized(name: &str, filters: &[&str], packages: &[&str]) -> anyhow::Result<Self> {
         let (_, target) = name.split_once('/').context("expected folder/target")?;
-        let binaries = build(Build::Full, &["--test", target])?;
+        let settings = Vec::from_iter(
+            packages.iter().map(|it| format!("--config=profile.dev.package.{it}.opt-level=2")),
+        );
+        let mut arguments = vec!["--test", target];
+        arguments.extend(settings.iter().map(String::as_str));
+        let binaries = build(Build::Full, &arguments)?;
         let binary = binaries.iter().find(|binary| binary.name == name);
         let binary = binary.with_context(|| format!("there is no test binary {name}"))?;
         let tests = binary.tests()?;

@@ -190,7 +190,8 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
 
 /// The operator's controllers among foreign objects, edits, rejected writes, outages and kills.
 pub(crate) fn simulation(seeds: u32) -> anyhow::Result<()> {
-    Suite::new("operator/field", &["simulation::"])?.env("COFFER_SEEDS", seeds).run()
+    let packages = ["coffer-model", "coffer-operator", "coffer-resolver", "coffer-runtime", "kube-client"];
+    Suite::optimized("operator/field", &["simulation::"], &packages)?.env("COFFER_SEEDS", seeds).run()
 }
 
 fn new_seed() -> u64 {

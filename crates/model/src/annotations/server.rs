@@ -47,7 +47,7 @@ impl std::fmt::Display for EmergencyObstacle {
             Self::LostRecord(name) => write!(
                 formatter,
                 "GeneratorState {name} is missing or was restored, so Coffer cannot revoke the present credential. \
-                 Rotate without --emergency to get one that it can revoke"
+                 Rotate without --emergency, and revoke the old value at its source if it still works"
             ),
         }
     }

@@ -16,7 +16,7 @@ impl Controller {
         let is_covered = self.shared.rotations_in(&object.key.namespace).is_some();
         let annotations = match is_covered {
             true => request.accepted(self.shared.clock.now()),
-            false => request.rejected(),
+            false => Request::rejected(),
         };
         let patch =
             json!({"metadata": {"resourceVersion": object.resource_version, "annotations": annotations}});

@@ -194,7 +194,7 @@ fn impossible_emergency(subject: &Subject, record: &Rotation) -> Option<Failure>
         .as_ref()
         .filter(|_| status.answer(Question::EmergencyPossible) == Some(false))?;
     Some(
-        Failure::problem(printable(&format!("at the last survey, no emergency could run: {obstacle}")))
+        Failure::problem(printable(&format!("no emergency could run: {obstacle}")))
             .next(format!("see: {}", subject.rotate("--status"))),
     )
 }

@@ -161,7 +161,7 @@ impl<'a> Request<'a> {
     }
 
     /// The patch of the annotations that only removes the request.
-    pub(crate) fn rejected(&self) -> Json {
+    pub(crate) fn rejected() -> Json {
         json!({ROTATE: null})
     }
 }

@@ -173,8 +173,8 @@ fn until_next(stored: &StoredState<'_>) -> Duration {
     schedule::until_phase(&key, interval, stored.shared.clock.now())
 }
 
-/// A survey that a refresh has requested keeps the known message. A message with a request ID would otherwise change the
-/// rotation's record, and so cause the next refresh and the next survey.
+/// A scheduled survey shows its own error. One that a refresh has requested on a full server keeps the known message,
+/// because a message with a request ID would change the rotation's record, and so cause the next refresh and survey.
 fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
     let is_outage = matches!(error, ProviderError::Retryable(_));
     let known = stored.record.survey.failure.clone().filter(|it| it.is_outage == is_outage);

@@ -77,7 +77,7 @@ async fn a_credential_that_a_store_delivers_needs_its_administrator_but_no_gener
 }
 
 #[tokio::test]
-async fn a_lost_record_rules_out_an_emergency_until_the_next_rotation() {
+async fn a_lost_record_rules_out_an_emergency() {
     let mut site = Site::surveyed(leased("24h")).await;
     let name = site.record().current().unwrap().states[0].clone();
     site.world.api.delete_object(STATES, "ns", &name);
@@ -92,6 +92,10 @@ async fn a_lost_record_rules_out_an_emergency_until_the_next_rotation() {
     site.rotate_and_pass(100).await;
     assert!(site.emergency_scope().is_ok());
     assert_eq!((site.live(), &*site.condition()), (vec![1, 2], "Stalled RevocationUnconfirmed"));
+
+    site.outside().leases[0].is_revoked = true;
+    site.rotate_and_pass(100).await;
+    assert_eq!((site.live(), &*site.condition()), (vec![3], ROTATED));
 }
 
 #[tokio::test]

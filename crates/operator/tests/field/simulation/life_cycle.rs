@@ -2,7 +2,8 @@
 //! effect. The server is the oracle for the six invariants of a credential, whose numbers start the violations.
 //!
 //! Further events restore the server, change the source to a store with the same value, remove the annotations, reject
-//! the administrator, and request an emergency whatever the manifest says. A violation that starts with "status" is about what the Rotation says.
+//! the administrator, and request an emergency whatever the manifest says.
+//! A violation that starts with "status" is about what the Rotation says.
 //!
 //! The clusters take turns, and pass the server's leases to each other.
 

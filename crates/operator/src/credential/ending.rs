@@ -221,5 +221,10 @@ impl Ending<'_> {
 
 /// Lets the record go while the credential may be valid. That fails if a deadline was set since the state was read.
 async fn abandon(stored: &StoredState<'_>, why: &str) -> Result<Outcome, ApiError> {
-    stored.set_finalizer(false).await.inspect(|_| report::events::abandoned(stored, why))
+    report::events::abandonment(stored, why).await;
+    let outcome = stored.set_finalizer(false).await?;
+    if !stored.record.is_copy {
+        stored.shared.metrics.rotations.abandoned(stored.shared.clock.now());
+    }
+    Ok(outcome)
 }

@@ -3,11 +3,13 @@
 use coffer_model::annotations::history::Entry;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{Rotation, Stage};
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{EVENTS, ObjectKey};
 use coffer_runtime::events::{Reference, Severity};
+use coffer_types::time::rfc3339;
+use serde::de::IgnoredAny;
+use serde_json::json;
 
-use crate::api::object;
-use crate::context::shared::Shared;
+use crate::context::shared::{EVENT_SOURCE, Shared};
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::GENERATOR_STATES;
 use crate::credential::ledger::stored::StoredState;
@@ -69,8 +71,11 @@ pub(crate) fn revocation_waits(shared: &Shared, owner: &Reference, state: &str, 
     shared.recorder.record(owner, Severity::Normal, "RevocationWaits", &message);
 }
 
-/// Reports that a record has gone while its credential may be valid.
-pub(crate) fn abandoned(stored: &StoredState<'_>, why: &str) {
+/// Reports that a record is about to go while its credential may be valid.
+///
+/// Nothing else will name that credential, so the event does not wait in the recorder's queue, which a kill would lose.
+/// A rejected event blocks nothing, because the log has the same facts.
+pub(crate) async fn abandonment(stored: &StoredState<'_>, why: &str) {
     let StoredState { shared, key, spec, .. } = stored;
     let kind = spec.resource["kind"].as_str().unwrap_or_default();
     let id = &spec.state;
@@ -79,12 +84,35 @@ pub(crate) fn abandoned(stored: &StoredState<'_>, why: &str) {
         tracing::warn!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it only if its original record is lost");
     } else {
         tracing::error!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it by hand once nothing uses it");
-        shared.metrics.rotations.abandoned(shared.clock.now());
     }
 
-    // A namespace that is being deleted accepts no event.
-    let place = ObjectKey::new(&shared.settings.own_namespace, &key.name);
-    let message = format!("the {kind} {id} of namespace {} may stay valid: {why}", key.namespace);
-    let about = object::reference(&GENERATOR_STATES, &place, &stored.record.uid);
-    shared.recorder.record(&about, Severity::Warning, "CredentialAbandoned", message);
+    // A namespace that is being deleted accepts no event. With the UID in its name, a repeated attempt adds no second one.
+    let uid = &stored.record.uid;
+    let event_key = ObjectKey::new(&shared.settings.own_namespace, format!("{:.200}.{uid}", key.name));
+    let now = rfc3339(shared.clock.now());
+    let event = json!({
+        "apiVersion": "v1",
+        "kind": EVENTS.kind,
+        "metadata": {"name": event_key.name, "namespace": event_key.namespace},
+        "involvedObject": {
+            "apiVersion": GENERATOR_STATES.api_version(),
+            "kind": GENERATOR_STATES.kind,
+            "namespace": event_key.namespace,
+            "name": key.name,
+            "uid": uid,
+        },
+        "reason": "CredentialAbandoned",
+        "message": format!("the {kind} {id} of namespace {} may stay valid: {why}", key.namespace),
+        "type": "Warning",
+        "source": {"component": EVENT_SOURCE},
+        "reportingComponent": EVENT_SOURCE,
+        "firstTimestamp": now,
+        "lastTimestamp": now,
+        "count": 1,
+    });
+    if let Err(error) = shared.api.create::<IgnoredAny>(&EVENTS, &event_key, "", &event, "").await
+        && !error.is_already_exists()
+    {
+        tracing::warn!(state = %key, code = error.code, "cannot create the event CredentialAbandoned");
+    }
 }

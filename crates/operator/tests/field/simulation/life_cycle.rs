@@ -672,6 +672,11 @@ fn an_interrupted_issue_on_a_lying_server_is_reported() {
 }
 
 #[test]
+fn a_kill_while_a_credential_is_abandoned_loses_no_report() {
+    assert_eq!(run(1686, None, true, &mut Counts::default()), Ok(()));
+}
+
+#[test]
 fn planted_mistakes_are_caught() {
     // Each search starts at a seed that is known to catch its mistake.
     for (mistake, first, expected) in [

@@ -113,6 +113,8 @@ pub(crate) struct Outside {
     pub(crate) has_copy_with_stale_pods: bool,
     /// The values of emergencies.
     pub(crate) leaked: BTreeSet<String>,
+    /// Those of them that an emergency may revoke although the target has them.
+    pub(crate) unrecognizable: BTreeSet<String>,
     /// Whether its server lists its credentials.
     pub(crate) lists: bool,
     pub(crate) has_two_slots: bool,
@@ -461,7 +463,9 @@ impl Generator for Services {
         let revoke = |outside: &mut Outside, now: Duration| {
             let id = index(lease) + 1;
             let holder = outside.holder(&value(id)).filter(|_| !outside.leaked.contains(&value(id)));
-            let holder = holder.or((self.delivered() == Some(value(id))).then_some("the target"));
+            let is_delivered =
+                self.delivered() == Some(value(id)) && !outside.unrecognizable.contains(&value(id));
+            let holder = holder.or(is_delivered.then_some("the target"));
             if let Some(holder) = holder.filter(|_| outside.live(now).contains(&id)) {
                 outside.violations.push(format!("lease {id} was revoked while {holder} held it"));
             }

@@ -145,6 +145,17 @@ impl Cluster {
         namespace["metadata"]["deletionTimestamp"].is_null() && api.all(STATES).iter().any(is_rotated)
     }
 
+    /// Whether the token of the GeneratorState `name` was issued without the annotation, so that its value is not saved,
+    /// and a store has replaced its generator since. An emergency revokes it, whatever that store has.
+    fn is_unrecognizable(&self, name: &str) -> bool {
+        let api = &self.site.world.api;
+        let Some(state) = api.get(STATES, "ns", name) else { return false };
+        let is_rotated = state["metadata"]["annotations"][NOTE].as_str().unwrap().contains("traced");
+        let is_saved = api.get(SECRETS, "ns", &format!("{name}.credential")).is_some();
+        let reads_store = api.get(ES, "ns", NAME).unwrap()["spec"]["dataFrom"].is_null();
+        reads_store && !is_rotated && !is_saved
+    }
+
     fn has_reported(&self, lease: usize) -> bool {
         let report = format!("the Token {lease} of namespace");
         self.site.world.api.all("events").iter().any(|it| it["message"].as_str().unwrap().contains(&report))
@@ -374,6 +385,9 @@ impl Run<'_> {
             "command's emergency" if exists && let Ok(scope) = site.emergency_scope() => {
                 let leases = scope.revokes.iter().filter_map(|name| self.here.recorded.get(name));
                 site.outside().leaked.extend(leases.map(|lease| value(*lease)));
+                let unrecognizable = scope.revokes.iter().filter(|name| self.here.is_unrecognizable(name));
+                let values = Vec::from_iter(unrecognizable.map(|name| value(self.here.recorded[name])));
+                site.outside().unrecognizable.extend(values);
                 site.annotate(ROTATE, Vec::from_iter(scope.revokes).join(",").into());
                 self.counts.emergencies += 1;
             }

@@ -31,7 +31,7 @@ var listCases = []string{
 	`[[1, 2], [3, 4]].flatten()`, `[[1, [2]], [3, [4, [5]]]].flatten(2)`, `[].flatten()`, `[[], [[]]].flatten()`, `dyn([1, [2, [3]]]).flatten()`, `[[1]].flatten(-1)`, `[1, [2]].flatten(0)`, `[dyn(1), dyn([2, [3, [4]]])].flatten(10)`, `[1, 2].flatten()`, `dyn([1, 2]).flatten()`,
 	`[1, 2, 2, 3, 1].distinct()`, `['a', 'a'].distinct()`, `[].distinct()`, `[dyn(1), dyn(1.0), dyn(1u), dyn('1')].distinct()`, `[[1], [1]].distinct()`, `[b'a', b'a'].distinct()`,
 	`[1, 2, 3].reverse()`, `[].reverse()`, `['a', 'b'].reverse()`,
-	`[3, 1, 2].sort()`, `['b', 'a', 'c'].sort()`, `[].sort()`, `[2.5, 1.5].sort()`, `[true, false].sort()`, `[b'b', b'a'].sort()`, `[duration('1m'), duration('1s')].sort()`, `[timestamp('2024-01-01T00:00:00Z'), timestamp('2023-01-01T00:00:00Z')].sort()`, `[2u, 1u].sort()`, `[dyn(1), dyn('a')].sort()`, `[[1], [2]].sort()`, `[{'a': 1}].sort()`, `dyn([3, 1]).sort()`, `[1, 2, 3, 5, 4].sort().reverse()`,
+	`[3, 1, 2].sort()`, `dyn({'a': 1}).sort()`, `dyn('a').sort()`, `dyn([[1]]).sort()`, `['b', 'a', 'c'].sort()`, `[].sort()`, `[2.5, 1.5].sort()`, `[true, false].sort()`, `[b'b', b'a'].sort()`, `[duration('1m'), duration('1s')].sort()`, `[timestamp('2024-01-01T00:00:00Z'), timestamp('2023-01-01T00:00:00Z')].sort()`, `[2u, 1u].sort()`, `[dyn(1), dyn('a')].sort()`, `[[1], [2]].sort()`, `[{'a': 1}].sort()`, `dyn([3, 1]).sort()`, `[1, 2, 3, 5, 4].sort().reverse()`,
 	`[3, 1, 2].sortBy(x, -x)`, `['bb', 'a', 'ccc'].sortBy(x, size(x))`, `[{'a': 2}, {'a': 1}].sortBy(x, x.a)`, `[].sortBy(x, x)`, `[1, 2].sortBy(x, [x])`, `[1, 2].map(x, x * 2).sortBy(x, -x)`, `lists.range(3).sortBy(x, -x)`, `{'a': [2, 1]}.a.sortBy(x, x)`, `1.sortBy(x, x)`, `(true ? [2, 1] : [1]).sortBy(x, x)`, `[dyn(1), dyn('a')].sortBy(x, x)`,
 	`lists.range(5)`, `lists.range(0)`, `lists.range(-1)`, `lists.range(3).map(x, x * x)`, `lists.range(10000000)`, `lists.range(1000001)`, `[1, 2, 3].first()`, `[1, 2, 3].last()`, `[].first()`,
 	`lists.range(1000).size()`, `lists.range(100).reverse().sort().distinct().slice(0, 10).sum()`,
@@ -46,6 +46,7 @@ var collectionCases = []string{
 	// Regular expressions.
 	`'abc 123'.find('[0-9]+')`, `'abc'.find('xyz')`, `'abc 123'.find('[0-9]*')`, `'123 abc 456'.findAll('[0-9]+')`, `'123 abc 456'.findAll('[0-9]+', 1)`, `'123 abc 456'.findAll('[0-9]+', 0)`, `'123 abc 456'.findAll('xyz')`, `'123 abc 456'.findAll('[0-9]*')`, `'aaa'.findAll('a', 2)`, `'aaa'.findAll('a', -5)`, `''.find('')`, `''.findAll('')`, `'日本語'.find('本.')`, `'日本'.findAll('')`, `'a,b;c'.findAll('[^,;]+')`, `dyn('abc').find(dyn('['))`, `'abc'.findAll('(b)(c)')`, `'x=1,y=2'.findAll('\\w=\\d')`, `'foo.bar'.find('\\.[a-z]+$')`, `'aXbX'.find('(?U)a.*X')`, `'aaa'.find('a*?')`, `'abcabc'.findAll('abc|b', 2)`,
 	`'abc'.find('b' + 'c')`, `['a', 'b'].all(x, x.matches('^[a-z]$'))`, `'a'.matches('a'.replace('a', '['))`, `'a'.find('a'.replace('a', '['))`,
+	`dyn([1]).find('a')`, `dyn([1]).findAll('a')`, `'a'.findAll('a', dyn('b'))`, `dyn([1]).find('a' + 'b')`, `dyn([1]).matches('a')`, `dyn([1]).matches('a' + 'b')`,
 	// Patches.
 	`jsonpatch.escapeKey('a/b')`,
 }

@@ -13,8 +13,12 @@ use crate::cel::{Case, Failures, answer};
 use crate::generate::{Generator, Tree};
 use crate::original::Original;
 
-/// How the oracle tells that upstream panicked where nothing catches it: maps with keys of bytes do that.
-const UNCAUGHT: &str = "panic: runtime error: hash of unhashable type types.Bytes";
+/// The end of upstream's panic at a map with a key of bytes, whether that is constant or built by the evaluation.
+const KEY_OF_BYTES: &str = "runtime error: hash of unhashable type types.Bytes";
+/// Upstream finds a list or a map among the keys of a map if it has the same address.
+const REPEATED_KEYS: [&str; 2] = ["insert failed: key [", "insert failed: key {"];
+/// How the oracle tells that upstream panicked where nothing catches it.
+const UNCAUGHT: &str = "panic: ";
 /// How upstream tells that the evaluation panicked.
 const PANIC: &str = "internal error: interface conversion: ";
 /// How many expressions every run compares.
@@ -65,8 +69,12 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
     counts.refused += has("refused");
     let given = answer(&case, libraries::kubernetes(), costs::KUBERNETES);
     let error = wanted["error"].as_str().unwrap_or_default();
-    if error == UNCAUGHT {
-        return given.refused.is_some().then(|| format!("{tree}\n  is refused, upstream panics"));
+    if error.ends_with(KEY_OF_BYTES) || REPEATED_KEYS.iter().any(|it| error.starts_with(it)) {
+        return given.refused.is_some().then(|| format!("{tree}\n  is refused, upstream compiles it"));
+    }
+    if error.starts_with(UNCAUGHT) {
+        // Its checker does so at an optional element of type `dyn` beside one of another type.
+        return given.refused.is_none().then(|| format!("{tree}\n  is compiled, upstream panics"));
     }
     if error.starts_with(PANIC) {
         // Upstream counts what sorting a list costs before it looks whether that is one.

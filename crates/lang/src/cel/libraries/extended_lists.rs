@@ -7,6 +7,7 @@ use crate::cel::equality::{among, compare};
 use crate::cel::error::Error;
 use crate::cel::estimate::{CallEstimate, CallSite, CostNode, LIST_CREATE, Range, STRING_TRAVERSAL};
 use crate::cel::functions::{Context, Function, Library, Overload};
+use crate::cel::standard::no_overload;
 use crate::cel::syntax::ast::{Expr, Kind};
 use crate::cel::syntax::macros::{Macro, MacroContext, MacroError, map};
 use crate::cel::types::Type;
@@ -110,6 +111,7 @@ fn sorting(element: Type) -> Overload {
     let id = format!("list_{}_sort", element.name());
     let texts = matches!(element, Type::String | Type::Bytes);
     let overload = Overload::member(id, [Type::list(element.clone())], Type::list(element), sort)
+        .unguarded()
         .cost(|arguments, _| self_compare_cost(&arguments[0]));
     if texts {
         overload.estimate(|site| Some(sort_estimate(site, site.target?, true)))
@@ -182,6 +184,9 @@ fn flat<'v>(context: &mut Context<'_>, list: &Value<'v>, depth: i64) -> Result<V
 }
 
 fn sort<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+    if !matches!(arguments[0], Value::List(_)) {
+        return Err(no_overload("sort", arguments));
+    }
     let list = arguments[0].as_list()?;
     sorted(context, list, list)
 }

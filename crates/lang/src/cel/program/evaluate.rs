@@ -397,6 +397,10 @@ fn invoke<'v>(call: &Call, context: &mut Context<'_>, values: &[Value<'v>]) -> R
 }
 
 fn no_such_overload(call: &Call, values: &[Value<'_>]) -> Error {
+    // Upstream replaces a call that has a constant pattern, and the replacement names no types.
+    if call.regex.is_some() {
+        return Error::no_such_overload();
+    }
     let types: Vec<String> = values.iter().map(|value| value.type_of().name().to_owned()).collect();
     Error::new(format!("no such overload: {}({})", call.function.name, types.join(", ")))
 }

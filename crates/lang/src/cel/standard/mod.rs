@@ -6,7 +6,7 @@ mod optional;
 mod text;
 mod times;
 
-pub(crate) use operators::{OfIntegers, of_integers};
+pub(crate) use operators::{OfIntegers, no_overload, of_integers};
 
 pub(crate) use self::conversions::seconds;
 use super::functions::Library;

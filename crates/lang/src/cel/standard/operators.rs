@@ -236,7 +236,7 @@ fn unsigned_overflow() -> Error {
 
 /// What upstream says of a first operand without the operator: text, timestamps and durations have methods,
 /// and are asked whether it is one.
-fn no_overload(name: &str, arguments: &[Value<'_>]) -> Error {
+pub(crate) fn no_overload(name: &str, arguments: &[Value<'_>]) -> Error {
     match arguments.first() {
         Some(Value::String(_) | Value::Timestamp(_) | Value::Duration(_)) => Error::no_such_overload(),
         _ => Error::new(format!("no such overload: {name}")),

@@ -94,8 +94,7 @@ fn of_non_zero<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value
         }
         Value::List(list) => list.is_empty(),
         Value::Map(map) => map.is_empty(),
-        Value::Optional(inner) => inner.is_none(),
-        Value::Object(_) | Value::Type(_) | Value::Opaque(_) => false,
+        Value::Optional(_) | Value::Object(_) | Value::Type(_) | Value::Opaque(_) => false,
     };
     Ok(if zero { Value::Optional(None) } else { Value::some(arguments[0].clone()) })
 }

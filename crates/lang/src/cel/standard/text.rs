@@ -41,7 +41,12 @@ fn starts_with<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value
 }
 
 fn matches<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let Value::String(text) = &arguments[0] else { return Err(Error::new("no such overload: matches")) };
+    let Value::String(text) = &arguments[0] else {
+        return Err(match context.prepared {
+            Some(_) => Error::no_such_overload(),
+            None => Error::new("no such overload: matches"),
+        });
+    };
     let pattern = arguments[1].as_text()?;
     Ok(Value::Bool(context.regex(pattern)?.is_match(text)))
 }

@@ -27,6 +27,7 @@ const WITHOUT_PROGRESS: &[&str] = &[
     "promises::progress_is_reported_on_request",
     "consistency::a_cache_that_differs_is_filled_anew",
     "consistency::a_cache_is_checked_when_its_watch_broke_and_by_the_clock",
+    "corrupt::a_value_whose_key_is_gone_is_answered_while_it_is_cached",
     "corrupt::unreadable_objects_are_served_once_their_key_is_there",
     "counting::each_request_to_the_engine_is_counted",
     "counting::list_metrics",

@@ -218,6 +218,7 @@ def rights(api: str, server: Server) -> None:
         before = sorted(server.enabled())
         team.configure(**absent)
         shows("EmergencyImpossible", '"absent" does not exist')
+        shows("EmergencyImpossible", f"{server.host}:{server.port}")
 
         server.query(revoke)
         team.configure(role=team.role, user=None)

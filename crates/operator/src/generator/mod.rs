@@ -104,6 +104,13 @@ impl Resolved {
         (!is_local(self.kind())).then(|| coffer_model::hash::text_hash(&self.resource.to_string()))
     }
 
+    /// Whether both would log in and act alike.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.resource == other.resource
+            && self.is_cluster_wide == other.is_cluster_wide
+            && self.shares_administrator == other.shares_administrator
+    }
+
     /// The context for its calls, given that of the namespace that uses it.
     pub(crate) fn context(&self, context: &ProviderContext) -> ProviderContext {
         let context = match self.is_cluster_wide {

@@ -117,6 +117,15 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(())
     }
 
+    /// See [`Generator::survey_and_check`]. `None` leaves the work to the two methods above.
+    async fn survey_and_check_server(
+        _spec: Self::Spec,
+        _state: &Json,
+        _context: &ProviderContext,
+    ) -> Result<Option<CheckedSurvey>> {
+        Ok(None)
+    }
+
     /// See [`Generator::original`].
     async fn find_original(
         _spec: Self::Spec,
@@ -172,6 +181,23 @@ pub struct ValidCredential {
     pub takes_last_slot: bool,
     /// Its [`Generated::state`].
     pub state: Json,
+}
+
+/// The result of [`Generator::survey_and_check`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct CheckedSurvey {
+    /// What [`Generator::survey`] would return.
+    pub others: Vec<ValidCredential>,
+    /// What [`Generator::check_issue`] would return.
+    pub check: Result<()>,
+}
+
+impl CheckedSurvey {
+    /// The results of both calls.
+    pub fn new(others: Vec<ValidCredential>, check: Result<()>) -> Self {
+        Self { others, check }
+    }
 }
 
 /// The result of [`Generator::prepare`].
@@ -395,6 +421,16 @@ pub trait Generator: Send + Sync {
         Ok(())
     }
 
+    /// [`Self::survey`] and then [`Self::check_issue`] with one login. `None` if they have to be called separately.
+    async fn survey_and_check(
+        &self,
+        _spec: &Json,
+        _state: &Json,
+        _context: &ProviderContext,
+    ) -> Result<Option<CheckedSurvey>> {
+        Ok(None)
+    }
+
     /// A valid credential that Coffer has not issued and may retire, if `target` has it. Its values occur literally there.
     async fn original(
         &self,
@@ -514,6 +550,15 @@ impl<B: GeneratorBackend> Generator for B {
 
     async fn check_issue(&self, spec: &Json, context: &ProviderContext) -> Result<()> {
         B::check_server(parse_spec(spec)?, context).await
+    }
+
+    async fn survey_and_check(
+        &self,
+        spec: &Json,
+        state: &Json,
+        context: &ProviderContext,
+    ) -> Result<Option<CheckedSurvey>> {
+        B::survey_and_check_server(parse_spec(spec)?, state, context).await
     }
 
     async fn original(

@@ -34,7 +34,8 @@ pub use diagnosis::{Cause, Diagnosis, Rejection};
 pub use error::ProviderError;
 pub(crate) use error::{Result, config, parse};
 pub use generator::{
-    Claim, Generated, Generator, GeneratorBackend, Issued, Lifetime, Prepared, Relation, ValidCredential,
+    CheckedSurvey, Claim, Generated, Generator, GeneratorBackend, Issued, Lifetime, Prepared, Relation,
+    ValidCredential,
 };
 pub use ownership::{Address, Destination, Found, Leftover, Receipt};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};

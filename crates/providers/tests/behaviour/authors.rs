@@ -178,6 +178,7 @@ async fn exercise(world: &World, author: Author, kind: &str, spec: &Json) -> (St
                 entry.generator.generate(spec, context).await.err(),
                 entry.generator.survey(spec, &state, context).await.err(),
                 entry.generator.check_issue(spec, context).await.err(),
+                entry.generator.survey_and_check(spec, &state, context).await.err(),
                 entry.generator.cleanup(spec, &state, context).await.err(),
             ];
             errors.into_iter().flatten().collect()

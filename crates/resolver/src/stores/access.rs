@@ -138,6 +138,11 @@ impl Recording {
         self.deleted.lock().is_some_and(|deleted| deleted == Deleted::Lost || denied)
     }
 
+    /// Whether an object that was read does not exist, even if a copy stood in for it.
+    pub fn has_missed_an_object(&self) -> bool {
+        *self.absent.lock()
+    }
+
     fn note(&self, namespace: &str, deleted: Deleted) {
         *self.absent.lock() = true;
         if self.cleans_up.as_deref() == Some(namespace) {
@@ -186,6 +191,7 @@ impl Access for Recording {
         let map: Option<ConfigMap> =
             self.credentials.api.get(&CONFIG_MAPS, &key).await.map_err(|error| error.to_string())?;
         let data = map.map(|map| map.data.unwrap_or_default());
+        *self.absent.lock() |= data.is_none();
         let data = data.or_else(|| self.saved(namespace)?.config_maps.get(name).cloned());
         data.ok_or_else(|| format!("configmaps {name:?} not found"))
             .inspect_err(|_| self.note(namespace, Deleted::Lost))

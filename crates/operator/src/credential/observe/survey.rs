@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::credentials::Leftover;
 use coffer_model::hash;
-use coffer_providers::contract::{ProviderError, Relation, ValidCredential};
+use coffer_providers::contract::{CheckedSurvey, ProviderError, Relation, ValidCredential};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -108,9 +108,11 @@ impl Surveys {
             account: hash::digest(&(&stored.key.namespace, by.digest())),
             attempt: hash::digest(&(&record.uid, digest)),
         };
-        let (leftovers, error) = match find(stored, &by, saved, login(&by)).await {
+        let issues_next = matches!(&next_issuer, Some(Ok(next)) if next.is_same(&by));
+        let (leftovers, error) = match find(stored, &by, issues_next, saved, login(&by)).await {
             Ok(None) => return Ok(None),
-            Ok(Some(leftovers)) => match next_issuer {
+            Ok(Some(Found { leftovers, check: Some(check) })) => (leftovers, check.err()),
+            Ok(Some(Found { leftovers, check: None })) => match next_issuer {
                 Some(Ok(next)) => (leftovers, check_issue(stored, &next, login(&next)).await.err()),
                 Some(Err(unresolved)) => (leftovers, Some(ProviderError::Config(unresolved.into()))),
                 None => (leftovers, None),
@@ -212,18 +214,35 @@ async fn check_issue(stored: &StoredState<'_>, by: &Resolved, login: LoginId) ->
     with_back_off(stored.shared, login, by.generator().check_issue(by.spec(), &by.context(&context))).await
 }
 
+struct Found {
+    leftovers: Vec<Leftover>,
+    /// What [`check_issue`] would return, if the same login has shown that.
+    check: Option<Result<(), ProviderError>>,
+}
+
 /// Logs in as a revocation would. `None` if the service cannot list its credentials.
 async fn find(
     stored: &StoredState<'_>,
     by: &Resolved,
+    issues_next: bool,
     saved: Option<&Saved>,
     login: LoginId,
-) -> Result<Option<Vec<Leftover>>, ProviderError> {
+) -> Result<Option<Found>, ProviderError> {
     let StoredState { shared, key, .. } = stored;
-    let (_, context) = stored.cleanup_context(saved);
+    let (recording, context) = stored.cleanup_context(saved);
     let context = by.context(&context);
     let survey = || by.generator().survey(by.spec(), &stored.spec.state, &context);
-    let Some(mut unknown) = with_back_off(shared, login, survey()).await? else { return Ok(None) };
+    let first = async {
+        if issues_next
+            && let Some(CheckedSurvey { others, check, .. }) =
+                by.generator().survey_and_check(by.spec(), &stored.spec.state, &context).await?
+        {
+            // An issue cannot use saved copies, so a check that has used one is repeated without them.
+            return Ok(Some((others, Some(check).filter(|_| !recording.has_missed_an_object()))));
+        }
+        Ok(survey().await?.map(|others| (others, None)))
+    };
+    let Some((mut unknown, check)) = with_back_off(shared, login, first).await? else { return Ok(None) };
 
     // A state is created before its credential is enabled, so the list that follows the survey lacks no new one.
     // A credential that has returned stays listed until the server no longer has it.
@@ -238,7 +257,7 @@ async fn find(
         let still_valid = survey().await?.unwrap_or_default();
         unknown.retain(|valid| still_valid.iter().any(|it| it.state == valid.state));
     }
-    Ok(Some(unknown.into_iter().map(leftover).collect()))
+    Ok(Some(Found { leftovers: unknown.into_iter().map(leftover).collect(), check }))
 }
 
 fn leftover(valid: ValidCredential) -> Leftover {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Sighting, StaleCopy};
 use coffer_providers::contract::{
-    Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError, Relation, SecretMap,
-    ValidCredential,
+    CheckedSurvey, Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError, Relation,
+    SecretMap, ValidCredential,
 };
 use coffer_providers::login::{Outcome, Sessions};
 use coffer_runtime::api::ObjectKey;
@@ -97,6 +97,8 @@ pub(crate) struct Outside {
     /// Whether a search finds a holder that needs a person.
     pub(crate) has_unchecked_holder: bool,
     pub(crate) rejects_companion: bool,
+    /// The status with which the API server rejects events.
+    pub(crate) rejects_events: Option<u16>,
     /// Whether it issues tokens, which have no term to renew.
     pub(crate) issues_tokens: bool,
     /// What its generator returns beside the token.
@@ -121,6 +123,8 @@ pub(crate) struct Outside {
     pub(crate) rejects_administrator: bool,
     /// For each survey, the lease that has made it, and the valid ones unless the administrator was rejected.
     pub(crate) surveys: Vec<(usize, Option<Vec<usize>>)>,
+    /// The logins that were made only to check whether the generator could issue.
+    pub(crate) separate_checks: usize,
     /// Whether every token gets the identifier of the first.
     pub(crate) repeats_identifier: bool,
     /// Whether a search says that the copy needs a person.
@@ -198,6 +202,9 @@ impl Services {
         if is_companion && outside.rejects_companion {
             return Fault::Reject(422);
         }
+        if let Some(code) = outside.rejects_events.filter(|_| place.0 == "events") {
+            return Fault::Reject(code);
+        }
         let namespace = || self.api.get("namespaces", "", &place.1).unwrap_or_default();
         if *method == Method::POST && namespace()["metadata"]["deletionTimestamp"].is_string() {
             return Fault::Reject(403);
@@ -258,6 +265,14 @@ impl Services {
         }
         match self.outside.lock().rejects_administrator {
             true => Err(ProviderError::Auth("wrong password".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    async fn could_issue(&self, spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
+        self.log_in(spec, context).await?;
+        match spec["role"] == WRONG {
+            true => Err(ProviderError::Config("no such role".to_owned())),
             false => Ok(()),
         }
     }
@@ -323,7 +338,7 @@ impl Generator for Services {
     }
 
     async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued, ProviderError> {
-        self.check_issue(spec, context).await?;
+        self.could_issue(spec, context).await?;
         let issue = |outside: &mut Outside, now: Duration| {
             let (ends, limit) = (now + outside.lifetime.0, now + outside.lifetime.1);
             let works = !outside.issues_bad_ones;
@@ -342,11 +357,8 @@ impl Generator for Services {
     }
 
     async fn check_issue(&self, spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
-        self.log_in(spec, context).await?;
-        match spec["role"] == WRONG {
-            true => Err(ProviderError::Config("no such role".to_owned())),
-            false => Ok(()),
-        }
+        self.outside.lock().separate_checks += 1;
+        self.could_issue(spec, context).await
     }
 
     async fn renew(
@@ -411,6 +423,16 @@ impl Generator for Services {
             .await?
             .map(Some)
             .ok_or_else(|| ProviderError::Auth("wrong password".to_owned()))
+    }
+
+    async fn survey_and_check(
+        &self,
+        spec: &Json,
+        lease: &Json,
+        context: &ProviderContext,
+    ) -> Result<Option<CheckedSurvey>, ProviderError> {
+        let Some(others) = self.survey(spec, lease, context).await? else { return Ok(None) };
+        Ok(Some(CheckedSurvey::new(others, self.could_issue(spec, context).await)))
     }
 
     fn identity_recipient(&self, spec: &Json, _: &Json) -> Option<String> {

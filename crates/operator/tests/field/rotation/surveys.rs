@@ -43,6 +43,15 @@ async fn a_rejected_administrator_is_stalled_and_not_locked_out() {
 }
 
 #[tokio::test]
+async fn a_survey_logs_in_once() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outside().surveys.clear();
+    site.pass(300).await;
+    let outside = site.outside();
+    assert_eq!((outside.surveys.len(), outside.separate_checks), (1, 0));
+}
+
+#[tokio::test]
 async fn an_edited_generator_is_stalled_only_if_it_cannot_issue() {
     let site = Site::surveyed(leased("24h")).await;
     for (role, expected) in [(WRONG, IMPOSSIBLE), ("other", ROTATED)] {

@@ -18,8 +18,8 @@ use self::spec::Spec;
 use self::user::Account;
 use super::issuing;
 use crate::contract::{
-    Cause, Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError, Relation, Result,
-    SecretMap, ValidCredential, config, parse,
+    Cause, CheckedSurvey, Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError,
+    Relation, Result, SecretMap, ValidCredential, config, parse,
 };
 use crate::login::sql::{Connection, Database};
 use crate::login::{Credential, Outcome, Sessions};
@@ -93,7 +93,12 @@ impl GeneratorBackend for DatabaseLogin {
     async fn choose(spec: Spec, claim: &Claim, context: &ProviderContext) -> Result<Prepared> {
         let spec = &spec;
         let username = match &spec.user {
-            None => administer(spec, context, |server| role::free_name(server, spec, context)).await?,
+            None => {
+                let work = |mut server: Box<dyn Connection>| async move {
+                    role::free_name(&mut *server, spec, context).await
+                };
+                administer(spec, context, work).await?
+            }
             Some(user) => {
                 let work = |server| async { Account::lock(server, spec, context).await?.occupants() };
                 if let Some(valid) = administer(spec, context, work).await? {
@@ -173,26 +178,51 @@ impl GeneratorBackend for DatabaseLogin {
         state: &Json,
         context: &ProviderContext,
     ) -> Result<Option<Vec<ValidCredential>>> {
-        let state = parse(state, "invalid state")?;
-        let work = |server| async {
+        let (spec, state) = (&spec, &parse(state, "invalid state")?);
+        let work = |mut server: Box<dyn Connection>| async move {
             match spec.user {
-                Some(_) => Account::lock(server, &spec, context).await?.survey(&state).await,
-                None => role::survey(server, &spec, &state, context).await,
+                Some(_) => Account::lock(server, spec, context).await?.survey(state).await,
+                None => role::survey(&mut *server, spec, state, context).await,
             }
         };
-        administer(&spec, context, work).await.map(Some)
+        administer(spec, context, work).await.map(Some)
     }
 
     async fn check_server(spec: Spec, context: &ProviderContext) -> Result<()> {
         let spec = &spec;
         let work = |mut server: Box<dyn Connection>| async move {
-            server.require_rights(&spec.role).await?;
             match spec.user {
-                Some(_) => Account::lock(server, spec, context).await?.occupants().map(drop),
-                None => role::free_name(server, spec, context).await.map(drop),
+                Some(_) => Account::lock(server, spec, context).await?.check_issue(spec).await,
+                None => role::check_issue(&mut *server, spec, context).await,
             }
         };
         administer(spec, context, work).await
+    }
+
+    async fn survey_and_check_server(
+        spec: Spec,
+        state: &Json,
+        context: &ProviderContext,
+    ) -> Result<Option<CheckedSurvey>> {
+        let (spec, state) = (&spec, &parse(state, "invalid state")?);
+        // The check comes last, because its failure can leave a transaction aborted.
+        let work = |mut server: Box<dyn Connection>| async move {
+            Ok(match spec.user {
+                Some(_) => {
+                    let mut account = Account::lock(server, spec, context).await?;
+                    (account.survey(state).await?, account.check_issue(spec).await)
+                }
+                None => {
+                    let others = role::survey(&mut *server, spec, state, context).await?;
+                    (others, role::check_issue(&mut *server, spec, context).await)
+                }
+            })
+        };
+        let (others, mut check) = administer(spec, context, work).await?;
+        if let Err(error) = check {
+            check = Err(error.context(&spec.database(context).await?.to_string()));
+        }
+        Ok(Some(CheckedSurvey::new(others, check)))
     }
 
     async fn find_original(

@@ -21,11 +21,21 @@ async fn read_logins<'a>(
 }
 
 pub(super) async fn free_name(
-    mut server: Box<dyn Connection>,
+    server: &mut dyn Connection,
     spec: &Spec,
     context: &ProviderContext,
 ) -> Result<String> {
-    read_logins(&mut *server, spec, context.namespace(None)?).await?.free_name()
+    read_logins(server, spec, context.namespace(None)?).await?.free_name()
+}
+
+/// Fails if no login could be enabled.
+pub(super) async fn check_issue(
+    server: &mut dyn Connection,
+    spec: &Spec,
+    context: &ProviderContext,
+) -> Result<()> {
+    server.require_rights(&spec.role).await?;
+    free_name(server, spec, context).await.map(drop)
 }
 
 /// Enables the login of `state`, and returns warnings.
@@ -119,7 +129,7 @@ pub(super) async fn disable(
 
 /// Extends the due time of the login of `state`, and returns the other enabled logins of the namespace.
 pub(super) async fn survey(
-    mut server: Box<dyn Connection>,
+    server: &mut dyn Connection,
     spec: &Spec,
     state: &State,
     context: &ProviderContext,
@@ -128,7 +138,7 @@ pub(super) async fn survey(
     let due = Some(logins::due(now));
 
     server.lock(&spec.role).await?;
-    let logins = read_logins(&mut *server, spec, context.namespace(None)?).await?;
+    let logins = read_logins(server, spec, context.namespace(None)?).await?;
     let enabled = logins.own().filter_map(|(mark, is_enabled)| is_enabled.then_some(mark));
     let (kept, others): (Vec<&Mark>, Vec<&Mark>) = enabled.partition(|mark| mark.state.id == state.id);
     if let Some(&mark) = kept.first().filter(|mark| mark.due != due) {

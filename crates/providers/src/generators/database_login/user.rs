@@ -62,6 +62,12 @@ impl<'a> Account<'a> {
         Ok(self.kept_at_issue().is_none().then(|| self.passwords.iter().map(|it| json!(it.state)).collect()))
     }
 
+    /// Fails if it could not get another password, even after one was released.
+    pub(super) async fn check_issue(&mut self, spec: &Spec) -> Result<()> {
+        self.server.require_rights(&spec.role).await?;
+        self.require_no_other_owner()
+    }
+
     pub(super) async fn add(mut self, state: &State, password: &str) -> Result<()> {
         self.require_no_other_owner()?;
         // On MySQL, repeating the statement would evict the password that is in use.
@@ -126,7 +132,7 @@ impl<'a> Account<'a> {
     }
 
     /// Extends the due time of the password of `state`, and returns the other one.
-    pub(super) async fn survey(mut self, state: &State) -> Result<Vec<ValidCredential>> {
+    pub(super) async fn survey(&mut self, state: &State) -> Result<Vec<ValidCredential>> {
         if self.mark.namespace != self.namespace {
             return Ok(Vec::new());
         }

@@ -57,7 +57,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::context::probes::Probes;
-use self::context::shared::{EVENT_SOURCE, Shared};
+use self::context::shared::Shared;
 use self::context::watches::Watches;
 use self::context::{metrics, shutdown, signer, standby};
 pub use self::credential::holders;
@@ -99,7 +99,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         Some(limit) => limit.apply(config.client.clone(), clock.clone(), stop.clone()),
         None => config.client.clone(),
     });
-    let (recorder, writer) = events::channel(EVENT_SOURCE, api.clone(), clock.clone());
+    let (recorder, writer) = events::channel("external-secrets", api.clone(), clock.clone());
     writer.export(&config.metrics);
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let health = options.health.clone().unwrap_or_default();

@@ -3,7 +3,7 @@
 //! A repeated event raises the count of the one before instead of making a new
 //! one; an object that is loud is cut off, as client-go does. Recording never
 //! waits and never fails the work that it tells about: events wait in a bounded
-//! backlog, and those that are dropped are counted.
+//! backlog, and those that are dropped are counted. Only [`Recorder::write_last_warning`] bypasses the backlog.
 //! Absent (thin): client-go's grouping of events that differ in the message only.
 
 mod backlog;
@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::backlog::Backlog;
-use crate::api::{Api, EVENTS, ObjectKey};
+use crate::api::{Api, ApiError, EVENTS, ObjectKey};
 use crate::metrics::{Family, Registry};
 
 /// How long waiting events are still written after a stop.
@@ -127,18 +127,40 @@ impl Recorder {
         if self.wake.is_closed() {
             return;
         }
-        let note = Note {
-            about: about.clone(),
-            severity,
-            reason: reason.to_owned(),
-            message: shorten(&message.into()).to_owned(),
-            source: self.source,
-            time: self.pending.clock.now(),
-        };
+        let note = self.note(about, severity, reason, &message.into());
         let dropped = self.pending.backlog.lock().push(note);
         self.pending.count_dropped("backlog_full", dropped);
         // If the channel is full, the writer is about to wake anyway.
         let _ = self.wake.try_send(());
+    }
+
+    /// Writes a warning at once, because a kill would lose it from the backlog. Its name has the UID of its object, so
+    /// an object gets only one, however often the call is repeated.
+    pub async fn write_last_warning(
+        &self,
+        api: &Api,
+        about: &Reference,
+        reason: &str,
+        message: &str,
+    ) -> Result<(), ApiError> {
+        let note = self.note(about, Severity::Warning, reason, message);
+        let key = ObjectKey::new(namespace(about), format!("{:.200}.{}", about.name, about.uid));
+        let body = event(&note, &key, 1, &rfc3339(note.time));
+        match api.create::<serde::de::IgnoredAny>(&EVENTS, &key, "", &body, "").await {
+            Err(error) if !error.is_already_exists() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn note(&self, about: &Reference, severity: Severity, reason: &str, message: &str) -> Note {
+        Note {
+            about: about.clone(),
+            severity,
+            reason: reason.to_owned(),
+            message: shorten(message).to_owned(),
+            source: self.source,
+            time: self.pending.clock.now(),
+        }
     }
 }
 

@@ -18,8 +18,6 @@ use super::view::View;
 
 /// ESO's field manager for everything but target Secrets.
 pub(crate) const FIELD_MANAGER: &str = "external-secrets";
-/// The component that ESO's events name.
-pub(crate) const EVENT_SOURCE: &str = "external-secrets";
 
 /// A [`View`], and the means to schedule work and to report on it.
 pub(crate) struct Shared {

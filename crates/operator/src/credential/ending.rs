@@ -220,11 +220,8 @@ impl Ending<'_> {
 }
 
 /// Lets the record go while the credential may be valid. That fails if a deadline was set since the state was read.
+/// The report comes first, because a needless one costs less than a lost one.
 async fn abandon(stored: &StoredState<'_>, why: &str) -> Result<Outcome, ApiError> {
-    report::events::abandonment(stored, why).await;
-    let outcome = stored.set_finalizer(false).await?;
-    if !stored.record.is_copy {
-        stored.shared.metrics.rotations.abandoned(stored.shared.clock.now());
-    }
-    Ok(outcome)
+    report::events::abandonment(stored, why).await?;
+    stored.set_finalizer(false).await
 }

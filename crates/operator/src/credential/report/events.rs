@@ -3,13 +3,11 @@
 use coffer_model::annotations::history::Entry;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{Rotation, Stage};
-use coffer_runtime::api::{EVENTS, ObjectKey};
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::{Reference, Severity};
-use coffer_types::time::rfc3339;
-use serde::de::IgnoredAny;
-use serde_json::json;
 
-use crate::context::shared::{EVENT_SOURCE, Shared};
+use crate::api::object;
+use crate::context::shared::Shared;
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::GENERATOR_STATES;
 use crate::credential::ledger::stored::StoredState;
@@ -74,8 +72,8 @@ pub(crate) fn revocation_waits(shared: &Shared, owner: &Reference, state: &str, 
 /// Reports that a record is about to go while its credential may be valid.
 ///
 /// Nothing else will name that credential, so the event does not wait in the recorder's queue, which a kill would lose.
-/// A rejected event blocks nothing, because the log has the same facts.
-pub(crate) async fn abandonment(stored: &StoredState<'_>, why: &str) {
+/// An outage of the API server is an error. A rejected event blocks nothing, because the log has the same facts.
+pub(crate) async fn abandonment(stored: &StoredState<'_>, why: &str) -> Result<(), ApiError> {
     let StoredState { shared, key, spec, .. } = stored;
     let kind = spec.resource["kind"].as_str().unwrap_or_default();
     let id = &spec.state;
@@ -83,36 +81,20 @@ pub(crate) async fn abandonment(stored: &StoredState<'_>, why: &str) {
     if stored.record.is_copy {
         tracing::warn!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it only if its original record is lost");
     } else {
+        shared.metrics.rotations.abandoned(shared.clock.now());
         tracing::error!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it by hand once nothing uses it");
     }
 
-    // A namespace that is being deleted accepts no event. With the UID in its name, a repeated attempt adds no second one.
-    let uid = &stored.record.uid;
-    let event_key = ObjectKey::new(&shared.settings.own_namespace, format!("{:.200}.{uid}", key.name));
-    let now = rfc3339(shared.clock.now());
-    let event = json!({
-        "apiVersion": "v1",
-        "kind": EVENTS.kind,
-        "metadata": {"name": event_key.name, "namespace": event_key.namespace},
-        "involvedObject": {
-            "apiVersion": GENERATOR_STATES.api_version(),
-            "kind": GENERATOR_STATES.kind,
-            "namespace": event_key.namespace,
-            "name": key.name,
-            "uid": uid,
-        },
-        "reason": "CredentialAbandoned",
-        "message": format!("the {kind} {id} of namespace {} may stay valid: {why}", key.namespace),
-        "type": "Warning",
-        "source": {"component": EVENT_SOURCE},
-        "reportingComponent": EVENT_SOURCE,
-        "firstTimestamp": now,
-        "lastTimestamp": now,
-        "count": 1,
-    });
-    if let Err(error) = shared.api.create::<IgnoredAny>(&EVENTS, &event_key, "", &event, "").await
-        && !error.is_already_exists()
-    {
-        tracing::warn!(state = %key, code = error.code, "cannot create the event CredentialAbandoned");
+    // A namespace that is being deleted accepts no event.
+    let place = ObjectKey::new(&shared.settings.own_namespace, &key.name);
+    let about = object::reference(&GENERATOR_STATES, &place, &stored.record.uid);
+    let message = format!("the {kind} {id} of namespace {} may stay valid: {why}", key.namespace);
+    match shared.recorder.write_last_warning(&shared.api, &about, "CredentialAbandoned", &message).await {
+        Err(error) if matches!(error.code, 0 | 429 | 502..=504) => return Err(error),
+        Err(error) => {
+            tracing::warn!(state = %key, code = error.code, "cannot create the event CredentialAbandoned");
+        }
+        Ok(()) => {}
     }
+    Ok(())
 }

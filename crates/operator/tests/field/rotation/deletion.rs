@@ -76,6 +76,25 @@ async fn a_namespace_waits_for_five_minutes_and_then_reports_what_is_left() {
 }
 
 #[tokio::test]
+async fn an_abandonment_waits_for_its_event_only_during_an_outage() {
+    for (code, is_outage) in [(429, true), (403, false)] {
+        let site = administered().await;
+        site.outside().workloads.clear();
+        site.outside().copy = Some(value(1));
+        site.outside().rejects_events = Some(code);
+        delete_namespace(&site);
+        site.pass(320).await;
+        assert_eq!(site.world.api.count(STATES, "ns"), usize::from(is_outage));
+        assert_eq!(site.metrics.values("coffer_credential_abandoned_timestamp_seconds").len(), 1);
+
+        site.outside().rejects_events = None;
+        site.pass(100).await;
+        let is_reported = site.world.api.all("events").iter().any(|it| it["reason"] == "CredentialAbandoned");
+        assert_eq!((remaining_objects(&site), is_reported), (0, is_outage));
+    }
+}
+
+#[tokio::test]
 async fn any_object_can_be_deleted_first() {
     for first in 0..6 {
         let mut site = administered().await;
@@ -168,11 +187,13 @@ async fn a_kill_at_any_point_of_the_first_delivery_needs_no_person() {
 
 #[tokio::test]
 async fn a_deleted_administrator_delays_no_revocation_but_rules_out_an_emergency() {
-    let mut site = administered().await;
-    site.outside().checks = true;
-    site.outside().lists = true;
-    site.rotate_and_pass(5).await;
-    site.world.api.delete_object(SECRETS, "ns", "admin");
-    site.pass(100).await;
-    assert_eq!((site.live(), &*site.condition()), (vec![2], "Stalled EmergencyImpossible"));
+    for resource in [SECRETS, "configmaps"] {
+        let mut site = administered().await;
+        site.outside().checks = true;
+        site.outside().lists = true;
+        site.rotate_and_pass(5).await;
+        site.world.api.delete_object(resource, "ns", "admin");
+        site.pass(if resource == SECRETS { 100 } else { 310 }).await;
+        assert_eq!((site.live(), &*site.condition()), (vec![2], "Stalled EmergencyImpossible"), "{resource}");
+    }
 }

@@ -125,6 +125,7 @@ fn sorting_by_keys(key: Type) -> Overload {
     let texts = matches!(key, Type::String | Type::Bytes);
     let list = Type::list(Type::param("T"));
     let overload = Overload::member(id, [list.clone(), Type::list(key)], list, sort_by_keys)
+        .unguarded()
         .cost(|arguments, _| self_compare_cost(&arguments[1]));
     if texts {
         overload.estimate(|site| Some(sort_estimate(site, site.arguments.first()?, true)))
@@ -184,15 +185,13 @@ fn flat<'v>(context: &mut Context<'_>, list: &Value<'v>, depth: i64) -> Result<V
 }
 
 fn sort<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    if !matches!(arguments[0], Value::List(_)) {
-        return Err(no_overload("sort", arguments));
-    }
-    let list = arguments[0].as_list()?;
+    let list = arguments[0].as_list().map_err(|_| no_overload("sort", arguments))?;
     sorted(context, list, list)
 }
 
 fn sort_by_keys<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    sorted(context, arguments[0].as_list()?, arguments[1].as_list()?)
+    let list = arguments[0].as_list().map_err(|_| no_overload("@sortByAssociatedKeys", arguments))?;
+    sorted(context, list, arguments[1].as_list()?)
 }
 
 fn sorted<'v>(context: &mut Context<'_>, list: &List<'v>, keys: &List<'v>) -> Result<Value<'v>, Error> {

@@ -178,7 +178,8 @@ impl GeneratorBackend for DatabaseLogin {
         state: &Json,
         context: &ProviderContext,
     ) -> Result<Option<Vec<ValidCredential>>> {
-        let (spec, state) = (&spec, &parse(state, "invalid state")?);
+        let spec = &spec;
+        let state = &parse(state, "invalid state")?;
         let work = |mut server: Box<dyn Connection>| async move {
             match spec.user {
                 Some(_) => Account::lock(server, spec, context).await?.survey(state).await,
@@ -204,7 +205,8 @@ impl GeneratorBackend for DatabaseLogin {
         state: &Json,
         context: &ProviderContext,
     ) -> Result<Option<CheckedSurvey>> {
-        let (spec, state) = (&spec, &parse(state, "invalid state")?);
+        let spec = &spec;
+        let state = &parse(state, "invalid state")?;
         // The check comes last, because its failure can leave a transaction aborted.
         let work = |mut server: Box<dyn Connection>| async move {
             Ok(match spec.user {

@@ -17,6 +17,8 @@ use crate::original::Original;
 const KEY_OF_BYTES: &str = "runtime error: hash of unhashable type types.Bytes";
 /// Upstream finds a list or a map among the keys of a map if it has the same address.
 const REPEATED_KEYS: [&str; 2] = ["insert failed: key [", "insert failed: key {"];
+/// Upstream takes a variable whose value is a type for the name of one.
+const TYPE_IN_VARIABLE: &str = "program instantiation failed: reference to undefined type";
 /// How the oracle tells that upstream panicked where nothing catches it.
 const UNCAUGHT: &str = "panic: ";
 /// How upstream tells that the evaluation panicked.
@@ -69,7 +71,8 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
     counts.refused += has("refused");
     let given = answer(&case, libraries::kubernetes(), costs::KUBERNETES);
     let error = wanted["error"].as_str().unwrap_or_default();
-    if error.ends_with(KEY_OF_BYTES) || REPEATED_KEYS.iter().any(|it| error.starts_with(it)) {
+    let has_odd_key = error.ends_with(KEY_OF_BYTES) || REPEATED_KEYS.iter().any(|it| error.starts_with(it));
+    if has_odd_key || error.starts_with(TYPE_IN_VARIABLE) {
         return given.refused.is_some().then(|| format!("{tree}\n  is refused, upstream compiles it"));
     }
     if error.starts_with(UNCAUGHT) {

@@ -24,7 +24,6 @@ pub(crate) fn linearizability(minutes: u32) -> anyhow::Result<()> {
 /// does so from 3.4.31 and 3.5.13 on. Without it there is no watch that begins with a list, and consistent reads go
 /// to etcd one by one, as upstream; these tests look for the watch cache's answer.
 const WITHOUT_PROGRESS: &[&str] = &[
-    "promises::progress_is_reported_on_request",
     "consistency::a_cache_that_differs_is_filled_anew",
     "consistency::a_cache_is_checked_when_its_watch_broke_and_by_the_clock",
     "corrupt::a_value_whose_key_is_gone_is_answered_while_it_is_cached",

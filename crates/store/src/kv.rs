@@ -256,6 +256,7 @@ pub trait Kv: Send + Sync + 'static {
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError>;
 
     /// Asks the watches of this client that begin at the key `start` and report progress to do so now.
+    /// It does nothing unless the engine [supports that](Self::supports_progress).
     async fn request_progress(&self, start: &Bytes) -> Result<(), KvError>;
 
     /// Makes a lease that ends after `ttl` (whole seconds) unless kept alive.

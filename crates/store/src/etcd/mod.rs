@@ -351,6 +351,10 @@ impl Kv for EtcdKv {
     }
 
     async fn request_progress(&self, start: &Bytes) -> Result<(), KvError> {
+        // An old etcd would report a revision before its events, and a cache would serve that state without them.
+        if !self.supports_progress() {
+            return Ok(());
+        }
         for asker in watch::running(&mut self.askers.lock()) {
             asker.ask(start);
         }

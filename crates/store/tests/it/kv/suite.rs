@@ -465,8 +465,13 @@ pub(crate) async fn a_watch_never_tears_a_revision(kv: &Fixture) {
 
 // TestOptionalTestProgressNotify
 pub(crate) async fn progress_is_reported_on_request(kv: &Fixture) {
-    assert!(kv.supports_progress());
     let mut first = watch(kv.as_kv(), "/watched", 0).await;
+    if !kv.supports_progress() {
+        kv.request_progress(&bytes("/watched")).await.expect("asked");
+        let message = tokio::time::timeout(Duration::from_millis(500), next(&mut first)).await;
+        assert!(message.is_err(), "a report that cannot be trusted: {message:?}");
+        return;
+    }
     let mut second = watch(kv.as_kv(), "/other", 0).await;
     let silent = WatchRequest { start: bytes("/silent"), progress: false, ..Default::default() };
     let mut silent = watch_with(kv.as_kv(), silent).await;

@@ -36,12 +36,9 @@ pub(crate) fn unchanged(schema: Schema<'_>, api_version: &str, live: &Value) -> 
 /// What the annotation is to say after an apply: the applied object without it.
 pub(crate) fn text(applied: &Value) -> String {
     let mut applied = applied.clone();
-    // Upstream reads the annotations as a map of strings and writes that map back.
     if let Some(Value::Object(mut annotations)) = applied.remove(&["metadata", "annotations"]) {
         annotations.remove(ANNOTATION);
-        for value in annotations.values_mut().filter(|value| value.is_null()) {
-            *value = Value::from("");
-        }
+        replace_nulls(annotations.values_mut());
         *applied.object_at_mut(&["metadata", "annotations"]) = annotations;
     }
     let mut bytes = Vec::new();
@@ -53,10 +50,28 @@ pub(crate) fn text(applied: &Value) -> String {
 /// Sets the annotation, or removes it when the annotations become too large.
 pub(crate) fn set(object: &mut Value, text: &str) {
     let annotations = object.object_at_mut(&["metadata", "annotations"]);
+    replace_nulls(annotations.values_mut());
     annotations.insert(ANNOTATION.to_owned(), Value::from(text));
     let size: usize =
         annotations.iter().map(|(key, value)| key.len() + value.as_str().unwrap_or_default().len()).sum();
     if size > ANNOTATIONS_LIMIT {
         annotations.remove(ANNOTATION);
+    }
+}
+
+/// Upstream reads the annotations as a map of strings, and writes that map back.
+fn replace_nulls<'a>(annotations: impl Iterator<Item = &'a mut Value>) {
+    annotations.filter(|value| value.is_null()).for_each(|value| *value = Value::from(""));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_null_beside_the_annotation_becomes_empty() {
+        let mut object = json::decode_untyped(br#"{"metadata":{"annotations":{"a":null}}}"#).unwrap().object;
+        set(&mut object, "{}");
+        assert_eq!(object.at(&["metadata", "annotations", "a"]).and_then(Value::as_str), Some(""));
     }
 }

@@ -307,8 +307,10 @@ impl<'a> Run<'a> {
             self.pass(50).await?;
             let (record, now) = (self.site.record(), self.site.world.clock.monotonic());
             let Some(current) = self.site.services.delivered() else {
-                // Under the policy Orphan, only a refresh creates it again.
-                if self.site.ready() == "False SecretMissing" {
+                // Under the policy Orphan, only a refresh creates it again. Only a request replaces a rejected lease.
+                let is_rejected = self.site.ready() == "False LoginFailed" && repairs < 3;
+                if is_rejected || self.site.ready() == "False SecretMissing" {
+                    repairs += usize::from(is_rejected);
                     self.explained += 1;
                     self.site.rotate();
                 }

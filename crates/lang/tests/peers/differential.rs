@@ -76,8 +76,8 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
         return given.refused.is_some().then(|| format!("{tree}\n  is refused, upstream compiles it"));
     }
     if error.starts_with(UNCAUGHT) {
-        // Its checker does so at an optional element of type `dyn` beside one of another type.
-        return given.refused.is_none().then(|| format!("{tree}\n  is compiled, upstream panics"));
+        // There is no answer to compare with. Its checker does so at an optional element or entry of type `dyn`.
+        return None;
     }
     if error.starts_with(PANIC) {
         // Upstream counts what sorting a list costs before it looks whether that is one.

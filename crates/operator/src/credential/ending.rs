@@ -140,7 +140,7 @@ impl Ending<'_> {
         let stored = self.stored;
         let first_attempt = self.progress.first_attempt.unwrap_or(self.now());
         self.progress.first_attempt = Some(first_attempt);
-        let attempt = revoke::attempt(stored, saved, &mut self.progress.has_passed, proof).await?;
+        let attempt = revoke::attempt(stored, saved, &mut self.progress, proof).await?;
 
         self.progress.unreachable_since =
             self.progress.unreachable_since.or(Some(self.now())).filter(|_| attempt.is_unreachable);

@@ -7,7 +7,7 @@ use coffer_runtime::api::ApiError;
 use serde_json::Value as Json;
 
 use crate::credential::ledger::owner::Owner;
-use crate::credential::ledger::record::{Destination, Note};
+use crate::credential::ledger::record::{Destination, Note, Progress};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
 use crate::credential::ledger::{self, Edit};
@@ -16,11 +16,11 @@ use crate::credential::plan::revocation::{Attempt, Evidence};
 use crate::credential::plan::{Returned, Revocable};
 use crate::generator::{Resolved, with_last_cause};
 
-/// `has_passed` says whether the credential has passed its check since its revocation began, and is kept current.
+/// `progress` has what the earlier attempts have learned from the server, and is kept current.
 pub(crate) async fn attempt(
     stored: &StoredState<'_>,
     saved: Option<&Saved>,
-    has_passed: &mut bool,
+    progress: &mut Progress,
     proof: Revocable,
 ) -> Result<Attempt, ApiError> {
     let Some(issuer) = stored.issuer() else {
@@ -58,14 +58,18 @@ pub(crate) async fn attempt(
 
     let needs_confirmation = by.generator().needs_confirmation();
     let values = saved.filter(|it| needs_confirmation && !it.is_rendered).map(|it| &it.values);
-    if let Some(values) = values.filter(|_| !*has_passed) {
-        *has_passed = check(&by, values, &context).await == Outcome::Accepted;
+    let mut is_rejected_already = false;
+    if let Some(values) = values.filter(|_| !progress.has_passed) {
+        let outcome = check(&by, values, &context).await;
+        progress.has_passed = outcome == Outcome::Accepted;
+        is_rejected_already = matches!(outcome, Outcome::Rejected(_));
     }
 
     stored.shared.caches.external_secrets.wait_synced().await;
     let is_urgent = ledger::is_leaked(stored.shared, stored.key, &stored.record);
     let (observed, cause) = with_last_cause(&context);
     let error = request(&by, &stored.spec.state, is_urgent, &observed, &proof).await.err();
+    progress.has_request_succeeded |= error.is_none();
     // The denial of a saved login can be a passing fault of the server, so only a login that is lost counts.
     let lacks_login = error.is_some() && recording.explains(&ProviderError::NotFound);
     let has_no_response =
@@ -88,9 +92,13 @@ pub(crate) async fn attempt(
             }
             _ => Evidence::StaysValid,
         },
-        // A token that was never delivered and fails its check would fail it with or without a revocation.
-        Some(_) if !stored.record.confirmed && !*has_passed => Evidence::Response,
-        Some(values) => confirm(stored, &by, values, *has_passed, &context).await?,
+        // A token that has never passed its check may be valid although it is rejected, so a request has to succeed
+        // too. An earlier one counts, because a service can reject the repetition.
+        Some(_) if !stored.record.confirmed && is_rejected_already => match progress.has_request_succeeded {
+            true => Evidence::Refused,
+            false => Evidence::Response,
+        },
+        Some(values) => confirm(stored, &by, values, progress.has_passed, &context).await?,
         None if needs_confirmation => Evidence::NoValues,
         None => Evidence::Response,
     };

@@ -178,6 +178,8 @@ pub(crate) struct Progress {
     pub(crate) unreachable_since: Option<i64>,
     /// Whether the credential has passed its check since the first attempt began.
     pub(crate) has_passed: bool,
+    /// Whether the server has accepted a request to revoke it.
+    pub(crate) has_request_succeeded: bool,
     /// When the condition was last written.
     pub(crate) reported: Option<i64>,
 }

@@ -45,6 +45,40 @@ async fn a_refusal_confirms_a_failed_revocation_only_while_the_successor_passes(
 }
 
 #[tokio::test]
+async fn an_outage_of_the_check_does_not_confirm_the_end_of_an_undelivered_token() {
+    for (outage, is_abandoned) in [(30, false), (600, true)] {
+        let mut site = site().await;
+        site.weather().outage = Some(LOGIN);
+        site.outside().ignores_revocations = true;
+        site.rotate_and_pass(5).await;
+        // This request discards token 2, which is waiting for its check.
+        site.rotate_and_pass(outage).await;
+
+        site.weather().outage = None;
+        site.outside().ignores_revocations = false;
+        site.pass(1200).await;
+        let events = site.world.api.all("events");
+        let is_reported = events.iter().any(|it| it.to_string().contains("the Token 2 of namespace"));
+        assert_eq!((site.live().contains(&2), is_reported), (is_abandoned, is_abandoned), "{outage} s");
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_undelivered_token_ends_once_any_request_has_succeeded() {
+    let mut site = site().await;
+    site.weather().outage = Some(LOGIN);
+    site.rotate_and_pass(5).await;
+    site.rotate_and_pass(30).await;
+    let has_record = || site.world.api.all(STATES).iter().any(|it| it["spec"]["state"] == 2);
+    assert!(has_record());
+
+    // The check works again, but every repeated request fails.
+    site.weather().outage = Some(SERVER);
+    site.pass(80).await;
+    assert!(!has_record() && !site.live().contains(&2));
+}
+
+#[tokio::test]
 async fn a_revocation_that_cannot_be_checked_ends_as_unconfirmed() {
     let mut site = site().await;
     site.rotate_and_pass(5).await;

@@ -20,6 +20,8 @@ const WORKLOADS: usize = 3;
 const MAX_LIVE: usize = 4 + 1;
 /// Longer than the longest backoff, and then the longest pause between two searches.
 const CALM: u64 = 1500;
+/// How often the simulated person replaces a credential that does not work.
+const MAX_REPAIRS: usize = 3;
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -201,7 +203,7 @@ impl<'a> Run<'a> {
         self.history.push(what.to_owned());
     }
 
-    /// Whether a lease may stay after a revocation without effect: it never passed the check, or it was reported.
+    /// Whether a lease may stay after a revocation without effect: the check rejects it anyway, or it was reported.
     fn is_excused(&self, id: usize) -> bool {
         let report = format!("the Token {id} of namespace");
         let is_reported = self.site.world.api.all("events").iter().any(|it| it.to_string().contains(&report));
@@ -308,7 +310,7 @@ impl<'a> Run<'a> {
             let (record, now) = (self.site.record(), self.site.world.clock.monotonic());
             let Some(current) = self.site.services.delivered() else {
                 // Under the policy Orphan, only a refresh creates it again. Only a request replaces a rejected lease.
-                let is_rejected = self.site.ready() == "False LoginFailed" && repairs < 3;
+                let is_rejected = self.site.ready() == "False LoginFailed" && repairs < MAX_REPAIRS;
                 if is_rejected || self.site.ready() == "False SecretMissing" {
                     repairs += usize::from(is_rejected);
                     self.explained += 1;
@@ -320,7 +322,7 @@ impl<'a> Run<'a> {
             self.site.outside().start_pod(0, current.clone(), now);
             let works = self.site.outside().works(&current, now);
             let needs_repair = !record.halt.is_empty() || !works || self.site.ready() == "False LoginFailed";
-            if needs_repair && repairs < 3 {
+            if needs_repair && repairs < MAX_REPAIRS {
                 (repairs, self.explained, self.exceptions) =
                     (repairs + 1, self.explained + 1, self.exceptions + 1);
                 self.history.push("repair".to_owned());

@@ -34,7 +34,6 @@ const WITHOUT_PROGRESS: &[&str] = &[
     "list::consistent_list",
     "list::consistent_read_fallback",
     "list::consistent_reads_share_round_trips",
-    "list::s1_no_list_or_watch_reaches_a_sibling",
     "list_table::list_cases",
     "model::concurrent_clients_agree_with_the_log",
     "unready::an_unfilled_cache_delegates_bounded_lists",

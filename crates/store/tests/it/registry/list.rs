@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use coffer_store::cache::{FIRST_PAGE, PAGE_BYTES, PROGRESS_PERIOD};
 use coffer_store::continue_token::ContinueToken;
 use coffer_store::key::Origin;
+use coffer_store::kv::Kv as _;
 use coffer_store::registry::{List, ListRequest, ReadAt, Registry};
 
 use super::world::*;
@@ -124,7 +125,9 @@ pub(crate) async fn s1_no_list_or_watch_reaches_a_sibling(world: World) {
     let own = widgets.create("ns", "own", &widget, 0).await.expect("created");
     let mut watching = Watching(widgets.watch(watch("", Some(own.revision))).await.expect("a watch"));
     let foreign = widgetsx.create("ns", "w2", &widget, 0).await.expect("created");
-    for at in [ReadAt::Latest, ReadAt::Any, ReadAt::NotOlderThan(foreign.revision)] {
+    // Only a report of progress takes a cache to the revision of another resource.
+    let newest = if world.probe.supports_progress() { foreign.revision } else { own.revision };
+    for at in [ReadAt::Latest, ReadAt::Any, ReadAt::NotOlderThan(newest)] {
         for namespace in ["", "ns"] {
             let request = ListRequest { at, ..list(namespace) };
             let items = widgets.list(request).await.expect("a list").items;

@@ -76,7 +76,7 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
         return given.refused.is_some().then(|| format!("{tree}\n  is refused, upstream compiles it"));
     }
     if error.starts_with(UNCAUGHT) {
-        // There is no answer to compare with. Its checker does so at an optional element or entry of type `dyn`.
+        // A panic leaves no answer. Upstream's checker panics at an optional element or entry of type `dyn`.
         return None;
     }
     if error.starts_with(PANIC) {

@@ -87,6 +87,8 @@ impl Drop for Cutter {
 /// Copies one direction, in a thread of its own, until either side ends.
 fn pass(mut from: TcpStream, mut to: TcpStream, number: usize, connections: Connections) {
     std::thread::spawn(move || {
+        // Otherwise the second part of each message waits 40 ms for a delayed acknowledgement.
+        to.set_nodelay(true).expect("a TCP socket");
         let mut buffer = [0; 16 * 1024];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             if to.write_all(&buffer[..count]).is_err() {

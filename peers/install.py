@@ -236,6 +236,7 @@ def main(arguments):
     if wheels:
         install_wheels(wheels)
     install_carried([name for name in wanted if name in CARRIED])
+    install_releases([name for name in wanted if name in RELEASES])
     for name in wanted:
         if name in DEBS:
             install_debs(name)
@@ -253,8 +254,6 @@ def main(arguments):
             install_node_drivers()
         if name in CONDA:
             install_conda(name)
-        if name in RELEASES:
-            install_release(name)
         if name in CRATES:
             install_crate(name)
         if name in SDKS:
@@ -296,18 +295,29 @@ def install_conda(name: str) -> None:
     stamp(name, requirement)
 
 
-def install_release(name: str) -> None:
-    commit = RELEASES[name]
-    if stamped(name, commit, BIN / name):
-        return
-    print(f"building {name}, which needs that commit in this clone ...", flush=True)
+def install_releases(names: list[str]) -> None:
+    """Builds earlier versions of Coffer in one target directory, because they share most dependencies."""
     with tempfile.TemporaryDirectory(dir=CACHE) as folder:
-        run(["git", "archive", f"--output={folder}/sources.tar", commit], cwd=HERE.parent)
-        run(["tar", "-xf", "sources.tar"], cwd=folder)
-        cargo = os.environ.get("CARGO", "cargo")
-        run([cargo, "build", "--locked", "--package=coffer", "--target-dir=target"], cwd=folder)
-        pathlib.Path(folder, "target/debug/coffer").replace(BIN / name)
-    stamp(name, commit)
+        for name in names:
+            if not stamped(name, RELEASES[name], BIN / name):
+                build_release(RELEASES[name], pathlib.Path(folder).resolve()).replace(BIN / name)
+                stamp(name, RELEASES[name])
+
+
+def build_release(commit: str, folder: pathlib.Path) -> pathlib.Path:
+    print(f"building commit {commit}, which this clone must have ...", flush=True)
+    sources = folder / commit
+    sources.mkdir()
+    run(["git", "archive", f"--output={sources}/sources.tar", commit], cwd=HERE.parent)
+    # With the commit's file times, Cargo would take the previous release's crates for this one's.
+    run(["tar", "--touch", "-xf", "sources.tar"], cwd=sources)
+
+    # Optimizing the dependencies takes much longer than the program's few runs.
+    profile = [f"--config=profile.dev.package.{package}.opt-level=0" for package in ('"*"', "aws-lc-sys")]
+    command = [os.environ.get("CARGO", "cargo"), "build", "--locked", "--package=coffer", "--target-dir=../target"]
+    run([*command, *profile], cwd=sources, env={**os.environ, "CARGO_INCREMENTAL": "0"})
+    # Cargo's file is a hard link to one that the next build writes.
+    return pathlib.Path(shutil.copy(folder / "target/debug/coffer", sources / "coffer"))
 
 
 def install_crate(name: str) -> None:

@@ -72,11 +72,9 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
     if let Some(named) = std::env::var_os("COFFER_RELEASED") {
         return from(std::fs::canonicalize(named).context("COFFER_RELEASED must be the path of a program")?);
     }
-    for name in RELEASED.map(|commit| format!("coffer-{commit}")) {
-        install(&[&name])?;
-        from(program(&name)?)?;
-    }
-    Ok(())
+    let names = RELEASED.map(|commit| format!("coffer-{commit}"));
+    install(&names.each_ref().map(String::as_str))?;
+    names.iter().try_for_each(|name| from(program(name)?))
 }
 
 /// Installs the programs in one version, and makes the tests start those.

@@ -1,6 +1,7 @@
 """Rotates database users under pods that log in. Run by `cargo xtask conformance rotate`.
 
-    main.py ROTATIONS [PART | CASE ...]
+    main.py ROTATIONS (PART | CASE) ...
+    main.py ROTATIONS --except PART ...
 
 The parts run in turn, and the cases of a part side by side. A failure stops no other part.
 A failed run keeps its logs, which have test passwords.
@@ -79,17 +80,22 @@ def name(scenario: Scenario) -> str:
     return scenario.__name__.replace("_", "-")
 
 
-def main(rotations: str, *chosen: str) -> None:
+def main(rotations: str, *names: str) -> None:
+    chosen = set(names) - {"--except"}
+    if not chosen:
+        sys.exit(__doc__)
     known = {"tutorial", "databases", "pools", *PARTS, *CLUSTER_WIDE, *NAMESPACED}
     known |= {name(it) for part in PARTS.values() for it in part}
-    if unknown := set(chosen) - known:
+    if unknown := chosen - known:
         sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")
     logs = Path(tempfile.mkdtemp(prefix="rotate-"))
     failed: list[str] = []
     print(f"the logs are in {logs}", flush=True)
 
     def run(part: str, case: str, step: Callable[[], None]) -> None:
-        if chosen and part not in chosen and case not in chosen:
+        is_named = part in chosen or case in chosen
+        is_wanted = not is_named if "--except" in names else is_named
+        if not is_wanted:
             return
         started = time.monotonic()
         try:

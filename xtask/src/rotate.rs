@@ -18,6 +18,16 @@ const PEERS: [(&str, &[&str]); 9] = [
     ("recipes", &["gitea", "meilisearch", "rabbitmq-server"]),
 ];
 
+/// The parts mostly wait, so the whole suite runs on several clusters at once: one for each of these groups, and one
+/// for all other parts.
+const GROUPS: [&[&str]; 2] = [
+    &["databases", "pools"],
+    &["access-keys", "accounts", "applications", "contract", "drivers", "hosted", "recipes", "runbooks"],
+];
+
+/// This part races Coffer against kubectl, so it runs when the other clusters have stopped.
+const ALONE: &str = "cut-over";
+
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     /// Run only these parts or cases of peers/rotate/main.py, such as steady, faults or databases
@@ -34,9 +44,36 @@ pub(crate) fn conformance(arguments: &Arguments) -> anyhow::Result<()> {
     for (_, peers) in PEERS.iter().filter(|(part, _)| is_chosen(part)) {
         install(peers)?;
     }
-    let rotations = arguments.rotations.to_string();
-    let mut command = vec!["python3", "peers/rotate/main.py", &rotations];
-    command.extend(arguments.parts.iter().map(String::as_str));
+
+    if !arguments.parts.is_empty() {
+        let parts = Vec::from_iter(arguments.parts.iter().map(String::as_str));
+        return run_side_by_side(&[&parts], arguments.rotations);
+    }
+    let others = [&["--except", ALONE], GROUPS.concat().as_slice()].concat();
+    let mut selections = GROUPS.to_vec();
+    selections.push(&others);
+    let result = run_side_by_side(&selections, arguments.rotations);
+    result.and(run_side_by_side(&[&[ALONE]], arguments.rotations))
+}
+
+/// Runs `main.py` once for each selection of parts, each on its own cluster.
+fn run_side_by_side(selections: &[&[&str]], rotations: NonZeroU32) -> anyhow::Result<()> {
+    let rotations = rotations.to_string();
     let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "syncFrequency: 20s" };
-    Cluster::start(setup)?.supervise(&command)
+    let mut runs = Vec::new();
+    // The clusters start in turn, because the first one installs their programs.
+    for selection in selections {
+        let command = [&["python3", "peers/rotate/main.py", &rotations], *selection].concat();
+        runs.push((Cluster::start(setup)?, command));
+    }
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (mut cluster, command) in runs {
+            threads.push(scope.spawn(move || cluster.supervise(&command)));
+        }
+        let errors = threads.into_iter().filter_map(|it| it.join().expect("no thread panics").err());
+        let errors = Vec::from_iter(errors.map(|error| format!("{error:#}")));
+        anyhow::ensure!(errors.is_empty(), "{}", errors.join("\n"));
+        Ok(())
+    })
 }

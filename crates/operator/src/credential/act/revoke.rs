@@ -70,6 +70,10 @@ pub(crate) async fn attempt(
     let (observed, cause) = with_last_cause(&context);
     let error = request(&by, &stored.spec.state, is_urgent, &observed, &proof).await.err();
     progress.has_request_succeeded |= error.is_none();
+    // A token that is not known to have worked needs only one successful request. A service can reject the next.
+    let is_unproven = values.is_some() && !stored.record.confirmed && !progress.has_passed;
+    let error = error.filter(|_| !(is_unproven && progress.has_request_succeeded));
+
     // The denial of a saved login can be a passing fault of the server, so only a login that is lost counts.
     let lacks_login = error.is_some() && recording.explains(&ProviderError::NotFound);
     let has_no_response =
@@ -92,12 +96,8 @@ pub(crate) async fn attempt(
             }
             _ => Evidence::StaysValid,
         },
-        // A token that has never passed its check may be valid although it is rejected, so a request has to succeed
-        // too. An earlier one counts, because a service can reject the repetition.
-        Some(_) if !stored.record.confirmed && is_rejected_already => match progress.has_request_succeeded {
-            true => Evidence::Refused,
-            false => Evidence::Response,
-        },
+        // The check has rejected it before this request, so another rejection would confirm nothing.
+        Some(_) if is_unproven && is_rejected_already => Evidence::Response,
         Some(values) => confirm(stored, &by, values, progress.has_passed, &context).await?,
         None if needs_confirmation => Evidence::NoValues,
         None => Evidence::Response,

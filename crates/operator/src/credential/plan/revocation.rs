@@ -15,8 +15,7 @@ pub(crate) enum Evidence {
     /// The response to the request is all that is needed.
     Response,
     Accepted,
-    /// It is refused by a check that is known to work. If it was never delivered, any refusal counts once a request
-    /// has succeeded.
+    /// It is refused by a check that is known to work.
     Refused,
     /// The check has not shown either, for this reason.
     Inconclusive(String),

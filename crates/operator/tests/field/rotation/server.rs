@@ -64,18 +64,20 @@ async fn an_outage_of_the_check_does_not_confirm_the_end_of_an_undelivered_token
 }
 
 #[tokio::test]
-async fn a_rejected_undelivered_token_ends_once_any_request_has_succeeded() {
-    let mut site = site().await;
-    site.weather().outage = Some(LOGIN);
-    site.rotate_and_pass(5).await;
-    site.rotate_and_pass(30).await;
-    let has_record = || site.world.api.all(STATES).iter().any(|it| it["spec"]["state"] == 2);
-    assert!(has_record());
+async fn an_undelivered_token_does_not_wait_for_a_repeated_request_to_succeed() {
+    for later_outage in [None, Some(LOGIN)] {
+        let mut site = site().await;
+        site.weather().outage = Some(LOGIN);
+        site.rotate_and_pass(5).await;
+        site.rotate_and_pass(30).await;
+        let has_record = || site.world.api.all(STATES).iter().any(|it| it["spec"]["state"] == 2);
+        assert!(has_record() && !site.live().contains(&2));
 
-    // The check works again, but every repeated request fails.
-    site.weather().outage = Some(SERVER);
-    site.pass(80).await;
-    assert!(!has_record() && !site.live().contains(&2));
+        site.weather().outage = later_outage;
+        site.outside().rejects_administrator = true;
+        site.pass(300).await;
+        assert!(!has_record(), "{later_outage:?}");
+    }
 }
 
 #[tokio::test]

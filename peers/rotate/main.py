@@ -80,21 +80,20 @@ def name(scenario: Scenario) -> str:
     return scenario.__name__.replace("_", "-")
 
 
-def main(rotations: str, *names: str) -> None:
-    chosen = set(names) - {"--except"}
-    if not chosen:
-        sys.exit(__doc__)
+def main(rotations: str, *selection: str) -> None:
+    excludes = selection[0] == "--except"
+    named = set(selection[1:] if excludes else selection)
     known = {"tutorial", "databases", "pools", *PARTS, *CLUSTER_WIDE, *NAMESPACED}
     known |= {name(it) for part in PARTS.values() for it in part}
-    if unknown := chosen - known:
+    if unknown := named - known:
         sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")
     logs = Path(tempfile.mkdtemp(prefix="rotate-"))
     failed: list[str] = []
-    print(f"the logs are in {logs}", flush=True)
+    print(f"the logs of `{' '.join(selection)}` are in {logs}", flush=True)
 
     def run(part: str, case: str, step: Callable[[], None]) -> None:
-        is_named = part in chosen or case in chosen
-        is_wanted = not is_named if "--except" in names else is_named
+        is_named = part in named or case in named
+        is_wanted = not is_named if excludes else is_named
         if not is_wanted:
             return
         started = time.monotonic()

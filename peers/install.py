@@ -236,7 +236,8 @@ def main(arguments):
     if wheels:
         install_wheels(wheels)
     install_carried([name for name in wanted if name in CARRIED])
-    install_releases([name for name in wanted if name in RELEASES])
+    if releases := [name for name in wanted if name in RELEASES]:
+        install_releases(releases)
     for name in wanted:
         if name in DEBS:
             install_debs(name)

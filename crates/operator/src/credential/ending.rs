@@ -41,7 +41,8 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
         return Ok(Outcome::Done);
     }
     let recorded = stored.progress();
-    let mut ending = Ending { stored, progress: recorded.clone(), recorded };
+    let progress = recorded.clone().not_after(stored.shared.clock.now().as_second());
+    let mut ending = Ending { stored, recorded, progress };
     let saved = upkeep::save(stored).await?;
 
     let now = stored.shared.clock.now();

@@ -184,6 +184,18 @@ pub(crate) struct Progress {
     pub(crate) reported: Option<i64>,
 }
 
+impl Progress {
+    /// Restarts each wait that seems to begin after `now`. Its limit would otherwise be late by as much as the clock
+    /// has gone back.
+    pub(crate) fn not_after(mut self, now: i64) -> Self {
+        let starts = [&mut self.namespace_waits_since, &mut self.first_attempt, &mut self.unreachable_since];
+        for start in starts.into_iter().flatten() {
+            *start = now.min(*start);
+        }
+        self
+    }
+}
+
 /// What the last survey of a credential's server has found, besides its leftovers.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

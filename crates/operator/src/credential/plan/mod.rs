@@ -246,9 +246,11 @@ fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
             return Action::Revoke(Revocable(()));
         }
         Occasion::Delivery(issue) => now.checked_add(issue.grace_period).unwrap_or(Timestamp::MAX),
-        Occasion::Withdrawal | Occasion::Discard { .. } => now,
         // No jump of the clock can put this deadline into the future.
-        Occasion::Rotation(_) | Occasion::FullServer { .. } => Timestamp::UNIX_EPOCH,
+        Occasion::Rotation(_)
+        | Occasion::FullServer { .. }
+        | Occasion::Withdrawal
+        | Occasion::Discard { is_recorded: true } => Timestamp::UNIX_EPOCH,
     };
     Action::Order([Edit::Revoke(time)].into_iter().chain(seen.is_leaked.then_some(Edit::Leaked)).collect())
 }

@@ -54,6 +54,10 @@ impl Site {
         self.world.clock.set_wall(self.world.clock.now().checked_add(seconds(days * 86_400)).unwrap());
     }
 
+    fn turn_clock_back(&self, time: u64) {
+        self.world.clock.set_wall(self.world.clock.now().checked_sub(seconds(time)).unwrap());
+    }
+
     /// Fails if a credential was revoked while somebody held it.
     async fn pass(&self, time: u64) {
         self.world.pass(seconds(time)).await;
@@ -587,7 +591,7 @@ async fn an_undo_finishes_after_the_clock_went_back() {
         Site::running(with(rotated(leased("24h")), "refreshPolicy", json!("OnChange")), LONG).await;
     site.pin(true);
     site.rotate_and_pass(20).await;
-    site.world.clock.set_wall(site.world.clock.now().checked_sub(seconds(600)).unwrap());
+    site.turn_clock_back(600);
     site.undo(1);
     site.pass(100).await;
     assert_eq!(site.state(), (1, vec![1], Stage::Finished));

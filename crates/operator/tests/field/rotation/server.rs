@@ -30,6 +30,19 @@ async fn a_credential_that_still_works_is_not_reported_as_revoked() {
 }
 
 #[tokio::test]
+async fn a_failing_revocation_gets_stuck_although_the_clock_went_back() {
+    let mut site = site().await;
+    site.outside().ignores_revocations = true;
+    site.rotate_and_pass(100).await;
+    let record = site.record();
+    assert_eq!((record.previous()[0].fate, record.stuck), (Fate::Retiring, false));
+
+    site.turn_clock_back(90_000);
+    site.pass(300).await;
+    assert!(site.record().stuck, "{}", site.record().obstacle);
+}
+
+#[tokio::test]
 async fn a_refusal_confirms_a_failed_revocation_only_while_the_successor_passes() {
     let mut site = site().await;
     site.outside().leases[0].is_revoked = true;

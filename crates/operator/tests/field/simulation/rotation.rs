@@ -376,6 +376,16 @@ fn no_seed_revokes_a_held_credential_and_every_rotation_ends() {
 }
 
 #[test]
+fn rare_scenarios_keep_the_invariants() {
+    for (seed, scenario) in [
+        (3_640_218_507, "an undelivered token is discarded during an outage of its check"),
+        (3_640_218_543, "the clock goes back after an undelivered token was discarded"),
+    ] {
+        assert_eq!(run(seed, None, &mut Counts::default()).err(), None, "{scenario}");
+    }
+}
+
+#[test]
 fn planted_mistakes_are_caught() {
     // Each search starts at a seed that is known to catch its mistake.
     for (mistake, first, expected) in [

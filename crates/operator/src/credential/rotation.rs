@@ -49,6 +49,9 @@ pub(crate) struct Rotator<'a> {
     pub(crate) searches: &'a Searches,
     pub(crate) writer: &'a dyn TargetWriter,
     pub(crate) refreshes: Refreshes,
+    /// Whether the last step could not write the companion. A search that began before the next successful write
+    /// would have its findings denied, and would be ended and started again in a loop.
+    pub(crate) was_blocked: bool,
 }
 
 impl Rotator<'_> {
@@ -150,7 +153,7 @@ impl Rotator<'_> {
 
         // The record is stored first, so that no undo can restore what the actions revoke.
         ledger.companion.record = next.record;
-        ledger.companion.store(shared, object, existing).await?;
+        ledger.companion.store(shared, object, existing, self.was_blocked).await?;
         let record = &ledger.companion.record;
         owner.announce(&stored, record);
         for (reason, message) in next.warnings {

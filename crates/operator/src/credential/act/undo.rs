@@ -50,7 +50,7 @@ pub(crate) async fn keep_original(
     let mut companion = Companion::default();
     let original = Delivered { values, states: Vec::new(), annotations: Default::default(), checked: None };
     companion.follow(original, shared.clock.now());
-    match companion.store(shared, object, None).await {
+    match companion.store(shared, object, None, false).await {
         Err(Failure::Passing(error)) if !error.is_already_exists() => Err(error),
         // The rotation reports a companion that cannot be written.
         _ => Ok(()),

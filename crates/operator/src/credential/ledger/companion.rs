@@ -199,12 +199,14 @@ impl Companion {
         }
     }
 
-    /// Writes the Secret if it differs from `existing`.
+    /// Writes the Secret if it differs from `existing`. If it `was_blocked`, it is written in any case, because only
+    /// that shows whether the denial has ended.
     pub(crate) async fn store(
         &mut self,
         shared: &Shared,
         owner: &ExternalSecret,
         existing: Option<&Secret>,
+        was_blocked: bool,
     ) -> Result<(), Failure> {
         let mut wanted = self.write(owner, existing).map_err(|why| Failure::Lasting(why.to_owned()))?;
         internal::label(&mut wanted, &shared.own_labels_for(owner));
@@ -212,7 +214,7 @@ impl Companion {
             wanted.metadata.annotations.get_or_insert_default().remove(UNDO);
         }
         let _: IgnoredAny = match existing {
-            Some(existing) if *existing == wanted => return Ok(()),
+            Some(existing) if *existing == wanted && !was_blocked => return Ok(()),
             Some(_) => shared.api.update(&SECRETS, &key(owner), &wanted, FIELD_MANAGER).await?,
             None => shared.api.create(&SECRETS, &key(owner), "", &wanted, FIELD_MANAGER).await?,
         };

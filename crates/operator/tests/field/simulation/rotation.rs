@@ -378,6 +378,7 @@ fn no_seed_revokes_a_held_credential_and_every_rotation_ends() {
 #[test]
 fn rare_scenarios_keep_the_invariants() {
     for (seed, scenario) in [
+        (847, "writes of Secrets are denied just as a search begins and a refresh is due"),
         (3_640_218_507, "an undelivered token is discarded during an outage of its check"),
         (3_640_218_543, "the clock goes back after an undelivered token was discarded"),
     ] {

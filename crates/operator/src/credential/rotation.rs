@@ -49,7 +49,7 @@ pub(crate) struct Rotator<'a> {
     pub(crate) searches: &'a Searches,
     pub(crate) writer: &'a dyn TargetWriter,
     pub(crate) refreshes: Refreshes,
-    /// Whether the last step could not write the companion. A search that began before the next successful write
+    /// Whether the last step was blocked. A search that began before the next successful write of the companion
     /// would have its findings denied, and would be ended and started again in a loop.
     pub(crate) was_blocked: bool,
 }

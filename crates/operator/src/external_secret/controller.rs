@@ -88,8 +88,8 @@ pub(super) struct Memory {
     pub(super) writing: Option<Writing>,
     /// Whether its Secret may have credentials that the cache does not show yet.
     pub(super) has_credentials: bool,
-    /// Whether the last step of its rotation could not write the companion.
-    pub(super) is_companion_blocked: bool,
+    /// Whether the last step of its rotation was blocked.
+    pub(super) was_blocked: bool,
     /// What caused the last delivery, until the history has it.
     pub(super) trigger: Trigger,
 }

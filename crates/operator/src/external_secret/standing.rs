@@ -155,13 +155,13 @@ impl Controller {
             searches: &self.searches,
             writer: self,
             refreshes: self.refreshes(object, spec, target.as_ref()),
-            was_blocked: self.remember(object, |memory| memory.is_companion_blocked),
+            was_blocked: self.remember(object, |memory| memory.was_blocked),
         };
         let step = match policy.rotates() || has_companion {
             true => Box::pin(rotator.rotate(target)).await?,
             false => rotator.without_rotation(target).await?,
         };
-        self.remember(object, |memory| memory.is_companion_blocked = step.is_blocked);
+        self.remember(object, |memory| memory.was_blocked = step.is_blocked);
         if step.record.is_some() {
             self.remember(object, |memory| memory.trigger = Trigger::Unknown);
         }

@@ -185,11 +185,10 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Restarts each wait that seems to begin after `now`. Its limit would otherwise be late by as much as the clock
-    /// has gone back.
+    /// Restarts each short wait that seems to begin after `now`. Its limit would otherwise be late by as much as the
+    /// clock has gone back. `unreachable_since` stays, so that a clock that is briefly far behind cannot use up its days.
     pub(crate) fn not_after(mut self, now: i64) -> Self {
-        let starts = [&mut self.namespace_waits_since, &mut self.first_attempt, &mut self.unreachable_since];
-        for start in starts.into_iter().flatten() {
+        for start in [&mut self.namespace_waits_since, &mut self.first_attempt].into_iter().flatten() {
             *start = now.min(*start);
         }
         self

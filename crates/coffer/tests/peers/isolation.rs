@@ -72,7 +72,8 @@ fn bad_objects(namespace: &str) -> Vec<Value> {
 fn create(kubectl: &Kubectl, namespace: &str, items: Vec<Value>) {
     kubectl.ok(&["create", "namespace", namespace]);
     let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-    let created = kubectl.run_with_input(&["create", "-f", "-"], &list.to_string());
+    // To validate a List, kubectl downloads the whole OpenAPI v2 document, which a busy server is slow to build.
+    let created = kubectl.run_with_input(&["create", "--validate=false", "-f", "-"], &list.to_string());
     assert_eq!(created.code, 0, "{}", created.stderr);
 }
 

@@ -1,5 +1,7 @@
 //! Objects in each form, and what changes them.
 
+use std::iter::zip;
+
 use coffer_types::Value;
 use coffer_types::codec::transcode::{METADATA_V1, Part, Source, attributes};
 use coffer_types::codec::{identity, json as json_codec, proto, stored, yaml as yaml_codec};
@@ -54,6 +56,22 @@ pub(crate) fn protobuf(data: &[u8]) {
     }
 }
 
+/// Whether two values are equal, except that a whole float may have become an integer.
+/// Upstream also writes the float `1.0` as `1` and `-0.0` as `-0`, and reads those as the integers 1 and 0.
+fn is_kept(before: &Value, after: &Value) -> bool {
+    match (before, after) {
+        (Value::Float(float), Value::Int(integer)) => *float == *integer as f64,
+        (Value::Array(before), Value::Array(after)) => {
+            before.len() == after.len() && zip(before, after).all(|(before, after)| is_kept(before, after))
+        }
+        (Value::Object(before), Value::Object(after)) => {
+            before.keys().eq(after.keys())
+                && zip(before.values(), after.values()).all(|(before, after)| is_kept(before, after))
+        }
+        _ => before == after,
+    }
+}
+
 /// JSON of a built-in kind, and of any other.
 pub(crate) fn json(data: &[u8]) {
     drop(json_codec::peek_type(data));
@@ -61,10 +79,7 @@ pub(crate) fn json(data: &[u8]) {
         let mut written = Vec::new();
         json_codec::encode_untyped(&decoded.object, &mut written);
         let again = json_codec::decode_untyped(&written).expect("what was written is read");
-        // By its text: a floating point number that is whole is written as Go does, and so read as an integer.
-        let mut second = Vec::new();
-        json_codec::encode_untyped(&again.object, &mut second);
-        assert!(second == written, "writing keeps the object");
+        assert!(is_kept(&decoded.object, &again.object), "writing keeps the object");
         json_codec::encode_fields(&decoded.object, &mut Vec::new());
     }
     let source = Source { kind: None, bytes: data, revision: 7 };

@@ -207,7 +207,8 @@ fn finds_the_planted_fault(program: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(&folder)?;
     let output = fuzzer(program, PLANTED)
         .arg(format!("-artifact_prefix={}/", folder.display()))
-        .arg("-max_total_time=60")
+        // Neither chance nor the machine's load may decide the result. The search needs a few percent of these runs.
+        .args([SEED, "-max_len=8", "-runs=5000000"])
         .output()
         .context("cannot run the fuzzer")?;
     let found = std::fs::read_dir(&folder)?.filter_map(Result::ok).find_map(|entry| {

@@ -74,7 +74,7 @@ pub(crate) fn cel() -> anyhow::Result<()> {
 /// A snapshot's audit beside etcdutl.
 pub(crate) fn audit() -> anyhow::Result<()> {
     install(&["etcd", "etcdctl", "etcdutl"])?;
-    measure("audit")
+    measure_process("audit", &[])
 }
 
 /// The first sync of many ExternalSecrets beside the External Secrets Operator.

@@ -3,6 +3,9 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 
+#[allow(dead_code, reason = "shared with the benchmarks of servers, which use the rest of it")]
+mod servers;
+
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -48,7 +51,7 @@ fn main() {
     println!("snapshot of {} MiB, {KEYS} keys, {RECORDS} records", size >> 20);
 
     let coffer = |more: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coffer"));
+        let mut command = servers::coffer();
         command.args(["audit", "--snapshot"]).arg(&snapshot).args(more);
         command
     };

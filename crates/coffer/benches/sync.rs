@@ -78,7 +78,7 @@ fn make_mirror(source: &str, target: &str) -> Command {
 }
 
 fn coffer(source: &str, target: &str) -> Command {
-    let mut command = std::env::var_os("COFFER_BINARY").map_or_else(servers::coffer, Command::new);
+    let mut command = servers::coffer();
     command.args([
         "sync",
         "run",

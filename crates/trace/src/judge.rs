@@ -32,6 +32,9 @@ const ACKNOWLEDGE: &str = "if it works without the old value, add";
 const UNFOUND: &str = "the given old value was found nowhere";
 const UNFOUND_IN_HISTORY: &str = "the Secret's history has other earlier values, so the file may be wrong";
 const UNFOUND_LATER: &str = "a finished rotation and a wrong file look alike once the history has ended, so log in with the file to confirm it";
+/// Precedes the advice to force a refresh, which the operator does not block after an undo.
+const UNDONE: &str =
+    "; a rotation was undone, and a refresh delivers the undone value again if the store still has it";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
 /// No list of forms is complete, so every search for a given value names this as not checked.
 pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";
@@ -210,6 +213,9 @@ impl Judge<'_> {
         let annotate = self.command("kubectl annotate externalsecret", &[&external.name]);
         let (action, refresh) =
             (writer.refresh_action(), format!("{annotate} force-sync=$(date +%s) --overwrite"));
+        let mut companions = self.subject.secret.iter().flat_map(|it| &it.lifetimes.companions);
+        let caution =
+            if companions.any(|it| it.owner == external.name && it.is_undone) { UNDONE } else { "" };
         match source.verdict {
             Verdict::Stale if !writer.can_be_forced() && self.subject.secret.is_some() => {
                 let edit = if source.edited { ", which was edited" } else { "" };
@@ -217,7 +223,7 @@ impl Judge<'_> {
             }
             Verdict::Stale | Verdict::Unknown if source.edited => {
                 let message = format!(
-                    "the Secret was edited after {external} wrote it, and a refresh undoes that: {evidence}"
+                    "the Secret was edited after {external} wrote it, and a refresh undoes that: {evidence}{caution}"
                 );
                 found.with_fix(Problem, message, action, &refresh);
             }
@@ -227,7 +233,7 @@ impl Judge<'_> {
             Verdict::Stale if self.subject.secret.is_some() => {
                 found.with_fix(
                     Problem,
-                    format!("{external} is not refreshed yet: {evidence}"),
+                    format!("{external} is not refreshed yet: {evidence}{caution}"),
                     action,
                     &refresh,
                 );

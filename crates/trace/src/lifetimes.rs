@@ -81,6 +81,8 @@ pub(crate) struct Companion {
     /// That of the current generation.
     pub(crate) created: Option<(i64, Basis)>,
     pub(crate) expires: Option<i64>,
+    /// Whether an undo has delivered the current generation.
+    pub(crate) is_undone: bool,
 }
 
 impl Companion {
@@ -88,12 +90,13 @@ impl Companion {
     pub(crate) fn of(secret: &Secret) -> Option<Self> {
         let rotation = Rotation::of(&secret.metadata)?;
         let created = age::rotated(&rotation);
+        let is_undone = rotation.previous().last().is_some_and(|replaced| replaced.undone.is_some());
         let rotation = rotation.without_digests();
         let target = ObjectKey::new(secret.key().namespace, &rotation.target);
         let mut owners = secret.metadata.owner_references.iter().flatten();
         let owner =
             owners.find(|it| it.kind == EXTERNAL_SECRETS.kind).map_or(&target.name, |it| &it.name).clone();
-        Some(Self { target, owner, rotation, created, expires: stated_expiry(&secret.metadata) })
+        Some(Self { target, owner, rotation, created, is_undone, expires: stated_expiry(&secret.metadata) })
     }
 }
 

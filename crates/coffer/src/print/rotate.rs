@@ -157,8 +157,8 @@ fn revoked(rotation: &Rotation) -> Option<String> {
     (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
 }
 
-/// One row for each generation, and the result. `remainder` is `None` if a finished record is not what was asked for.
-pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Timestamp) -> String {
+/// One row for each generation.
+pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
     let row = |generation: &Generation| {
         let note = generation.restores.map(|number| format!(" (restores {number})"));
         let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();
@@ -183,8 +183,13 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
                 .into(),
         );
     }
+    columns(&rows, "")
+}
+
+/// The generations and the result. `remainder` is `None` if a finished record is not what was asked for.
+pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Timestamp) -> String {
     let mut text = match (rotation.stage, remainder) {
-        (Stage::Finished, None) => return columns(&rows, ""),
+        (Stage::Finished, None) => return generations(rotation, now),
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
     };
@@ -227,7 +232,7 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
         .and_then(|it| it.untested.as_ref())
         .map(|it| untested("has tested", it))
         .unwrap_or_default();
-    format!("{}\n{caution}{text}\n", columns(&rows, ""))
+    format!("{}\n{caution}{text}\n", generations(rotation, now))
 }
 
 fn result(rotation: &Rotation, remainder: &Remainder) -> String {

@@ -130,6 +130,34 @@ fn a_rotation_finishes_and_its_dry_run_needs_the_same_permission() {
 }
 
 #[test]
+fn an_unchanged_store_is_no_rotation_and_trace_warns_against_a_refresh_after_an_undo() {
+    const STORE: &str = "/apis/external-secrets.io/v1/namespaces/default/secretstores/store";
+    const CAUTION: &str = "delivers the undone value again";
+    let store = |value| json!({"spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
+    let up = Up(Coffer::up(program, &["--rotation-settling-time=1s"]));
+    up.create(ESO, "SecretStore", "default/store", store("old-7Kq2xWv9"));
+    let data = json!([{"secretKey": "password", "remoteRef": {"key": "db"}}]);
+    let spec = json!({"refreshPolicy": "OnChange", "secretStoreRef": {"name": "store"}, "data": data});
+    up.create(ESO, "ExternalSecret", "default/db", json!({"spec": spec}));
+    until("the sync", || up.get(OBJECT)["status"]["refreshTime"].as_str().map(drop));
+    up.until_rotatable();
+    let old = up.get(SECRET)["data"].take();
+
+    let unchanged = up.run("rotate es/db --wait");
+    assert!(unchanged.code == 4 && !unchanged.stdout.contains("unfinished"), "{unchanged:?}");
+
+    up.patch(STORE, &store("new-4Hn8sLp3"));
+    let pending = up.run("trace secret/db");
+    assert!(pending.stdout.contains("force-sync") && !pending.stdout.contains(CAUTION), "{pending:?}");
+    // The operator finds no new value until its cache has the store's edit.
+    until("the rotation", || (up.run("rotate es/db --wait").code == 0).then_some(()));
+
+    up.check("rotate es/db --undo", 0, "");
+    assert!(up.get(SECRET)["data"] == old, "the undo has not restored the password");
+    up.check("trace secret/db", 1, CAUTION);
+}
+
+#[test]
 fn a_selector_chooses_the_namespaces_of_rotations() {
     let up =
         Up::with_password(&["--rotation-namespace-selector=rotate in (yes)", "--rotation-settling-time=1s"]);
@@ -217,7 +245,8 @@ fn a_rotation_needs_a_running_operator_for_its_namespace() {
     // It rejects requests until its cache has that store.
     until("the notice", || {
         let mut waiting = up.start("rotate", "rotate es/db --wait");
-        until("a reaction", || (waiting.ended().is_some() || waiting.log().contains(MISSING)).then_some(()));
+        let says_so = |log: String| log.contains(MISSING) && log.contains("waiting for an operator");
+        until("a reaction", || (waiting.ended().is_some() || says_so(waiting.log())).then_some(()));
         waiting.ended().is_none().then_some(())
     });
     up.check("rotate es/db --status", 1, &format!("unfinished (issuing): {MISSING}"));

@@ -92,7 +92,11 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     if flags.status && global.output == Output::Table {
         put(&crate::print::rotations::history(&progress.rotation, subject.clock.now()))?;
     }
+    // The operator also takes a first generation through the stages, but that is no rotation.
+    let has_no_rotation =
+        matches!(ending, Ok(Some(Ending::Unchanged))) && progress.rotation.previous().is_empty();
     put(&match global.output {
+        Output::Table if has_no_rotation => print::generations(&progress.rotation, subject.clock.now()),
         Output::Table => print::report(
             &progress.rotation,
             has_succeeded.then_some(&progress.remainder),
@@ -292,6 +296,9 @@ async fn watch(
                         && missing.is_none()
                     {
                         say(&format!("coffer: {failure}"));
+                        if ending.is_none() {
+                            say("coffer: waiting for an operator that rotates in this namespace");
+                        }
                     }
                     (checked, missing) = (now, found);
                 }

@@ -35,7 +35,7 @@ pub(crate) fn store() -> anyhow::Result<()> {
 /// Replication between two etcds, compared with `etcdctl make-mirror`.
 pub(crate) fn sync(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install(&["etcd", "etcdctl"])?;
-    measure_with("sync", sizes)
+    measure_process("sync", sizes)
 }
 
 /// Many watches, server-side apply and their memory beside kube-apiserver, against their targets.
@@ -59,7 +59,10 @@ pub(crate) fn authorization(bindings: NonZeroU32) -> anyhow::Result<()> {
 /// Values on their way to and from storage beside the code of kube-apiserver, against their targets.
 pub(crate) fn transform() -> anyhow::Result<()> {
     install(&["kms", "transform"])?;
-    measure("transform")
+    run(cargo()
+        .args(["bench", "--profile=release", "--package", "coffer", "--features", "peers"])
+        .args(["--bench", "transform", "--", "transform"])
+        .env("COFFER_PEERS", cache()?))
 }
 
 /// CEL beside the environment of kube-apiserver against its targets, and hostile expressions against limits.
@@ -89,34 +92,12 @@ pub(crate) fn binary() -> anyhow::Result<PathBuf> {
     if std::env::var_os(BINARY).is_some() { coffer() } else { dist::build_with(&[]) }
 }
 
-/// Runs a benchmark that only starts and observes processes, and so needs no optimized build itself.
+/// Runs a benchmark that measures other processes, and so needs no optimized build itself.
 fn measure_process(name: &str, sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     run(linting_cargo()
         .args(["test", "--workspace", "--all-features", "--bench", name, "--", name])
         .args(sizes.iter().map(ToString::to_string))
         .env(BINARY, binary()?)
-        .env("COFFER_PEERS", cache()?))
-}
-
-fn measure(name: &str) -> anyhow::Result<()> {
-    measure_with(name, &[])
-}
-
-fn measure_with(name: &str, sizes: &[NonZeroU32]) -> anyhow::Result<()> {
-    run(cargo()
-        .args([
-            "bench",
-            "--profile=release",
-            "--package",
-            "coffer",
-            "--features",
-            "peers",
-            "--bench",
-            name,
-            "--",
-            name,
-        ])
-        .args(sizes.iter().map(ToString::to_string))
         .env("COFFER_PEERS", cache()?))
 }
 

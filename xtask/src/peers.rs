@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 
 /// The released commits that the suites `api` and `upgrade` build.
-pub(crate) const RELEASED: [&str; 4] = ["df2d590", "9a918bd9", "db8ef8e2", "12a8b946"];
+pub(crate) const RELEASED: [&str; 5] = ["df2d590", "9a918bd9", "db8ef8e2", "12a8b946", "9e0fa4e8"];
 
 /// The checkout's root.
 pub(crate) fn root() -> PathBuf {

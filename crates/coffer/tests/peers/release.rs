@@ -24,7 +24,7 @@ use crate::upstream::block_on;
 /// A commit, and key commands that run in turn on its data, each with the keys that it leaves.
 type Archive = (&'static str, &'static [(&'static str, &'static str)]);
 
-const RELEASES: [Archive; 5] = [
+const RELEASES: [Archive; 6] = [
     (
         "16dbd9f",
         &[
@@ -44,6 +44,10 @@ const RELEASES: [Archive; 5] = [
     ),
     (
         "12a8b946",
+        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
+    ),
+    (
+        "9e0fa4e8",
         &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
     ),
 ];

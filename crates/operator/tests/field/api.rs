@@ -255,6 +255,17 @@ impl Server {
         self.store(&mut state, place, old, object, false);
     }
 
+    /// Replaces all objects with recorded ones, which keep their UIDs and resourceVersions. No operator may run.
+    pub(crate) fn restore(&self, objects: Vec<(Place, Json)>) {
+        let mut state = self.state.lock();
+        for (_, object) in &objects {
+            let version = object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
+            state.version = state.version.max(version);
+        }
+        state.objects = BTreeMap::from_iter(objects);
+        state.history.clear();
+    }
+
     /// Changes an object without a request.
     pub(crate) fn edit(&self, plural: &str, namespace: &str, name: &str, change: impl FnOnce(&mut Json)) {
         let mut object = self.get(plural, namespace, name).unwrap();

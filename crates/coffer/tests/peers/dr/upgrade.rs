@@ -223,7 +223,7 @@ fn continue_pair(reversed: bool) {
 fn released() -> Runbook {
     let mut book = Runbook::start();
     let named = std::env::var_os("COFFER_RELEASED").map(PathBuf::from);
-    book.use_version(&named.unwrap_or_else(|| program("coffer-12a8b946")));
+    book.use_version(&named.unwrap_or_else(|| program("coffer-9e0fa4e8")));
     let has_escrow_leases = book.ok("coffer help keys agent").contains("--escrow-only");
     let key_rules = if has_escrow_leases { "keys-12a8b946" } else { "keys" };
 

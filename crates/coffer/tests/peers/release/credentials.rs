@@ -14,7 +14,7 @@ use super::unpack;
 /// The sample has each issuer and each state at least once.
 #[test]
 fn a_sample_of_credentials_stays_and_its_rotations_finish() {
-    take_over("12a8b946-credentials-sample");
+    take_over("9e0fa4e8-credentials-sample");
 }
 
 #[test]

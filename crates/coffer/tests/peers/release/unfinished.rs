@@ -33,6 +33,11 @@ fn work_with_saved_credentials_continues_too() {
     continue_work("12a8b946-unfinished", assert_records_and_copies_continue);
 }
 
+#[test]
+fn the_work_of_the_latest_release_continues() {
+    continue_work("9e0fa4e8-unfinished", assert_records_and_copies_continue);
+}
+
 fn assert_records_and_copies_continue(release: &Release, kubectl: &Kubectl) {
     assert_recorded_failure_halts(release, kubectl);
     assert_replaced_copy_stays(kubectl);

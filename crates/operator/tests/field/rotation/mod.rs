@@ -8,6 +8,7 @@ mod keeping;
 mod login;
 mod other_source;
 pub(crate) mod outside;
+mod released;
 mod selector;
 mod server;
 pub(crate) mod site;

@@ -144,8 +144,14 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         // Nobody listens any more: nobody wants to know.
         let _ = started.send(agent.place.clone());
     }
-    let background =
-        async { tokio::join!(agent.heartbeats(), agent.count(), crate::containers::serve(&agent)) };
+    let background = async {
+        tokio::join!(
+            agent.heartbeats(),
+            agent.check_watches(),
+            agent.count(),
+            crate::containers::serve(&agent)
+        )
+    };
     let ended = tokio::select! {
         () = agent.stop.cancelled() => Ok(()),
         () = agent.dispatch(changed) => Err(NodeError::WatchEnded),
@@ -205,6 +211,17 @@ impl Agent {
             self.config.clock.sleep(HEARTBEAT).await;
             registration::heartbeat(self).await;
             registration::still_ready(self).await;
+        }
+    }
+
+    /// Looks for lost watch events once per period, with one request for an object however many pods use it.
+    async fn check_watches(&self) {
+        let clock = &self.config.clock;
+        let mut due = self.next_pass();
+        loop {
+            clock.sleep(due.saturating_sub(clock.monotonic())).await;
+            due = self.next_pass();
+            self.manager.check_all().await;
         }
     }
 

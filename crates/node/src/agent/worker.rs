@@ -51,9 +51,6 @@ impl Agent {
         while !ended.is_cancelled() {
             if pass_at <= clock.monotonic() {
                 pass_at = self.next_pass();
-                if !state.waits() {
-                    self.manager.check(&handle.uid);
-                }
             }
             self.sync(handle, &mut state, ended).boxed().await;
             // A pod that waits for a first response has its own schedule.

@@ -29,6 +29,8 @@ use table::{Action, Event, Key, Kind, Object};
 
 /// How long the answer to a question for a version is waited for.
 const VERSION_PATIENCE: Duration = Duration::from_secs(30);
+/// How many versions a periodic check requests at once.
+const CONCURRENT_CHECKS: usize = 8;
 
 /// Why an object cannot be given. Texts begin as the kubelet's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -189,19 +191,34 @@ impl ObjectManager {
     /// watched anew (field case N1). Only metadata is asked for, nothing is waited for, and what
     /// still waits for its first answer is left alone.
     pub fn check(&self, pod_uid: &str) {
-        if self.0.strategy != Strategy::Watch {
-            return;
-        }
-        let mut state = self.0.state.lock();
-        let State { objects, pods, .. } = &mut *state;
-        for key in pods.get(pod_uid).into_iter().flatten() {
-            let Some(entry) = objects.get_mut(key) else { continue };
-            let stop = entry.stop.clone().unwrap_or_default();
-            if entry.object.synced && !entry.checking {
-                entry.checking = true;
-                tokio::spawn(self.clone().compare(key.clone(), stop));
+        let keys = self.0.state.lock().pods.get(pod_uid).cloned().unwrap_or_default();
+        for key in keys {
+            if let Some(stop) = self.begin_check(&key) {
+                tokio::spawn(self.clone().compare(key, stop));
             }
         }
+    }
+
+    /// Like [`Self::check`], but once for each object of all pods, and it waits for the responses.
+    pub(crate) async fn check_all(&self) {
+        let keys: Vec<Key> = self.0.state.lock().objects.keys().cloned().collect();
+        let check = |key: Key| async move {
+            if let Some(stop) = self.begin_check(&key) {
+                self.clone().compare(key, stop).await;
+            }
+        };
+        futures::stream::iter(keys).for_each_concurrent(CONCURRENT_CHECKS, check).await;
+    }
+
+    /// Marks an object as being checked, if it needs that. Returns the token that ends its watch.
+    fn begin_check(&self, key: &Key) -> Option<CancellationToken> {
+        let mut state = self.0.state.lock();
+        let entry = state.objects.get_mut(key)?;
+        if self.0.strategy != Strategy::Watch || !entry.object.synced || entry.checking {
+            return None;
+        }
+        entry.checking = true;
+        Some(entry.stop.clone().unwrap_or_default())
     }
 
     async fn compare(self, key: Key, stop: CancellationToken) {

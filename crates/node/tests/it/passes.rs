@@ -143,3 +143,23 @@ fn a_pass_checks_immutable_secrets_and_waits_for_nobody() {
         node.end().await;
     });
 }
+
+#[test]
+fn pods_that_share_a_secret_share_one_request_per_period() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        let pods = ["a", "b", "c", "d", "e"];
+        for pod in pods {
+            world.pod(pod, with_volume("db"));
+        }
+        let node = world.start();
+        world.until("the reports", || pods.iter().all(|pod| !world.consumers(pod).is_empty())).await;
+        let at_start = world.api.requests(QUESTION).len();
+
+        world.pass(LATEST).await;
+        world.settle().await;
+        assert_eq!(world.api.requests(QUESTION).len(), at_start + 1);
+        node.end().await;
+    });
+}
